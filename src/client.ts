@@ -14,6 +14,7 @@
 import { createClientEnvironment } from "#environment";
 import { Client } from "./features/client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "./features/options.ts";
+import { invalidArgument } from "./platform/errors.ts";
 import { checkOptions } from "./platform/options.ts";
 import type { ClientEnvironment } from "./platform/runtime/environment.ts";
 import { hasSecurityOptions } from "./platform/security/security.ts";
@@ -71,10 +72,13 @@ export type { MembershipChange, MemberView, NodeStatus } from "./transport/proto
  * await client.close();
  * ```
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or no address is given; `KEY_INVALID`
+ * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or no address is given; `SECRET_INVALID`
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
   checkOptions("connect", options, CONNECT_OPTIONS);
+  if (options.secret !== undefined && options.accessToken !== undefined) {
+    throw invalidArgument("connect has both `secret` and `accessToken`. Leave out one of them.");
+  }
   return new Client(options, await environmentOf(options));
 }
 

@@ -53,7 +53,7 @@ export type { Disk, Environment } from "./platform/runtime/environment.ts";
 export { realEnvironment } from "./platform/runtime/real-environment.ts";
 export type { SecurityOptions } from "./platform/security/create-security.ts";
 export type { TlsFiles } from "./platform/security/encryption.ts";
-export { createKey } from "./platform/security/key.ts";
+export { createSecret } from "./platform/security/secret.ts";
 export type { Security } from "./platform/security/security.ts";
 export type { Member, NodeEvent, Timing } from "./server/index.ts";
 export type { VerifiedBackup } from "./storage/index.ts";

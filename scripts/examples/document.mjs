@@ -1,6 +1,6 @@
 /**
  * A text that several people edit in their browsers: `npm run build && node scripts/examples/document.mjs` serves it on
- * ports 7401 to 7403. With a name (a, b or c) it starts only this server; give all of them the same CONCLAVE_KEY.
+ * ports 7401 to 7403. With a name (a, b or c) it starts only this server; give all of them the same CONCLAVE_SECRET.
  * When one fails, the text moves to another one. Every visitor can edit it: chat/server.mjs shows logins.
  */
 
@@ -9,7 +9,7 @@ import { createServer } from "node:http";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as v from "valibot";
-import { createKey, defineActor, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
+import { createSecret, defineActor, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
 
 /** An edit replaces the text from `start` to `end` with `insert`. */
 const apply = (text, { start, end, insert }) => text.slice(0, start) + insert + text.slice(end);
@@ -51,14 +51,14 @@ const FILES = {
   "/conclave.js": ["text/javascript", read("../../dist/client.min.js")], // In your program: "conclave/client.min.js".
   "/edits.js": ["text/javascript", `export const apply = ${apply};\nexport const move = ${move};`],
 };
-const keys = [process.env["CONCLAVE_KEY"] ?? createKey()];
+const secret = process.env["CONCLAVE_SECRET"] ?? createSecret();
 const grant = { subject: "visitor", allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
 const dataDir = mkdtempSync(path.join(os.tmpdir(), "document-"));
 const ids = process.argv.length > 2 ? process.argv.slice(2) : ["a", "b", "c"];
 const own = nodes.filter(({ id }) => ids.includes(id));
 const running = own.map(async ({ id, url }) => {
   const server = createServer();
-  const node = await join({ id, config, keys, dataDir, actors: [document], server });
+  const node = await join({ id, config, secret, dataDir, actors: [document], server });
   server.on("request", (request, response) => {
     if (request.url === "/token") return response.end(node.client.accessToken(grant));
     const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];

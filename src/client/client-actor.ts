@@ -87,7 +87,7 @@ export class ClientActor implements StateMachineClient {
       cluster: options.cluster ?? ANY_CLUSTER,
       name: CLIENT_ACTOR,
       onConnectFailed: (url, closing) => {
-        if (closing.code === CloseCode.keyExpired && closing.reason === REVOKED) this.leases.loseAll(REVOKED);
+        if (closing.code === CloseCode.secretExpired && closing.reason === REVOKED) this.leases.loseAll(REVOKED);
         this.#leaderTracker.linkFailed(url, closing);
       },
       verify: async (remote, dialedUrl) => this.#knownCluster.verify(remote, dialedUrl),

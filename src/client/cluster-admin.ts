@@ -141,17 +141,17 @@ export class ClusterAdmin {
   }
 
   /**
-   * Revokes a key that was derived from the key of the cluster: its connections are closed, and it can't be used again. Logs
-   * and `conclave key` show the ids of keys. If the call fails, some nodes may reject the key already: repeat it.
+   * Revokes a secret that was derived from the secret of the cluster: its connections are closed, and it can't be used again. Logs
+   * and `conclave secret` show the ids of secrets. If the call fails, some nodes may reject the secret already: repeat it.
    *
    * @example
    * ```ts
-   * await client.cluster.revokeKey("JGBv0Yzi");
+   * await client.cluster.revokeSecret("JGBv0Yzi");
    * ```
    */
-  async revokeKey(id: string, options: CallOptions = {}): Promise<void> {
-    checkOptions("cluster.revokeKey", options, CALL_OPTIONS);
-    const message = { type: "revoke-key", id } as const;
+  async revokeSecret(id: string, options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.revokeSecret", options, CALL_OPTIONS);
+    const message = { type: "revoke-secret", id } as const;
     await this.#options.requests.request(message, { ...options, to: "leader", repeatable: true, isWrite: true });
   }
 

@@ -1,11 +1,11 @@
-/** Explains why a client has found no leader, and decides whether its key is the reason. */
+/** Explains why a client has found no leader, and decides whether its secret is the reason. */
 
 import { ConclaveError } from "../platform/errors.ts";
 import { warnOnce } from "../platform/runtime/warning.ts";
 import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../platform/security/security.ts";
 import type { Source } from "./leader-search.ts";
 
-export interface KeyState {
+export interface SecretState {
   /** The cluster has accepted this client before. */
   readonly wasAccepted: boolean;
   /** The client fetches a token for each connection. */
@@ -16,14 +16,14 @@ export interface KeyState {
 const MAX_LISTED = 10;
 
 /**
- * Returns `NO_LEADER`, or the error with which all addresses have rejected the key.
+ * Returns `NO_LEADER`, or the error with which all addresses have rejected the secret.
  *
  * @param explanation of a node that has no leader
  */
 export function noLeaderError(
   timeoutMs: number,
   sources: ReadonlyMap<string, Source>,
-  key: KeyState,
+  secret: SecretState,
   explanation?: string,
 ): ConclaveError {
   // A node that processes share reports the port 0 as its own. Only the addresses that the client was given lead to it.
@@ -44,10 +44,10 @@ export function noLeaderError(
     const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
     return new ConclaveError("NO_LEADER", message, { details: { attempts } });
   }
-  // Only the cluster itself can report that a key has expired. Any process at its addresses can report a wrong one,
-  // such as a node that was started with the wrong key by mistake.
-  const isFinal = !key.canChange && (code === "KEY_EXPIRED" || !key.wasAccepted);
-  const remedy = "Check these URLs, and CONCLAVE_KEY or the option `key`.";
+  // Only the cluster itself can report that a secret has expired. Any process at its addresses can report a wrong one,
+  // such as a node that was started with the wrong secret by mistake.
+  const isFinal = !secret.canChange && (code === "SECRET_EXPIRED" || !secret.wasAccepted);
+  const remedy = "Check these URLs, and CONCLAVE_SECRET or the option `secret`.";
   const message = `No address has accepted this client. ${tried} ${remedy}`;
   // Workers and watches retry, so no caller may see the error.
   if (!isFinal) warnOnce(`${message} The client keeps trying.`);

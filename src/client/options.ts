@@ -22,14 +22,18 @@ export interface ConnectOptions {
   /** @internal Returns why the node is `BUSY`, if this process knows more than the node. */
   readonly explainBusy?: () => string | undefined;
   /**
-   * A key, from `npx conclave key --client`. In a browser, a token: a function is called for each connection, so that
-   * it can get a new token from your server. Default: the environment variable CONCLAVE_KEY, or the file that
-   * CONCLAVE_KEY_FILE names.
+   * The secret of the cluster, or one with fewer rights from `conclave secret --client`. Default: the environment variable
+   * CONCLAVE_SECRET, or the file that CONCLAVE_SECRET_FILE names.
    */
-  readonly key?: string | (() => Promise<string>);
+  readonly secret?: string | undefined;
+  /**
+   * In place of `secret`, for users and browsers: a token from `client.accessToken`, or one that `authenticate` of the nodes
+   * accepts. A function is called for each connection, so that it can get a new token from your server.
+   */
+  readonly accessToken?: string | (() => Promise<string>) | undefined;
   /** For servers with certificates of your own; also the certificate of this client, for mutual TLS. */
   readonly tls?: TlsFiles;
-  /** Connects in plain text if a server does not use TLS, although there is a key. Default: false. */
+  /** Connects in plain text if a server does not use TLS, although there is a secret. Default: false. */
   readonly insecure?: boolean;
   /** The name of the cluster. Links to other clusters are rejected. Default: any. */
   readonly cluster?: string;

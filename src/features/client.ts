@@ -113,8 +113,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns a token with which a browser, or another program, can connect: as the option `key` of `connect`. It allows
-   * what `allow` names, as far as this client's own key does, and nothing without that.
+   * Returns a token with which a browser, or another program, can connect: as the option `accessToken` of `connect`. It allows
+   * what `allow` names, as far as this client's own secret does, and nothing without that.
    *
    * @example
    * ```ts
@@ -123,18 +123,18 @@ export class Client extends BaseClient {
    *   client.accessToken({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
    * ```
    *
-   * @throws ConclaveError `KEY_REQUIRED` if the client has no key; `INVALID_ARGUMENT`, also if its own key has another
+   * @throws ConclaveError `SECRET_REQUIRED` if the client has no secret; `INVALID_ARGUMENT`, also if its own secret has another
    * subject, or is limited and does not allow this one
    */
   accessToken(options: AccessTokenOptions): string {
     checkOptions("accessToken", options, ACCESS_TOKEN_OPTIONS);
     const { expiresInMs, right = "write", ...grant } = options;
     const { clock, security } = this.#environment;
-    if (security?.deriveKey === undefined) {
+    if (security?.deriveSecret === undefined) {
       const reason = "This one has none, has a token of another issuer, or runs in a browser.";
-      throw new ConclaveError("KEY_REQUIRED", `Tokens are derived from the key of the client. ${reason}`);
+      throw new ConclaveError("SECRET_REQUIRED", `Tokens are derived from the secret of the client. ${reason}`);
     }
-    return security.deriveKey({ right, ...grant, expiresAt: clock.timeMs() + expiresInMs });
+    return security.deriveSecret({ right, ...grant, expiresAt: clock.timeMs() + expiresInMs });
   }
 
   /**

@@ -17,7 +17,7 @@ import { resolveBackup } from "./start.ts";
 
 /** The options of `bootstrap` for replicas that run. */
 export interface BootstrapReplicasOptions
-  extends Pick<ReplicaOptions, "discover" | "keys" | "tls" | "insecure" | "environment"> {
+  extends Pick<ReplicaOptions, "discover" | "secret" | "tls" | "insecure" | "environment"> {
   /**
    * After a majority of the voters is lost for good: the id of the replica that continues alone with its data. Writes
    * that it does not have are lost.
@@ -28,7 +28,7 @@ export interface BootstrapReplicasOptions
 const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
   discover: REPLICA_OPTIONS.discover,
   forceNewCluster: "string?",
-  keys: REPLICA_OPTIONS.keys,
+  secret: REPLICA_OPTIONS.secret,
   tls: REPLICA_OPTIONS.tls,
   insecure: REPLICA_OPTIONS.insecure,
   environment: REPLICA_OPTIONS.environment,

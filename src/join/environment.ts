@@ -1,4 +1,4 @@
-/** The environment of a node that `join` starts, with the keys and certificates that its options name. */
+/** The environment of a node that `join` starts, with the secrets and certificates that its options name. */
 
 import type { Server } from "node:http";
 import type { Config } from "../platform/config/index.ts";
@@ -7,8 +7,8 @@ import type { Environment } from "../platform/runtime/environment.ts";
 import { usesTls } from "../platform/runtime/exposure.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../platform/security/create-security.ts";
-import { readKeyVariables } from "../platform/security/key-variables.ts";
 import type { SecretReader } from "../platform/security/secret-files.ts";
+import { readSecretVariables } from "../platform/security/secret-variables.ts";
 import { hasSecurityOptions } from "../platform/security/security.ts";
 
 interface EnvironmentOptions extends SecurityOptions {
@@ -18,41 +18,45 @@ interface EnvironmentOptions extends SecurityOptions {
 }
 
 /**
- * @param read from `loadSecurityFiles`. Without it, files of keys and certificates are read with blocking calls
- * @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect
+ * @param read from `loadSecurityFiles`. Without it, files of secrets and certificates are read with blocking calls
+ * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect
  */
 export function environmentOf(options: EnvironmentOptions, config: Config, read?: SecretReader): Environment {
   const { id, server, tls, proxies = [] } = options;
-  if (options.keys?.length === 0 && readKeyVariables().some((value) => value !== undefined)) {
-    throw new ConclaveError("KEY_INVALID", EMPTY_KEYS);
+  if (
+    Array.isArray(options.secret) &&
+    options.secret.length === 0 &&
+    readSecretVariables().some((value) => value !== undefined)
+  ) {
+    throw new ConclaveError("SECRET_INVALID", EMPTY_SECRETS);
   }
   const security = securityOf(options, read);
-  if (tls !== undefined && security?.deriveKey === undefined && !tls.requestCertificates && !options.insecure) {
-    throw new ConclaveError("KEY_REQUIRED", TLS_WITHOUT_KEY);
+  if (tls !== undefined && security?.deriveSecret === undefined && !tls.requestCertificates && !options.insecure) {
+    throw new ConclaveError("SECRET_REQUIRED", TLS_WITHOUT_SECRET);
   }
   if (proxies.length > 0 && (server === undefined || usesTls(server))) {
     throw invalidArgument(UNUSED_PROXIES);
   }
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
   if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
-  // Not a copy of all properties: `security` of the real environment reads variables that `keys` replaces.
+  // Not a copy of all properties: `security` of the real environment reads variables that `secret` replaces.
   const { clock, random, network, disk, memoryBytes, resolver, processName, warn } =
     options.environment ?? realEnvironment;
   return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn };
 }
 
-/** @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT` */
+/** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
 export function securityOf(options: Omit<EnvironmentOptions, "id">, read?: SecretReader): Environment["security"] {
   const existing = options.environment?.security;
   return hasSecurityOptions(options, existing) || !existing ? createSecurity(options, read) : existing;
 }
 
-const EMPTY_KEYS =
-  "`keys` is empty, and would replace the key in CONCLAVE_KEY or CONCLAVE_KEY_FILE. Leave it out to use that key, or " +
+const EMPTY_SECRETS =
+  "`secret` is empty, and would replace the secret in CONCLAVE_SECRET or CONCLAVE_SECRET_FILE. Leave it out to use that secret, or " +
   'pass ["none"] to run without one.';
 
-const TLS_WITHOUT_KEY =
-  "A certificate encrypts connections, but everyone could connect. Set CONCLAVE_KEY, or `requestCertificates` for " +
+const TLS_WITHOUT_SECRET =
+  "A certificate encrypts connections, but everyone could connect. Set CONCLAVE_SECRET, or `requestCertificates` for " +
   "mutual TLS.";
 
 const UNUSED_PROXIES =

@@ -52,7 +52,7 @@ import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
  * @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT`; `ADDRESS_IN_USE`, `LISTEN_FAILED`; `DISK_FAILED`,
  * `DISK_FULL`, `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DATA_ROLLED_BACK`, `DATA_COPIED`;
  * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`; `PERMISSION_DENIED`; with `storage` also `DATABASE_UNREACHABLE`,
- * `DATABASE_REJECTED`, and `UNREACHABLE` or `WRONG_KEY` if this process can't reach the one that runs the node
+ * `DATABASE_REJECTED`, and `UNREACHABLE` or `WRONG_SECRET` if this process can't reach the one that runs the node
  */
 export function join(
   options: OneHostOptions | ReplicaOptions | StorageOptions | JoinOptions = {},

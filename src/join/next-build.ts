@@ -21,7 +21,7 @@ const NO_NETWORK: Network = {
 
 /**
  * Returns a node that never reaches a cluster. A real one would take singletons, jobs and actors from the running
- * release, and leave its data and key in an image.
+ * release, and leave its data and secret in an image.
  */
 export function joinNothing(): ClusterNode {
   const { clock, random } = realEnvironment;

@@ -14,7 +14,7 @@ export interface EmbeddedNodeOptions {
   readonly config: Config;
   /** With a thread, this locks the data directory and sets the quota. The node has the real one there. */
   readonly environment: Environment;
-  /** Has the files of keys and certificates, if there are any. A pipe can be read only once. */
+  /** Has the files of secrets and certificates, if there are any. A pipe can be read only once. */
   readonly readSecret?: (path: string, source: string) => string;
   /** The node has stopped by itself. */
   onFatal(error: ConclaveError): void;

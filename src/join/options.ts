@@ -106,7 +106,7 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
   zone: "string?",
   ttlMs: "number?",
   server: "object?",
-  keys: "string[]?",
+  secret: "string or string[]?",
   tls: TLS_OPTIONS,
   proxies: "string[]?",
   insecure: "boolean?",

@@ -2,7 +2,7 @@
  * The bytes that each account has added to the state, so that it can't take the room of others (`shares.ts`).
  *
  * They are kept by the key of the command, such as a key of the store or the name of a queue. When the data of a key
- * shrinks, that counts first for the caller, then for unlimited keys, and then for the accounts with the fewest bytes
+ * shrinks, that counts first for the caller, then for unlimited secrets, and then for the accounts with the fewest bytes
  * there. So a producer gets its room back when a worker deletes its jobs, and not by the traffic of others.
  */
 
@@ -16,7 +16,7 @@ interface Charge {
   readonly machine: string;
   /** "" for commands without a key. What these free counts for all keys of the machine. */
   readonly key: string;
-  /** `UNLIMITED` for what unlimited keys have added beside the data of accounts. */
+  /** `UNLIMITED` for what unlimited secrets have added beside the data of accounts. */
   readonly account: string;
   readonly bytes: number;
 }

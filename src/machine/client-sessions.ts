@@ -66,9 +66,10 @@ export class ClientSessions {
     this.#sessions.delete(id);
   }
 
-  /** Ends the sessions of a key that is revoked, and of those that are derived from it. */
-  endAllOf(keyId: string): void {
-    for (const [id, { principal }] of this.#sessions.toArray()) if (principal.keyIds.includes(keyId)) this.end(id);
+  /** Ends the sessions of a secret that is revoked, and of those that are derived from it. */
+  endAllOf(secretId: string): void {
+    for (const [id, { principal }] of this.#sessions.toArray())
+      if (principal.secretIds.includes(secretId)) this.end(id);
   }
 
   /**

@@ -64,7 +64,7 @@ export class Leases {
   readonly #deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
-  /** The client that has used a lease last, if it has a derived key. */
+  /** The client that has used a lease last, if it has a derived secret. */
   readonly #holders: Tree<string, Principal> = emptyTree();
   #holderBytes = 0;
   readonly #shares = new Shares();
@@ -156,12 +156,12 @@ export class Leases {
     return false;
   }
 
-  /** Ends the leases that a revoked key, or one that is derived from it, has used last or has attached something to. */
-  endAllOf(keyId: string, fire: Fire): void {
+  /** Ends the leases that a revoked secret, or one that is derived from it, has used last or has attached something to. */
+  endAllOf(secretId: string, fire: Fire): void {
     const ids = new Set<string>();
-    for (const [id, { keyIds }] of this.#holders.entries()) if (keyIds.includes(keyId)) ids.add(id);
+    for (const [id, { secretIds }] of this.#holders.entries()) if (secretIds.includes(secretId)) ids.add(id);
     for (const { key, holder } of this.#attached.values()) {
-      if (holder.keyIds.includes(keyId)) ids.add(key.slice(0, key.indexOf(" ")));
+      if (holder.secretIds.includes(secretId)) ids.add(key.slice(0, key.indexOf(" ")));
     }
     for (const id of ids) this.end(id, fire);
   }

@@ -68,7 +68,7 @@ export interface StateMachine {
    */
   checkCommand?(command: Uint8Array, limits: Limits): void;
   /**
-   * Returns what a command or query touches, for callers with limited keys. Default: all of the machine.
+   * Returns what a command or query touches, for callers with limited secrets. Default: all of the machine.
    *
    * @internal
    */
@@ -159,7 +159,7 @@ export interface QueryTime {
 /** The sender of a command or query, as the node has verified it. */
 export interface Sender {
   /**
-   * The subject of the sender's key; for a limited key without one, its id. Null for other keys, and for the commands of
+   * The subject of the sender's secret; for a limited secret without one, its id. Null for other secrets, and for the commands of
    * timers and leases.
    */
   readonly caller: string | null;

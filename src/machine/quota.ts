@@ -5,7 +5,7 @@
  * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a part may grow to a
  * multiple of the room that is still free. A name that floods, such as one queue, is stopped at four fifths of what the
  * others leave. The others can still grow, and nothing has to be set aside for names that do not exist yet.
- * The holders of limited keys have shares of their own, too: `charges.ts`.
+ * The holders of limited secrets have shares of their own, too: `charges.ts`.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -204,8 +204,8 @@ export class ReplicaQuota implements Quota {
     return this.#usage.charges().bytes > 0;
   }
 
-  readonly record: Charges["record"] = (machine, key, account, growth) =>
-    this.#usage.charges().record(machine, key, account, growth);
+  readonly record: Charges["record"] = (machine, secret, account, growth) =>
+    this.#usage.charges().record(machine, secret, account, growth);
 
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {

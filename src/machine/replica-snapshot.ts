@@ -3,7 +3,7 @@
  *
  *     protocolVersion   the active protocol version, if it is not the first one
  *     sessions          client sessions, each with its stored outcomes
- *     revokedKeys       the ids of revoked keys, if there are any
+ *     revokedSecrets       the ids of revoked secrets, if there are any
  *     quota             the quota, once it is set
  *     lastBackup        the time of the last backup, if there was one
  *     deadlines         the time of the cluster, and its deadlines
@@ -37,7 +37,7 @@ const Tag = {
   end: 4,
   deadlines: 5,
   leases: 6,
-  revokedKeys: 7,
+  revokedSecrets: 7,
   protocolVersion: 8,
   charges: 9,
   lastBackup: 10,
@@ -57,7 +57,7 @@ export interface ReplicaState {
   readonly charges: Iterable<Uint8Array>;
   readonly outcomes: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
-  readonly revokedKeys: readonly string[];
+  readonly revokedSecrets: readonly string[];
   readonly quota: QuotaState;
   readonly lastBackupMs: number;
   readonly machine: Iterable<Uint8Array>;
@@ -84,14 +84,14 @@ export function* snapshotPieces(index: number, state: ReplicaState): Generator<U
 }
 
 function* headPieces(state: ReplicaState): Generator<Uint8Array> {
-  const { protocolVersion, deadlines, leases, sessions, revokedKeys, quota } = state;
+  const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quota } = state;
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
   }
   yield* packPieces(Uint8Array.of(Tag.sessions), itemsOf(sessions), (piece, write) => write(piece));
-  if (revokedKeys.length > 0) {
-    const writer = new ByteWriter(64).u8(Tag.revokedKeys);
-    for (const id of revokedKeys) writer.text(id);
+  if (revokedSecrets.length > 0) {
+    const writer = new ByteWriter(64).u8(Tag.revokedSecrets);
+    for (const id of revokedSecrets) writer.text(id);
     yield writer.finish();
   }
   if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
@@ -129,7 +129,7 @@ interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "char
 export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<SnapshotHead> {
   let protocolVersion = FIRST_PROTOCOL_VERSION;
   const sessions = new SessionsReader();
-  const revokedKeys: string[] = [];
+  const revokedSecrets: string[] = [];
   const outcomes: EntryOutcomes[] = [];
   const charges = new Charges();
   const deadlines = new Deadlines(charges.shares);
@@ -141,7 +141,7 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { protocolVersion, deadlines, leases, charges, outcomes, revokedKeys, quota, lastBackupMs };
+      const head = { protocolVersion, deadlines, leases, charges, outcomes, revokedSecrets, quota, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader);
@@ -152,7 +152,7 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.quota) quota = readQuota(reader);
     else if (tag === Tag.lastBackup) lastBackupMs = reader.u53();
-    else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());
+    else if (tag === Tag.revokedSecrets) while (reader.remaining > 0) revokedSecrets.push(reader.text());
     else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);
   }
 }

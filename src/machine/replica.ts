@@ -75,7 +75,7 @@ export class Replica {
   #protocolVersion = FIRST_PROTOCOL_VERSION;
   #sessions = new ClientSessions();
   #charges = new Charges();
-  #revokedKeys: ReadonlySet<string> = new Set();
+  #revokedSecrets: ReadonlySet<string> = new Set();
   readonly #quota = new ReplicaQuota({
     usedBytes: () => this.stateBytes,
     timers: () => this.#deadlines.sizes,
@@ -156,9 +156,9 @@ export class Replica {
     return `${this.#protocolVersion}.${this.#machine.snapshotFormat ?? 0}`;
   }
 
-  /** The ids of all keys that were revoked. */
-  get revokedKeys(): ReadonlySet<string> {
-    return this.#revokedKeys;
+  /** The ids of all secrets that were revoked. */
+  get revokedSecrets(): ReadonlySet<string> {
+    return this.#revokedSecrets;
   }
 
   /** The estimated memory of the state, without caches. */
@@ -254,11 +254,11 @@ export class Replica {
         return this.#switchMachine(decoded);
       case "set-quota":
         return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
-      case "revoke-key":
-        this.#revokedKeys = new Set([...this.#revokedKeys, decoded.id]);
+      case "revoke-secret":
+        this.#revokedSecrets = new Set([...this.#revokedSecrets, decoded.id]);
         this.#sessions.endAllOf(decoded.id);
         this.#leases.endAllOf(decoded.id, this.#runner.fire);
-        return { type: "key-revoked", id: decoded.id };
+        return { type: "secret-revoked", id: decoded.id };
       case "record-backup":
         this.lastBackupMs = timeMs;
         return { type: "backup-recorded" };
@@ -348,7 +348,7 @@ export class Replica {
       charges: chargePieces(this.#charges),
       outcomes: outcomePieces(this.outcomes),
       sessions: this.#sessions.snapshot(),
-      revokedKeys: [...this.#revokedKeys],
+      revokedSecrets: [...this.#revokedSecrets],
       quota: this.#quota.state,
       lastBackupMs: this.lastBackupMs,
       machine,
@@ -374,11 +374,11 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, deadlines, leases, charges, sessions, revokedKeys, quota } = head;
+      const { protocolVersion, deadlines, leases, charges, sessions, revokedSecrets, quota } = head;
       await this.#machine.restore(readMachine(iterator, index)).catch((error: unknown) => {
         if (!hasCode(error, "MACHINE_MISSING")) throw error;
         this.missing = error;
-        this.#revokedKeys = new Set(revokedKeys); // The node may go on without a state.
+        this.#revokedSecrets = new Set(revokedSecrets); // The node may go on without a state.
         throw error;
       });
       this.missing = null;
@@ -386,7 +386,7 @@ export class Replica {
       this.#sessions = new ClientSessions(sessions);
       this.#charges = charges;
       this.outcomes.restore(index, head.outcomes);
-      this.#revokedKeys = new Set(revokedKeys);
+      this.#revokedSecrets = new Set(revokedSecrets);
       this.#quota.state = quota;
       this.lastBackupMs = head.lastBackupMs;
       this.#appliedIndex = index;
@@ -419,8 +419,8 @@ export class Replica {
     const { commands, traceparents, principal = UNRESTRICTED } = batch;
     const apply = (position: number): Outcome =>
       this.#runner.applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
-    // The leader may have proposed the batch before it had applied the revocation, in the session of another key.
-    const isRevoked = principal.keyIds.some((id) => this.#revokedKeys.has(id));
+    // The leader may have proposed the batch before it had applied the revocation, in the session of another secret.
+    const isRevoked = principal.secretIds.some((id) => this.#revokedSecrets.has(id));
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
     const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;
     if (outcomes === null) return { type: "session-unknown" };

@@ -67,8 +67,8 @@ export function storedShare(storedBytes: number, quotaBytes: number, getRoom: (l
 }
 
 /** Returns the memory that a session or a lease needs for its client. */
-export const sizeOfPrincipal = ({ caller, keyIds }: Principal): number =>
-  keyIds.reduce((sum, id) => sum + sizeOfText(id), caller === null ? 0 : sizeOfText(caller));
+export const sizeOfPrincipal = ({ caller, secretIds }: Principal): number =>
+  secretIds.reduce((sum, id) => sum + sizeOfText(id), caller === null ? 0 : sizeOfText(caller));
 
 /** Stores the outcome of the next command, in case the client retries it. */
 export function storeOutcome(session: Session, outcome: Outcome): void {

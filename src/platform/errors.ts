@@ -57,12 +57,13 @@ export const ERROR_CODES = {
   NAME_TAKEN: "Another node with this name is already a member, with its own data.",
   STALE_CLAIM: "A claim to lead was rejected: there is a newer term, or another leader in this term.",
   // If `details.isFinal` of one of these three is false, the same client may be accepted later.
-  KEY_REQUIRED:
-    "The cluster requires a key: set CONCLAVE_KEY, or the option `key`. `conclave key --client` creates one.",
-  WRONG_KEY: "The key belongs to another cluster, or the other process could not prove that it has the cluster's key.",
-  KEY_EXPIRED: "The key or token has expired, or was revoked.",
+  SECRET_REQUIRED:
+    "The cluster requires a secret: set CONCLAVE_SECRET, or the option `secret`. `conclave secret --client` creates one.",
+  WRONG_SECRET:
+    "The secret belongs to another cluster, or the other process could not prove that it has the cluster's secret.",
+  SECRET_EXPIRED: "The secret or token has expired, or was revoked.",
   // Errors that stop a process, or prevent its start.
-  KEY_INVALID: "A key is incomplete or was changed. `conclave key` creates one.",
+  SECRET_INVALID: "A secret is incomplete or was changed. `conclave secret` creates one.",
   CONFIG_INVALID: "The configuration is invalid. The message names the file, the setting and the remedy.",
   ADDRESS_IN_USE: "Another process or node uses the address, or can: workers of a Node.js cluster share their ports.",
   LISTEN_FAILED: "The process can't listen on its address. The message has the reason and the remedy.",

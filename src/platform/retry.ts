@@ -65,10 +65,10 @@ const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
   FORBIDDEN: FINAL,
   NAME_TAKEN: FINAL,
   STALE_CLAIM: FINAL,
-  KEY_REQUIRED: FINAL,
-  WRONG_KEY: FINAL,
-  KEY_EXPIRED: FINAL,
-  KEY_INVALID: FINAL,
+  SECRET_REQUIRED: FINAL,
+  WRONG_SECRET: FINAL,
+  SECRET_EXPIRED: FINAL,
+  SECRET_INVALID: FINAL,
 
   CLOSED: FINAL_HERE,
   ANSWER_TOO_LARGE: FINAL_HERE,
@@ -97,7 +97,7 @@ const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
 function failureOf(error: unknown): Failure {
   if (!(error instanceof ConclaveError)) return FINAL;
   const { isSent, isFinal } = error.details;
-  // A key that is rejected now may be accepted later.
+  // A secret that is rejected now may be accepted later.
   if (isFinal === false) return NOT_DONE_HERE;
   // Without an answer, the outcome depends on whether the message has left this process.
   if (typeof isSent === "boolean" && error.code !== "ABORTED") return isSent ? UNKNOWN : NOT_DONE_HERE;

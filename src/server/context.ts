@@ -71,8 +71,8 @@ export interface NodeResources {
   readonly onEvent: (event: NodeEvent) => void;
   readonly onTurn?: (() => void) | undefined;
   readonly recorder: Recorder;
-  /** Closes the links of clients whose key is one of these, and accepts no new ones. */
-  readonly rejectKeys: (ids: ReadonlySet<string>) => void;
+  /** Closes the links of clients whose secret is one of these, and accepts no new ones. */
+  readonly rejectSecrets: (ids: ReadonlySet<string>) => void;
 }
 
 export interface DiscoveryResources extends DiscoveryOptions, Pick<NodeOptions, "claim"> {

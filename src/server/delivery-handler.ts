@@ -23,7 +23,7 @@ export interface WakeUp {
 export type NodeDelivery = Delivery<NodeMessage, NodeAnswer, WakeUp>;
 
 const isAdminRequest = (type: NodeMessage["type"]): boolean =>
-  ["change", "transfer", "revoke-key", "suspend-machine", "take-snapshot", "start-cluster"].includes(type);
+  ["change", "transfer", "revoke-secret", "suspend-machine", "take-snapshot", "start-cluster"].includes(type);
 
 const mixedShapes = (): ConclaveError =>
   new ConclaveError(
@@ -33,8 +33,8 @@ const mixedShapes = (): ConclaveError =>
 
 const NO_MEMBERS = "A cluster with the option `storage` has no members to change. Start or stop replicas instead.";
 
-/** Replicas keep the ids of revoked keys in memory. */
-const MAX_REVOKED_KEYS = 10_000;
+/** Replicas keep the ids of revoked secrets in memory. */
+const MAX_REVOKED_SECRETS = 10_000;
 
 export class DeliveryHandler {
   readonly #context: NodeContext;
@@ -212,7 +212,13 @@ export class DeliveryHandler {
     const { type } = message;
     if (!isAdminRequest(type)) return;
     const request = type as AdminEvent["request"];
-    this.#context.onEvent({ type: "admin-request", request, peer: hello.name, key: nameOf(identity), remoteAddress });
+    this.#context.onEvent({
+      type: "admin-request",
+      request,
+      peer: hello.name,
+      secret: nameOf(identity),
+      remoteAddress,
+    });
   }
 
   /** @throws ConclaveError if the request is rejected; RangeError if it cannot be decoded */
@@ -242,7 +248,7 @@ export class DeliveryHandler {
         polls.add(message, peer, answer);
         return;
       case "subscribe": {
-        // The explanation is for operators, and not for users with limited keys.
+        // The explanation is for operators, and not for users with limited secrets.
         const reason = peer?.account == null ? this.#parts.leaderWait.explain() : null;
         answer.ok({ type: "leader", view: announcer.subscribe(peer, name), ...(reason !== null && { reason }) });
         return;
@@ -287,16 +293,16 @@ export class DeliveryHandler {
         admission.checkCommand(peer);
         proposals.propose({ type: "compare" }, answer, peer);
         return;
-      case "revoke-key":
+      case "revoke-secret":
         admission.checkCommand(peer);
-        if (this.#context.replica.revokedKeys.has(message.id)) {
+        if (this.#context.replica.revokedSecrets.has(message.id)) {
           answer.ok({ type: "done" });
           return;
         }
-        if (this.#context.replica.revokedKeys.size >= MAX_REVOKED_KEYS) {
-          throw new ConclaveError("BUSY", "Too many keys were revoked. Replace the key of the cluster instead.");
+        if (this.#context.replica.revokedSecrets.size >= MAX_REVOKED_SECRETS) {
+          throw new ConclaveError("BUSY", "Too many secrets were revoked. Replace the secret of the cluster instead.");
         }
-        proposals.propose({ type: "revoke-key", id: message.id }, answer, peer);
+        proposals.propose({ type: "revoke-secret", id: message.id }, answer, peer);
         return;
       case "suspend-machine":
         admission.checkCommand(peer);

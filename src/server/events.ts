@@ -31,10 +31,10 @@ export type MembershipEvent =
 export interface AdminEvent {
   readonly type: "admin-request";
   /** `change`: of the members. `take-snapshot`: for a backup. */
-  readonly request: "change" | "transfer" | "revoke-key" | "suspend-machine" | "take-snapshot" | "start-cluster";
+  readonly request: "change" | "transfer" | "revoke-secret" | "suspend-machine" | "take-snapshot" | "start-cluster";
   readonly peer: string;
-  /** The subject or id of the key. */
-  readonly key: string;
+  /** The subject or id of the secret. */
+  readonly secret: string;
   readonly remoteAddress: string | null;
 }
 

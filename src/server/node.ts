@@ -30,7 +30,7 @@ import { Peers } from "./membership/peers.ts";
 import { getMetrics, type Measured } from "./monitoring/metrics.ts";
 import { getRecording, httpUrlOf } from "./monitoring/recording.ts";
 import { createParts, type NodeParts } from "./parts.ts";
-import { addRevokedKey, toEntry } from "./recovery.ts";
+import { addRevokedSecret, toEntry } from "./recovery.ts";
 import { stateDiverged } from "./requests/admission.ts";
 import { VERSION } from "./version.ts";
 
@@ -42,8 +42,8 @@ export class NodeActor {
   readonly #maintenance: Maintenance;
   readonly #onFatal: (error: ConclaveError) => void;
   readonly #tickAlarm: Alarm;
-  /** The keys that new entries of the log revoke, see `#rejectRevokedKeys`. */
-  readonly #revokedKeys = new Set<string>();
+  /** The secrets that new entries of the log revoke, see `#rejectRevokedSecrets`. */
+  readonly #revokedSecrets = new Set<string>();
   /** The inputs for the next step. */
   #inputs: RaftInput[] = [];
   /** A turn was requested, or is collecting inputs. Then no other one has to be requested. */
@@ -256,7 +256,7 @@ export class NodeActor {
     const { outbox, proposals, reads, membershipChanges, transfers, applier, snapshots, announcer } = this.#parts;
     // The write has to start first, because the core already counts it as started.
     if (effects.persist !== null) this.#persist(effects.persist);
-    this.#rejectRevokedKeys();
+    this.#rejectRevokedSecrets();
     for (const event of effects.events) onEvent(event);
 
     proposals.handleOutcomes(effects.proposals);
@@ -316,7 +316,7 @@ export class NodeActor {
     admission.addWrite(seq, entries);
     leaderClocks.handleEntries(entries);
     this.#parts.outcomeCheck.handleEntries(entries);
-    for (const entry of entries) addRevokedKey(this.#revokedKeys, entry);
+    for (const entry of entries) addRevokedSecret(this.#revokedSecrets, entry);
     wal.append({ reset, entries, state: hardState }).then(
       () => {
         if (this.#stopped) return;
@@ -330,13 +330,13 @@ export class NodeActor {
   }
 
   /**
-   * A follower rejects a key as soon as its log has the revocation: it may be elected, and accept commands, before it applies
-   * that entry. The leader waits until it has applied it, so that a client that revokes its own key gets the answer.
+   * A follower rejects a secret as soon as its log has the revocation: it may be elected, and accept commands, before it applies
+   * that entry. The leader waits until it has applied it, so that a client that revokes its own secret gets the answer.
    */
-  #rejectRevokedKeys(): void {
-    if (this.#revokedKeys.size === 0 || this.isLeader) return;
-    this.#context.rejectKeys(this.#revokedKeys);
-    this.#revokedKeys.clear();
+  #rejectRevokedSecrets(): void {
+    if (this.#revokedSecrets.size === 0 || this.isLeader) return;
+    this.#context.rejectSecrets(this.#revokedSecrets);
+    this.#revokedSecrets.clear();
   }
 
   /** Applies committed entries. A follower that writes does so in the next turn, because the cluster waits for its disk. */
@@ -369,7 +369,7 @@ export class NodeActor {
     if (applied?.type === "sessions-expired" && applied.count > 0) {
       this.#context.onEvent({ type: "sessions-expired", count: applied.count });
     }
-    if (applied?.type === "key-revoked") this.#context.rejectKeys(this.#context.replica.revokedKeys);
+    if (applied?.type === "secret-revoked") this.#context.rejectSecrets(this.#context.replica.revokedSecrets);
     if (applied?.type === "protocol-activated") this.#context.onEvent(applied);
     if (applied?.type === "machine-switched") {
       if (applied.hasEffect) machineActivation.handleSwitched(applied.entry.name);

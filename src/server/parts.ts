@@ -58,7 +58,7 @@ export function createParts(context: NodeContext) {
   const applier = new Applier(context);
   // The only dependencies on later parts: a restored snapshot replaces the state that they know.
   const snapshots = new Snapshots(context, applier, (index) => {
-    context.rejectKeys(replica.revokedKeys);
+    context.rejectSecrets(replica.revokedSecrets);
     if (replica.missing !== null) return stateRepair.handleMissing(index);
     stateCheck.handleRestored(index);
     machineRollback.update();

@@ -18,7 +18,7 @@ import {
   term,
 } from "../raft/index.ts";
 import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry } from "../storage/index.ts";
-import { revokedKeyOf } from "../transport/protocol/entry.ts";
+import { revokedSecretOf } from "../transport/protocol/entry.ts";
 import { OutcomeRecords } from "./outcome-records.ts";
 
 /** @throws RangeError if the kind is unknown */
@@ -27,9 +27,9 @@ export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry):
   return { index: logIndex(index), term: term(entryTerm), kind, payload };
 }
 
-/** Adds the id of the key that the entry revokes, if it does. */
-export function addRevokedKey(ids: Set<string>, { kind, payload }: Entry): void {
-  const id = kind === EntryKind.command ? revokedKeyOf(payload) : null;
+/** Adds the id of the secret that the entry revokes, if it does. */
+export function addRevokedSecret(ids: Set<string>, { kind, payload }: Entry): void {
+  const id = kind === EntryKind.command ? revokedSecretOf(payload) : null;
   if (id !== null) ids.add(id);
 }
 
@@ -57,8 +57,8 @@ const toPosition = (index: number, positionTerm: number): Position => ({
  * written a received snapshot, and before it reset the log. Then the entries of the log are dropped.
  */
 export class Recovery implements LogHandler {
-  /** The keys that entries after the snapshot revoke, committed or not. */
-  readonly revokedKeys = new Set<string>();
+  /** The secrets that entries after the snapshot revoke, committed or not. */
+  readonly revokedSecrets = new Set<string>();
   readonly records = new OutcomeRecords();
   readonly #snapshot: Snapshot;
   readonly #log: Log;
@@ -99,7 +99,7 @@ export class Recovery implements LogHandler {
     while ((this.#configurations.at(-1)?.index ?? 0) >= entry.index) this.#configurations.pop();
     this.#log.append(entry);
     this.#log.evict(this.#log.lastIndex, this.#maxCacheBytes);
-    addRevokedKey(this.revokedKeys, entry);
+    addRevokedSecret(this.revokedSecrets, entry);
     this.records.add(entry);
     if (entry.kind === EntryKind.configuration) {
       this.#configurations.push({ index: entry.index, configuration: decodeConfiguration(entry.payload) });

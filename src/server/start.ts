@@ -402,9 +402,9 @@ async function startActor(
     onEvent,
     onTurn: options.onTurn,
     recorder,
-    rejectKeys: (ids: ReadonlySet<string>) => system.rejectKeys(ids),
+    rejectSecrets: (ids: ReadonlySet<string>) => system.rejectSecrets(ids),
   };
-  system.rejectKeys(new Set([...replica.revokedKeys, ...recovery.revokedKeys]));
+  system.rejectSecrets(new Set([...replica.revokedSecrets, ...recovery.revokedSecrets]));
   const protocol = nodeProtocolWith((target) => replica.scopesOf(target));
   system.spawn(NODE_ACTOR, protocol, (context) => {
     holder.node = new NodeActor(context, resources, onFatal);

@@ -10,7 +10,7 @@ import { addSharedTests, EMBEDDED } from "./suite.ts";
 const test = suite("backends: embedded nodes");
 
 async function open({ key, ...setup }: Setup): Promise<Store> {
-  if (key !== undefined) return openWithKey(key);
+  if (key !== undefined) return openWithSecret(key);
   const cluster = await testCluster(setup);
   return {
     clients: [await cluster.connect(), await cluster.connect(), await cluster.connect()],
@@ -22,12 +22,12 @@ async function open({ key, ...setup }: Setup): Promise<Store> {
 }
 
 /** A test cluster has no keys. */
-async function openWithKey(key: string): Promise<Store> {
+async function openWithSecret(key: string): Promise<Store> {
   const peers = Object.fromEntries((await choosePorts(3)).map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
-  const nodes = await Promise.all(Object.keys(peers).map((id) => join({ id, peers, dataDir: "/data", keys: [key] })));
+  const nodes = await Promise.all(Object.keys(peers).map((id) => join({ id, peers, dataDir: "/data", secret: [key] })));
   const opened: { close(): Promise<void> }[] = [];
   const connectWith = async (key: string) => {
-    const client = await connect({ nodes: Object.values(peers), key });
+    const client = await connect({ nodes: Object.values(peers), secret: key });
     opened.push(client);
     return client;
   };

@@ -9,7 +9,7 @@ export type Clients = readonly [Client, Client, Client];
 /** The options of all processes of a store. */
 export interface Setup extends Pick<JoinOptions, "machines" | "actors"> {
   readonly machine?: () => StateMachine;
-  /** The key of the cluster, which all three clients have. */
+  /** The secret of the cluster, which all three clients have. */
   readonly key?: string;
   /** The path of a backup, from which the store starts. */
   readonly restore?: string;

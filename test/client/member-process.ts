@@ -12,12 +12,12 @@ export interface MemberProcess {
 }
 
 /** Resolves when the process has joined. */
-export async function startMember(url: string, key: string): Promise<MemberProcess> {
+export async function startMember(url: string, secret: string): Promise<MemberProcess> {
   const file = path.join(import.meta.dirname, "member-program.ts");
   const args = "Deno" in globalThis ? ["run", "--allow-all", file] : [file];
   const child = spawn(process.execPath, [...args, url], {
     stdio: ["ignore", "pipe", "inherit"],
-    env: { ...process.env, CONCLAVE_KEY: key },
+    env: { ...process.env, CONCLAVE_SECRET: secret },
   });
   const lines = new Events<string>();
   createInterface({ input: child.stdout }).on("line", (line) => lines.add(line));

@@ -6,8 +6,8 @@ import type { Client, Presence, PresenceOptions } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import type { Clock } from "../../src/platform/runtime/environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
-import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events } from "../support/network.ts";
+import { secretFor, withSecureCluster } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { startMember } from "./member-process.ts";
@@ -99,7 +99,7 @@ test("a member that leaves while it joins a new leader leaves again, even if the
 });
 
 test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     let isKilled = false;
     // After the kill, no timeout of the node expires.
     const setTimer: Clock["setTimer"] = (delayMs, fire) =>
@@ -109,7 +109,7 @@ test.real("a member whose process is killed disappears at once, and so do its su
     const { changes } = await record(client);
     const { child } = await startMember(
       cluster.peers["n1"] ?? "",
-      keyFor({ right: "write", allow: { topics: ["rooms/"] } }),
+      secretFor({ right: "write", allow: { topics: ["rooms/"] } }),
     );
     assert.is(await client.publish("rooms/7", "hello"), 1);
     isKilled = child.kill("SIGKILL");
@@ -119,9 +119,9 @@ test.real("a member whose process is killed disappears at once, and so do its su
 );
 
 test("a key with the right to read can watch the members, and not join them", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
-    const reader = await cluster.connect({ key: keyFor({ right: "read", allow: { topics: ["rooms/"] } }) });
+    const reader = await cluster.connect({ secret: secretFor({ right: "read", allow: { topics: ["rooms/"] } }) });
     assert.equal((await record(reader)).presence.members, []);
     assert.is(await codeOf(reader.presence("rooms/7", { value: "ann" })), "FORBIDDEN");
     assert.is(await codeOf(reader.presence("news")), "FORBIDDEN");

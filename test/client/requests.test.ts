@@ -59,7 +59,7 @@ test("a revocation without an answer ends with UNKNOWN_OUTCOME, and a request fo
     const { cluster } = await client();
     n1.otherScript = [silent];
     n1.membersScript = [silent];
-    const calls = [cluster.revokeKey("k", { timeoutMs: 500 }), cluster.members({ timeoutMs: 500 })];
+    const calls = [cluster.revokeSecret("k", { timeoutMs: 500 }), cluster.members({ timeoutMs: 500 })];
     assert.equal(await Promise.all(calls.map(codeOf)), ["UNKNOWN_OUTCOME", "TIMEOUT"]);
   }));
 

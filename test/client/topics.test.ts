@@ -4,9 +4,9 @@ import * as assert from "uvu/assert";
 import type { Client, SubscribeOptions } from "../../src/client.ts";
 import { defineMachine } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
-import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
+import { secretFor, withSecureCluster } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { withFakes } from "./fakes.ts";
 import { startMember } from "./member-process.ts";
@@ -151,10 +151,10 @@ test("if a leader does not answer a subscriber, the next leader does, although t
   }));
 
 test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and learns of it when it reads again", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
     const { received } = await record(client, "rooms/7");
-    const { child, lines } = await startMember(cluster.peers["n1"] ?? "", keyFor({ right: "write" }));
+    const { child, lines } = await startMember(cluster.peers["n1"] ?? "", secretFor({ right: "write" }));
     try {
       process.kill(child.pid ?? 0, "SIGSTOP"); // After `child.kill`, Deno would consider the child dead.
       const data = new Uint8Array(2 ** 18);
@@ -177,17 +177,19 @@ test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and lea
 test.real(
   "a key needs the right to publish or to subscribe, for this topic, and loses its subscriptions when it is revoked",
   () =>
-    withKeyedCluster(1, async (cluster) => {
+    withSecureCluster(1, async (cluster) => {
       const { client } = await cluster.start("n1");
-      const reader = await cluster.connect({ key: keyFor({ right: "read", id: "r1", allow: { topics: ["rooms/"] } }) });
+      const reader = await cluster.connect({
+        secret: secretFor({ right: "read", id: "r1", allow: { topics: ["rooms/"] } }),
+      });
       const { received } = await record(reader, "rooms/7");
       assert.is(await codeOf(reader.subscribe("news", () => {})), "FORBIDDEN");
       assert.is(await codeOf(reader.publish("rooms/7", 1)), "FORBIDDEN");
-      const writer = await cluster.connect({ key: keyFor({ right: "write", allow: { topics: ["rooms/"] } }) });
+      const writer = await cluster.connect({ secret: secretFor({ right: "write", allow: { topics: ["rooms/"] } }) });
       assert.is(await codeOf(writer.publish("news", 1)), "FORBIDDEN");
       assert.is(await writer.publish("rooms/7", "hello"), 1);
       assert.equal(await received.first(1), ["hello"]);
-      await client.cluster.revokeKey("r1");
+      await client.cluster.revokeSecret("r1");
       await eventually("the end of the subscription", async () => (await writer.publish("rooms/7", "secret")) === 0);
       assert.equal(received.all, ["hello"]);
     }),

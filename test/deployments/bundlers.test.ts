@@ -10,7 +10,7 @@ import { installProject, removeAll, run } from "./project.ts";
 
 /** Uses sockets with TLS, and the parts that are loaded late or are not JavaScript. */
 const PROGRAM = `
-import { ConclaveError, connect, createKey, join, defineMachine, Rejection } from "conclave";
+import { ConclaveError, connect, createSecret, join, defineMachine, Rejection } from "conclave";
 
 const shop = defineMachine({
   name: "shop",
@@ -25,9 +25,9 @@ async function main() {
   const page = await (await fetch(url.replace("ws:", "http:") + "/ui")).text();
   await plain.close();
 
-  const key = createKey();
-  const node = await join({ id: "a", peers: { a: secureUrl }, dataDir: "secure", keys: [key], machines: [shop] });
-  const client = await connect({ nodes: [secureUrl], key });
+  const secret = createSecret();
+  const node = await join({ id: "a", peers: { a: secureUrl }, dataDir: "secure", secret, machines: [shop] });
+  const client = await connect({ nodes: [secureUrl], secret });
   await client.put("large", "x".repeat(100_000));
   await client.queue("reports").schedule("daily", {}, { cron: "0 2 * * *" });
   console.log(JSON.stringify({

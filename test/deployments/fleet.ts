@@ -6,7 +6,7 @@ import * as path from "node:path";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { type Client, ConclaveError, type ConnectOptions, connect, createKey } from "../../src/index.ts";
+import { type Client, ConclaveError, type ConnectOptions, connect, createSecret } from "../../src/index.ts";
 import { type Command, type Running, untilMembers } from "../end-to-end/cluster.ts";
 import { isReady } from "../hosts/cluster.ts";
 import { Host } from "../hosts/hosts.ts";
@@ -71,7 +71,7 @@ export class Fleet {
   /** The replicas that get calls. */
   readonly serving = new Set<Replica>();
   readonly #project: string;
-  readonly #key = createKey();
+  readonly #secret = createSecret();
   readonly #connected: Client[] = [];
   #clients = 0;
 
@@ -94,7 +94,7 @@ export class Fleet {
   launch(command: Command, place: Partial<Pick<Replica, "host" | "cwd">> = {}): Replica {
     const { host = new Host(`app-${this.replicas.length + 1}`), cwd = mkdtempSync(path.join(this.#project, "disk-")) } =
       place;
-    const running = host.run(command, { CONCLAVE_KEY: this.#key, NODE_ENV: "production", NO_COLOR: "1" }, cwd);
+    const running = host.run(command, { CONCLAVE_SECRET: this.#secret, NODE_ENV: "production", NO_COLOR: "1" }, cwd);
     afterTest(() => void running.kill("SIGKILL"));
     const replica = { host, cwd, running, calls: new Set<Promise<unknown>>() };
     this.replicas.push(replica);
@@ -137,12 +137,12 @@ export class Fleet {
   /** Runs `conclave` on a host that is not a replica. */
   async conclave(args: readonly string[]): Promise<{ code: number | null; text: string }> {
     const command: Command = [process.execPath, [binOf(this.#project, "conclave"), ...args]];
-    const running = new Host("operator").run(command, { CONCLAVE_KEY: this.#key, NO_COLOR: "1" }, this.#project);
+    const running = new Host("operator").run(command, { CONCLAVE_SECRET: this.#secret, NO_COLOR: "1" }, this.#project);
     return { ...(await running.exited), text: running.output + running.errors };
   }
 
   async connect(options: Partial<ConnectOptions> = {}): Promise<Client> {
-    const client = await connect({ nodes: ["ws://app.internal:7101"], key: this.#key, ...options });
+    const client = await connect({ nodes: ["ws://app.internal:7101"], secret: this.#secret, ...options });
     this.#connected.push(client);
     return client;
   }

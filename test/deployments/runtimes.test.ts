@@ -3,7 +3,7 @@
 import { mkdirSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { createKey } from "../../src/index.ts";
+import { createSecret } from "../../src/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import type { Running } from "../end-to-end/cluster.ts";
 import { hasTerminal } from "../end-to-end/terminal.ts";
@@ -98,13 +98,13 @@ test.slow("each permission in the guide is needed, and the error without it name
         folder,
       );
       await running.exited;
-      const expected = new RegExp(`^(PERMISSION_DENIED|KEY_INVALID) .*Run it with .*${flag.split("=")[0]}`);
+      const expected = new RegExp(`^(PERMISSION_DENIED|SECRET_INVALID) .*Run it with .*${flag.split("=")[0]}`);
       assert.match(running.output + running.errors, expected);
     }
   }
 });
 
-test.slow("nodes with peers and a key, and their client, run with the permissions in the guide", async () => {
+test.slow("nodes with peers and a secret, and their client, run with the permissions in the guide", async () => {
   const folder = await createFolder("peers");
   const ports = await freePorts(2);
   const [a, b] = ports.map((port) => `ws://127.0.0.1:${port}`);
@@ -118,7 +118,7 @@ test.slow("nodes with peers and a key, and their client, run with the permission
       await client.queue("reports").schedule("daily", {}, { cron: "0 2 * * *" });
       console.log(String(await client.counter("visits").add()));`,
   });
-  const env = { CONCLAVE_KEY: createKey() };
+  const env = { CONCLAVE_SECRET: createSecret() };
   const hosts = `--allow-net=${ports.map((port) => `127.0.0.1:${port}`)}`;
   for (const count of [1, 2]) {
     const nodes = await Promise.all(["a", "b"].map((id) => ready(start(DENO, [...PEERS, id], folder, env))));

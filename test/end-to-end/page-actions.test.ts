@@ -2,8 +2,8 @@
 
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
-import { createKey, type Grant } from "../../src/index.ts";
-import { deriveKey, parseKey } from "../../src/platform/security/key.ts";
+import { createSecret, type Grant } from "../../src/index.ts";
+import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import type { PageAction } from "../../src/transport/protocol/live-data.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
@@ -44,19 +44,19 @@ async function act(url: string, action: PageAction): Promise<string> {
 
 const heading = (page: Page, name: RegExp | string) => page.getByRole("heading", { level: 1, name }).waitFor();
 
-/** Runs a cluster with a key. This process, and those that it starts, have it. */
-async function withKeyedCluster(body: (cluster: Cluster, keyFor: (grant: Grant) => string) => Promise<void>) {
-  const key = createKey();
-  process.env["CONCLAVE_KEY"] = key;
+/** Runs a cluster with a secret. This process, and those that it starts, have it. */
+async function withSecureCluster(body: (cluster: Cluster, secretFor: (grant: Grant) => string) => Promise<void>) {
+  const secret = createSecret();
+  process.env["CONCLAVE_SECRET"] = secret;
   try {
-    await withCluster(3, (cluster) => body(cluster, (grant) => deriveKey(parseKey(key), grant)));
+    await withCluster(3, (cluster) => body(cluster, (grant) => deriveSecret(parseSecret(secret), grant)));
   } finally {
-    delete process.env["CONCLAVE_KEY"];
+    delete process.env["CONCLAVE_SECRET"];
   }
 }
 
 inBrowser("the page shows changed keys and held locks, and removes a member after a question", (browser) =>
-  withKeyedCluster(async (cluster) => {
+  withSecureCluster(async (cluster) => {
     const client = await cluster.client();
     await client.put("orders/1", "open");
     const lock = await client.lock("invoices");
@@ -96,17 +96,17 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
   }),
 );
 
-inBrowser("a visitor with a limited key sees only the data that it allows, and can't act", (browser) =>
-  withKeyedCluster(async (cluster, keyFor) => {
+inBrowser("a visitor with a limited secret sees only the data that it allows, and can't act", (browser) =>
+  withSecureCluster(async (cluster, secretFor) => {
     const client = await cluster.client();
     await client.put("public/1", "shown");
     await client.put("secret/1", "hidden");
-    const key = keyFor({ right: "read", allow: { keys: ["public/"] } });
-    await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_KEY: key }, async (url) => {
+    const secret = secretFor({ right: "read", allow: { keys: ["public/"] } });
+    await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
       const page = await browser.newPage();
       await page.goto(`${url}#data`);
       await page.getByRole("row", { name: "public/1 shown" }).waitFor();
-      await page.getByText("The key does not allow to list them.").first().waitFor();
+      await page.getByText("The secret does not allow to list them.").first().waitFor();
       assert.is(await page.getByText("secret/1").count(), 0);
       await heading(page, "This page shows only data.");
       assert.is(await page.getByRole("link", { name: "Members" }).count(), 0);
@@ -117,36 +117,38 @@ inBrowser("a visitor with a limited key sees only the data that it allows, and c
   }),
 );
 
-inBrowser("an operator whose key manages only queues finds, retries and removes jobs, and pauses a queue", (browser) =>
-  withKeyedCluster(async (cluster, keyFor) => {
-    const mails = (await cluster.client()).queue("--mails/a@b");
-    for (const id of ["<i>1</i>", "2"]) {
-      await mails.push({ to: id }, { id, attempts: 1 });
-      await (await mails.take()).nack({ reason: "no mailbox" });
-    }
-    const key = keyFor({ right: "write", allow: { queues: { manage: [""] } } });
-    await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_KEY: key }, async (url) => {
-      const page = await browser.newPage();
-      const press = async (name: string, answer: string): Promise<void> => {
-        await page.locator("#tables").getByRole("button", { name, exact: true }).first().click();
-        await page.getByRole("dialog").getByRole("button", { name }).click();
-        await page.getByText(answer).waitFor();
-      };
-      await page.goto(`${url}#queues`);
-      await page.getByRole("link", { name: "--mails/a@b" }).click();
-      await page.getByLabel("Id or name of a job").fill("2");
-      await page.keyboard.press("Enter");
-      await page.getByRole("link", { name: "<i>1</i>" }).waitFor({ state: "detached" });
-      await press("Retry", "retried job 2");
-      await press("Pause", "paused --mails/a@b");
-      await page.goBack();
-      await page.getByRole("link", { name: "<i>1</i>" }).click();
-      await page.getByRole("row", { name: /^reason no mailbox/i }).waitFor();
-      await press("Remove", "removed job <i>1</i>");
-      const { waiting, failed } = await mails.getJobCounts();
-      assert.equal([waiting, failed, (await mails.status()).isPaused], [1, 0, true]);
-    });
-  }),
+inBrowser(
+  "an operator whose secret manages only queues finds, retries and removes jobs, and pauses a queue",
+  (browser) =>
+    withSecureCluster(async (cluster, secretFor) => {
+      const mails = (await cluster.client()).queue("--mails/a@b");
+      for (const id of ["<i>1</i>", "2"]) {
+        await mails.push({ to: id }, { id, attempts: 1 });
+        await (await mails.take()).nack({ reason: "no mailbox" });
+      }
+      const secret = secretFor({ right: "write", allow: { queues: { manage: [""] } } });
+      await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
+        const page = await browser.newPage();
+        const press = async (name: string, answer: string): Promise<void> => {
+          await page.locator("#tables").getByRole("button", { name, exact: true }).first().click();
+          await page.getByRole("dialog").getByRole("button", { name }).click();
+          await page.getByText(answer).waitFor();
+        };
+        await page.goto(`${url}#queues`);
+        await page.getByRole("link", { name: "--mails/a@b" }).click();
+        await page.getByLabel("Id or name of a job").fill("2");
+        await page.keyboard.press("Enter");
+        await page.getByRole("link", { name: "<i>1</i>" }).waitFor({ state: "detached" });
+        await press("Retry", "retried job 2");
+        await press("Pause", "paused --mails/a@b");
+        await page.goBack();
+        await page.getByRole("link", { name: "<i>1</i>" }).click();
+        await page.getByRole("row", { name: /^reason no mailbox/i }).waitFor();
+        await press("Remove", "removed job <i>1</i>");
+        const { waiting, failed } = await mails.getJobCounts();
+        assert.equal([waiting, failed, (await mails.status()).isPaused], [1, 0, true]);
+      });
+    }),
 );
 
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {

@@ -7,7 +7,7 @@ import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { connect, createKey, defineActor } from "../../src/index.ts";
+import { connect, createSecret, defineActor } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
@@ -236,9 +236,9 @@ async function chat(browser: Browser): Promise<void> {
   const folder = await builtExamples();
   const [port = 0] = await freePorts(1);
   const origin = `http://127.0.0.1:${port}`;
-  const key = createKey();
+  const secret = createSecret();
   await withExamples(async (run) => {
-    const server = run("chat/server.mjs", [], { PORT: String(port), CONCLAVE_KEY: key });
+    const server = run("chat/server.mjs", [], { PORT: String(port), CONCLAVE_SECRET: secret });
     await server.text(/http:/);
     const signUp = async (name: string): Promise<Page> => {
       const page = await browser.newPage(); // Each has its own cookies.
@@ -294,7 +294,7 @@ async function chat(browser: Browser): Promise<void> {
     };
     for (const [code, outcome] of Object.entries(outcomes)) assert.is(await attempt(code), outcome, code);
     assert.equal(await readMessages(eve, 1), ["eve: hi"]);
-    assert.equal(await listRooms(port, key), ["ann:plans", "lobby"]);
+    assert.equal(await listRooms(port, secret), ["ann:plans", "lobby"]);
 
     const markup = '<img src="x" onerror="document.body.remove()">';
     await submit(bob, "say", markup);
@@ -308,14 +308,14 @@ async function chat(browser: Browser): Promise<void> {
 const CHAT_CONSOLE = `(async () => {
   const { connect } = await import("/conclave.js");
   const { token } = await (await fetch("/token", { method: "POST" })).json();
-  globalThis.client = await connect({ nodes: ["ws://" + location.host + "/cluster"], key: token });
+  globalThis.client = await connect({ nodes: ["ws://" + location.host + "/cluster"], accessToken: token });
   globalThis.room = (id) => client.actor({ name: "room", methods: { say: 0, history: 0, invite: 0 } }, id);
   const methods = { read: 0, create: 0, accept: 0, addInvitation: 0 };
   globalThis.user = (id) => client.actor({ name: "user", methods }, id);
 })()`;
 
-async function listRooms(port: number, key: string): Promise<string[]> {
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
+async function listRooms(port: number, secret: string): Promise<string[]> {
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], secret });
   const ids: string[] = [];
   for await (const id of client.actors.list(defineActor({ name: "room", state: () => ({}), methods: {} })))
     ids.push(id);
@@ -344,7 +344,7 @@ async function readMessages(page: Page, count: number): Promise<string[]> {
 async function editDocument(browser: Browser): Promise<void> {
   const folder = await builtExamples();
   const port = await consecutivePorts(3);
-  const env = { PORT: String(port), CONCLAVE_KEY: createKey() };
+  const env = { PORT: String(port), CONCLAVE_SECRET: createSecret() };
   await withExamples(async (run) => {
     const [a, b, c] = ["a", "b", "c"].map((id) => run("document.mjs", [id], env));
     for (const server of [a, b, c]) await server?.text(/http:/);
@@ -394,8 +394,8 @@ async function readEdits(
   const nothing = { start: 0, end: 0, insert: "" };
   const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
   const document = defineActor({ name: "document", state: () => ({}), methods: { edit } });
-  const key = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
+  const accessToken = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], accessToken });
   return (await client.actor(document, id).edit(0, nothing)).edits;
 }
 

@@ -1,10 +1,10 @@
-/** Clusters as they run in Kubernetes: a host for each node, names in place of addresses, and a key. */
+/** Clusters as they run in Kubernetes: a host for each node, names in place of addresses, and a secret. */
 
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import * as https from "node:https";
 import * as os from "node:os";
 import * as path from "node:path";
-import { type Client, connect, createKey } from "../../src/index.ts";
+import { type Client, connect, createSecret } from "../../src/index.ts";
 import { JSON_LOG, type Running, SHORT_TIMEOUTS, scriptCommand } from "../end-to-end/cluster.ts";
 import { Host } from "./hosts.ts";
 
@@ -21,7 +21,7 @@ export class HostCluster {
   readonly #hosts = new Map<string, Host>();
   readonly #folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
   readonly #configFile = path.join(this.#folder, "cluster.config.json");
-  readonly #key = createKey();
+  readonly #secret = createSecret();
   readonly #clients: Client[] = [];
 
   /** Configures the nodes n1, n2 and so on, but starts nothing. */
@@ -64,7 +64,7 @@ export class HostCluster {
   #run(command: string, id: string, args: readonly string[] = []): Running {
     const [runtime, script] = scriptCommand("conclave.ts");
     const options = ["--id", id, "--config", this.#configFile, "--data-dir", path.join(this.#folder, "data")];
-    return this.host(id).run([runtime, [...script, command, ...options, ...args]], { CONCLAVE_KEY: this.#key });
+    return this.host(id).run([runtime, [...script, command, ...options, ...args]], { CONCLAVE_SECRET: this.#secret });
   }
 
   /** Stops a node as Kubernetes does. @returns its exit code; null if it was killed */
@@ -85,7 +85,7 @@ export class HostCluster {
 
   /** Connects to the first nodes of the cluster, with the default options of users. */
   async client(): Promise<Client> {
-    const client = await connect({ nodes: this.ids.map(urlOf), key: this.#key });
+    const client = await connect({ nodes: this.ids.map(urlOf), secret: this.#secret });
     this.#clients.push(client);
     return client;
   }

@@ -67,8 +67,8 @@ function joinSeparately(dataDir: string, options: OneHostOptions = {}): Promise<
 
 /** Joins as a module does each time it is loaded. */
 function load(dataDir: string, options: OneHostOptions = {}): Promise<ClusterNode> {
-  const key = Symbol.for("conclave.oneHost");
-  if (Reflect.get(globalThis, key)?.constructor !== Map) Reflect.deleteProperty(globalThis, key);
+  const secret = Symbol.for("conclave.oneHost");
+  if (Reflect.get(globalThis, secret)?.constructor !== Map) Reflect.deleteProperty(globalThis, secret);
   return join({ oneHost: true, dataDir, ...options });
 }
 
@@ -196,22 +196,22 @@ test("a process whose folder was replaced does not run a node in the new one", a
   await (await joinSeparately(other)).close();
   const first = await joinSeparately(dataDir);
   await using second = await joinSeparately(dataDir);
-  fs.copyFileSync(path.join(other, "one-host", "key"), path.join(dataDir, "one-host", "key"));
+  fs.copyFileSync(path.join(other, "one-host", "secret"), path.join(dataDir, "one-host", "secret"));
   await first.close();
   assert.match((await second.stopped)?.message ?? "", /was deleted or replaced/);
 });
 
-test("only the owner can read the key, without which the node accepts no client", async () => {
+test("only the owner can read the secret, without which the node accepts no client", async () => {
   const dataDir = createFolder();
   const folder = path.join(dataDir, "one-host");
   fs.mkdirSync(folder);
   fs.chmodSync(folder, 0o777);
   await using _node = await joinSeparately(dataDir);
-  const modes = [folder, path.join(folder, "key")].map((file) => fs.statSync(file).mode & 0o777);
+  const modes = [folder, path.join(folder, "secret")].map((file) => fs.statSync(file).mode & 0o777);
   if (!IS_WINDOWS) assert.equal(modes, [0o700, 0o600]);
   assert.is(fs.readFileSync(path.join(folder, ".gitignore"), "utf8"), "*\n");
   const { url } = JSON.parse(fs.readFileSync(path.join(folder, "address"), "utf8"));
-  await using stranger = await connect({ nodes: [url], key: "none" });
+  await using stranger = await connect({ nodes: [url], secret: "none" });
   const { reason } = await new Promise<{ reason: string }>((resolve) => stranger.on("link-failed", resolve));
   assert.match(reason, /requires TLS|426|101/);
 });
@@ -310,7 +310,7 @@ test("options of other shapes are errors, and production needs oneHost", async (
   const dataDir = createFolder();
   const reject = (options: object): Promise<string> => errorOf(join({ dataDir, ...options }));
   assert.match(await reject({ id: "a" }), /^INVALID_ARGUMENT The option "id" of join has no effect on one host/);
-  assert.match(await reject({ keys: ["none"] }), /"keys" of join has no effect/);
+  assert.match(await reject({ secret: ["none"] }), /"secret" of join has no effect/);
   assert.match(await reject({ peer: {} }), /Did you mean "peers"/);
   assert.match(
     await reject({ oneHost: true, id: "a", peers: { a: "ws://127.0.0.1:1" } }),

@@ -8,7 +8,7 @@ import * as assert from "uvu/assert";
 import {
   type ClusterNode,
   connect,
-  createKey,
+  createSecret,
   type Grant,
   type JoinOptions,
   join,
@@ -16,12 +16,12 @@ import {
 } from "../../src/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
-import { codeAfterRejection } from "../support/keyed-cluster.ts";
 import { codeOf } from "../support/network.ts";
+import { codeAfterRejection } from "../support/secure-cluster.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("embed: own certificates");
-const KEY = createKey();
+const SECRET = createSecret();
 
 interface Pair {
   readonly ports: readonly number[];
@@ -54,11 +54,11 @@ const nameAt = (port: number): Promise<string> =>
   });
 
 const tests: Readonly<Record<string, () => Promise<void>>> = {
-  "nodes with a key and certificates of an own authority accept each other": async () => {
+  "nodes with a secret and certificates of an own authority accept each other": async () => {
     const create = createAuthority("authority");
-    const keys = [createKey()];
+    const secret = [createSecret()];
     await withPair(
-      (id) => ({ keys, tls: create(id) }),
+      (id) => ({ secret, tls: create(id) }),
       async ({ nodes, ports }) => {
         await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         assert.is(await nameAt(ports[0] ?? 0), "n1");
@@ -69,18 +69,18 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
   "users connect with tokens of another issuer, which the program checks": async () => {
     const create = createAuthority("issuer");
     const authenticate = async (token: string): Promise<Grant | null> =>
-      token === "token-of-ann" ? { right: "read", subject: "ann", allow: { keys: ["a"] } } : null;
+      token === "token-of-ann" ? { right: "read", subject: "ann", allow: { secret: ["a"] } } : null;
     await withPair(
-      (id) => ({ keys: [KEY], tls: create(id), authenticate }),
+      (id) => ({ secret: [SECRET], tls: create(id), authenticate }),
       async ({ nodes, ports }) => {
         await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 30_000 };
         const tls = { ca: path.join(folder, "issuer.pem") };
-        await using ann = await connect({ ...options, tls, key: "token-of-ann" });
+        await using ann = await connect({ ...options, tls, accessToken: "token-of-ann" });
         assert.is((await ann.get("a"))?.value, "1");
         assert.is(await codeOf(ann.put("a", "2")), "FORBIDDEN");
-        await using other = await connect({ ...options, tls, key: "invented" });
-        assert.is(await codeAfterRejection(other), "WRONG_KEY");
+        await using other = await connect({ ...options, tls, secret: "invented" });
+        assert.is(await codeAfterRejection(other), "WRONG_SECRET");
       },
     );
   },
@@ -89,7 +89,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     const [create, createOther] = [createAuthority("mutual"), createAuthority("stranger")];
     const tlsFor = (files: TlsFiles): TlsFiles => ({ ...files, requestCertificates: true });
     await withPair(
-      (id) => ({ keys: [], tls: tlsFor(create(id)) }),
+      (id) => ({ secret: [], tls: tlsFor(create(id)) }),
       async ({ nodes, ports }) => {
         await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 500 };
@@ -105,23 +105,23 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     );
   },
 
-  "a certificate without a key or mutual TLS is rejected, because everyone could connect": async () => {
+  "a certificate without a secret or mutual TLS is rejected, because everyone could connect": async () => {
     const tls = createAuthority("alone")("n1");
     const peers = { n1: "wss://127.0.0.1:1" };
-    assert.is(await codeOf(join({ id: "n1", peers, dataDir: folder, keys: [], tls })), "KEY_REQUIRED");
+    assert.is(await codeOf(join({ id: "n1", peers, dataDir: folder, secret: [], tls })), "SECRET_REQUIRED");
   },
 };
 
 const newAuthority = "a client trusts a new authority as soon as its file is replaced";
 const replaceAuthority = async (): Promise<void> => {
-  const keys = [createKey()];
+  const secret = [createSecret()];
   const [port] = await freePorts(1);
   const peers = { n1: `wss://127.0.0.1:${port}` };
   const start = (tls: TlsFiles): Promise<ClusterNode> =>
-    join({ id: "n1", peers, dataDir: path.join(folder, "replaced"), keys, tls });
+    join({ id: "n1", peers, dataDir: path.join(folder, "replaced"), secret, tls });
   const [first, second] = [createAuthority("first")("old"), createAuthority("second")("new")];
   const old = await start(first);
-  const client = await connect({ nodes: [peers.n1], key: keys[0] ?? "", tls: { ca: first.ca ?? "" } });
+  const client = await connect({ nodes: [peers.n1], secret: secret[0] ?? "", tls: { ca: first.ca ?? "" } });
   await client.put("a", "1", { timeoutMs: 60_000 });
   await old.close();
   const renewed = await start(second);
@@ -134,9 +134,9 @@ const replaceAuthority = async (): Promise<void> => {
 const renewal = "a replaced certificate is used for new connections, and open ones remain";
 const renew = async (): Promise<void> => {
   const create = createAuthority("renewing");
-  const keys = [createKey()];
+  const secret = [createSecret()];
   await withPair(
-    (id) => ({ keys, tls: create(id) }),
+    (id) => ({ secret, tls: create(id) }),
     async ({ nodes, ports }) => {
       const [first] = nodes;
       await first?.client.put("a", "1", { timeoutMs: 60_000 });

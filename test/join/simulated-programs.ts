@@ -85,7 +85,7 @@ export class Programs {
       dataDir: "/",
       actors: [room],
       environment: process.environment,
-      keys: ["none"],
+      secret: ["none"],
       onEvent: (event) => void this.events.push({ ...event, id }),
     });
     return this.#add({ process, node, client: node.client });

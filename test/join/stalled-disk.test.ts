@@ -6,7 +6,7 @@ import * as fs from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
 import { connect, join, realEnvironment } from "../../src/index.ts";
-import { createKey } from "../../src/platform/security/key.ts";
+import { createSecret } from "../../src/platform/security/secret.ts";
 import { NO_SHELL } from "../support/platform.ts";
 import { suite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
@@ -31,21 +31,21 @@ test("any number of stalled operations leave threads for the files and DNS looku
   await writer.close();
 });
 
-test("the program runs on while join and connect wait for the file with their key", async () => {
+test("the program runs on while join and connect wait for the file with their secret", async () => {
   const [port] = await choosePorts(1);
   const url = `ws://127.0.0.1:${port}`;
-  const key = createKey();
-  const withKeyFile = async <T>(name: string, start: () => Promise<T>): Promise<T> => {
+  const secret = createSecret();
+  const withSecretFile = async <T>(name: string, start: () => Promise<T>): Promise<T> => {
     const pipe = createPipe(name);
-    process.env["CONCLAVE_KEY_FILE"] = pipe;
+    process.env["CONCLAVE_SECRET_FILE"] = pipe;
     try {
-      return (await Promise.all([start(), fs.writeFile(pipe, key)]))[0];
+      return (await Promise.all([start(), fs.writeFile(pipe, secret)]))[0];
     } finally {
-      delete process.env["CONCLAVE_KEY_FILE"];
+      delete process.env["CONCLAVE_SECRET_FILE"];
     }
   };
-  await using node = await withKeyFile("node", () => join({ id: "a", peers: { a: url }, dataDir: folder }));
-  await using client = await withKeyFile("client", () => connect({ nodes: [url] }));
+  await using node = await withSecretFile("node", () => join({ id: "a", peers: { a: url }, dataDir: folder }));
+  await using client = await withSecretFile("client", () => connect({ nodes: [url] }));
   await client.put("a", node.id, { timeoutMs: 60_000 });
 });
 

@@ -11,7 +11,7 @@ import * as assert from "uvu/assert";
 import {
   ConclaveError,
   connect,
-  createKey,
+  createSecret,
   defineMachine,
   type JoinOptions,
   join,
@@ -91,14 +91,14 @@ test("a node in a thread calls the functions of its program, and its client need
     ...options,
     peers: { a: url.replace("ws://127.0.0.1", "wss://unknown.invalid") },
     host: "127.0.0.1",
-    keys: [createKey()],
+    secret: [createSecret()],
     insecure: true, // A token needs no TLS then.
     onEvent: (event) => events.add(event),
     authenticate: async (token) => (token === "valid" ? { right: "read", allow: "all" } : null),
   });
   await node.client.put("a", "1", LONG);
   await events.when("its election", ({ type }) => type === "leader-elected");
-  await using client = await connect({ nodes: [url], key: "valid" });
+  await using client = await connect({ nodes: [url], secret: "valid" });
   assert.is((await client.get("a", LONG))?.value, "1");
   assert.is(await codeOf(client.put("a", "2", LONG)), "FORBIDDEN");
 });
@@ -188,7 +188,10 @@ test("a thread has the keys and the heap limit of its process, loads none of its
     console.log([hasThread, status, node.status().quotaBytes].join());
     process.exit();`,
     [log("flag")],
-    { CONCLAVE_KEY: createKey(), NODE_OPTIONS: runtime === "node" ? `${log("variable")} --max-old-space-size=64` : "" },
+    {
+      CONCLAVE_SECRET: createSecret(),
+      NODE_OPTIONS: runtime === "node" ? `${log("variable")} --max-old-space-size=64` : "",
+    },
   );
   if (runtime === "node") assert.is(output, "variable,flag,true,426,10485760\n");
   else assert.match(output, /^true,426,/);
@@ -201,7 +204,7 @@ test.skipIf(IS_WINDOWS ? "Windows has no /dev/stdin" : null)("the file of the ke
     console.log("written");
     process.exit();`;
   const args = ["-c", 'echo "$KEY" | "$@"', "sh", process.execPath, ...evalFlags([]), program];
-  const env = { ...process.env, KEY: createKey(), CONCLAVE_KEY_FILE: "/dev/stdin" };
+  const env = { ...process.env, KEY: createSecret(), CONCLAVE_SECRET_FILE: "/dev/stdin" };
   assert.is(execFileSync("sh", args, { encoding: "utf8", env }), "written\n");
 });
 

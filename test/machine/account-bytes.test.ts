@@ -25,7 +25,7 @@ const test = suite("replica: bytes of accounts");
 const MiB = 1024 * 1024;
 const DAY_MS = 86_400_000;
 const TEXT = "x".repeat(20_000);
-const user = (name: string): Principal => ({ caller: name, account: name, keyIds: [name] });
+const user = (name: string): Principal => ({ caller: name, account: name, secretIds: [name] });
 const [EVE, ANN] = [user("eve"), user("ann")];
 
 type Note = { readonly id: string; readonly text: string };
@@ -162,7 +162,7 @@ for (const [name, { command, fire }] of Object.entries(DEFERRED)) {
 
 test("the attachments of released locks count for their account, with the ids of its keys", async () => {
   const fixture = new Fixture();
-  const derived = { ...EVE, keyIds: Array.from({ length: 8 }, (_, i) => `${i}`.repeat(200)) };
+  const derived = { ...EVE, secretIds: Array.from({ length: 8 }, (_, i) => `${i}`.repeat(200)) };
   const count = fillShare((i) => {
     const owner = { name: "a:lock", owner: `${i}` };
     fixture.call(derived, locks, "acquire", { ...owner, permits: 1, value: null, wait: false });
@@ -196,7 +196,7 @@ test("accounts that take turns with a lock and with jobs get their bytes back", 
 
 /** Returns the commands with which a host saves the calls of users. */
 function startHost(fixture: Fixture) {
-  const host = { caller: "host", account: null, keyIds: [] };
+  const host = { caller: "host", account: null, secretIds: [] };
   fixture.lease(host, { type: "open", id: "host", ttlMs: DAY_MS });
   fixture.call(host, actors, "join", { host: "h", types: [{ name: "room", version: 1, prefer: null }], zone: null });
   const slots = decodeSlots(fixture.query(actors, "placement", { name: "room/" }) as SlotChange);
@@ -317,7 +317,7 @@ for (const [kind, run] of Object.entries(RECORDS)) {
   });
 }
 
-test("the list of cron jobs has those of accounts and of unlimited keys", () => {
+test("the list of cron jobs has those of accounts and of unlimited secrets", () => {
   const fixture = new Fixture();
   for (const [name, sender] of Object.entries({ c: EVE, b: UNRESTRICTED, a: ANN })) {
     fixture.call(sender, schedules, "finish", { name, timeMs: 1 });

@@ -123,8 +123,8 @@ test("a snapshot has the leases, and fires their attachments in the same order",
 
 test("a revocation ends what the key has attached, also if other keys have used the lease", async () => {
   const fixture = new Fixture();
-  const sendAs = (account: string, keyId: string, ...commands: LeaseCommand[]): void => {
-    fixture.principal = { caller: account, account, keyIds: [keyId] };
+  const sendAs = (account: string, secretId: string, ...commands: LeaseCommand[]): void => {
+    fixture.principal = { caller: account, account, secretIds: [secretId] };
     fixture.send(...commands);
   };
   sendAs("bob", "bob", open("a"), open("c"), call("c", 1, "of-bob"));
@@ -134,7 +134,7 @@ test("a revocation ends what the key has attached, also if other keys have used 
   const { index, pieces } = fixture.replica.snapshot();
   await restored.replica.restore(index, fromDisk(pieces));
   assert.is(restored.replica.stateBytes, fixture.replica.stateBytes);
-  restored.entry({ type: "revoke-key", id: "first" });
+  restored.entry({ type: "revoke-secret", id: "first" });
   assert.equal(restored.fired, ["in-other-lease", "in-own-lease"]);
 });
 

@@ -294,14 +294,14 @@ test("the machine answers queries", () => {
   assert.equal(replica.query(query), new KeyValueMachine().query(query));
 });
 
-test("a batch of a revoked key is not applied, also in the session of another key", () => {
+test("a batch of a revoked secret is not applied, also in the session of another key", () => {
   const fixture = new Fixture();
   const session = fixture.open();
-  const send = (first: number, ...keyIds: string[]): string | undefined => {
-    const principal = { caller: "ann", account: "ann", keyIds };
+  const send = (first: number, ...secretIds: string[]): string | undefined => {
+    const principal = { caller: "ann", account: "ann", secretIds };
     return fixture.apply({ type: "commands", session, floor: first, first, commands: [call("a")], principal })?.type;
   };
-  fixture.apply({ type: "revoke-key", id: "parent" });
+  fixture.apply({ type: "revoke-secret", id: "parent" });
   assert.is(send(1, "parent", "child"), "session-unknown");
   assert.equal(fixture.machine.applied, []);
   assert.is(send(1, "other"), "outcomes");

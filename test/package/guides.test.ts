@@ -154,7 +154,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       begin: "// On the server",
       before: `
         import express from "express";
-        import { connect, createKey, join } from "conclave";
+        import { connect, createSecret, join } from "conclave";
         const app = express();
         app.use((request, response, next) => {
           request.user = { id: "ann", rooms: ["lobby"] };
@@ -162,7 +162,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         });
         const server = app.listen(3000, "127.0.0.1");
         const peers = { a: "ws://127.0.0.1:3000/conclave" };
-        const node = await join({ id: "a", peers, dataDir: "data", server, keys: [createKey()] });
+        const node = await join({ id: "a", peers, dataDir: "data", server, secret: [createSecret()] });
         await node.client.put("news/1", "hello");`,
       after: `
         console.log((await client.get("news/1")).value);
@@ -172,8 +172,8 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     {
       begin: "const node = await join({ id, peers, dataDir, tls",
       before: `
-        import { createKey, join } from "conclave";
-        process.env.CONCLAVE_KEY = createKey();
+        import { createSecret, join } from "conclave";
+        process.env.CONCLAVE_SECRET = createSecret();
         const [id, peers, dataDir] = ["a", { a: "ws://127.0.0.1:3000" }, "data"];`,
       after: `await node.client.put("greeting", "hello");`,
     },

@@ -24,8 +24,8 @@ test("the outcome of a question without an answer depends on whether it was sent
 });
 
 test("a rejected key is final, unless it may be accepted later; so is an error without a code", () => {
-  assert.is(outcomeOf(errorWith("WRONG_KEY", { isFinal: true })), "final");
-  assert.is(outcomeOf(errorWith("WRONG_KEY", { isFinal: false })), "not-done");
+  assert.is(outcomeOf(errorWith("WRONG_SECRET", { isFinal: true })), "final");
+  assert.is(outcomeOf(errorWith("WRONG_SECRET", { isFinal: false })), "not-done");
   assert.is(outcomeOf(new TypeError("a bug")), "final");
 });
 

@@ -125,7 +125,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     fail: (error) => void context.failures.push(error),
     onEvent: (event) => void context.events.push(event),
     recorder: new Recorder(clock),
-    rejectKeys: () => {},
+    rejectSecrets: () => {},
     inputs: [],
     events: [],
     failures: [],

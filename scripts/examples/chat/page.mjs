@@ -35,8 +35,8 @@ const enter = (roomId) => location.assign(urlOf(roomId));
 
 async function showChat({ name }) {
   /** Called for each connection, and when the token expires. If it fails, the client tries again. */
-  const key = async () => (await fetchToken().catch(leaveIfLoggedOut)).token;
-  const client = await connect({ nodes: [`${location.origin.replace("http", "ws")}/cluster`], key });
+  const accessToken = async () => (await fetchToken().catch(leaveIfLoggedOut)).token;
+  const client = await connect({ nodes: [`${location.origin.replace("http", "ws")}/cluster`], accessToken });
   const roomId = new URLSearchParams(location.search).get("room") ?? "lobby";
   // The page needs only the names of the actors and their methods.
   const room = client.actor({ name: "room", methods: { say: null, history: null, invite: null } }, roomId);

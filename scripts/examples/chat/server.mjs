@@ -1,14 +1,14 @@
 /**
  * A chat with logins and private rooms, on port 7301: `npm run build && node scripts/examples/chat/server.mjs`
  * The server checks passwords and creates tokens. With these, pages call the actors in actors.mjs directly.
- * On the internet, use an HTTPS server, "https" and "wss" in the URLs, a fixed CONCLAVE_KEY, and a lasting `dataDir`.
+ * On the internet, use an HTTPS server, "https" and "wss" in the URLs, a fixed CONCLAVE_SECRET, and a lasting `dataDir`.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import * as os from "node:os";
 import * as path from "node:path";
-import { createKey, join } from "../../../src/index.ts"; // In your program: "conclave".
+import { createSecret, join } from "../../../src/index.ts"; // In your program: "conclave".
 import { room, user } from "./actors.mjs";
 import { answer } from "./routes.mjs";
 
@@ -16,10 +16,10 @@ const port = Number(process.env["PORT"] ?? 7301);
 const origin = `http://127.0.0.1:${port}`;
 const nodes = [{ id: "a", url: `ws://127.0.0.1:${port}/cluster` }];
 const config = { cluster: "chat", nodes, allowedOrigins: [origin] };
-const keys = [process.env["CONCLAVE_KEY"] ?? createKey()];
+const secret = process.env["CONCLAVE_SECRET"] ?? createSecret();
 const dataDir = mkdtempSync(path.join(os.tmpdir(), "chat-"));
 const server = createServer();
-const node = await join({ id: "a", config, keys, dataDir, actors: [room, user], server });
+const node = await join({ id: "a", config, secret, dataDir, actors: [room, user], server });
 
 server.on("request", async (request, response) => {
   const [status, body, headers] = await answer(request, node.client, origin).catch((error) => {

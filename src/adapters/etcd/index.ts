@@ -27,7 +27,7 @@ export type { EtcdClient, EtcdOptions } from "./client.ts";
  * await client.close();
  * ```
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `KEY_INVALID`;
+ * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `SECRET_INVALID`;
  * `NOT_SUPPORTED` with the option `actors`
  */
 export async function connect(options: EtcdOptions): Promise<EtcdClient> {

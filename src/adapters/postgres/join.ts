@@ -19,8 +19,8 @@ import { Loopback } from "../../platform/runtime/loopback.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { resolver as realResolver } from "../../platform/runtime/resolver.ts";
 import { loadSecurityFiles } from "../../platform/security/create-security.ts";
-import { createKey } from "../../platform/security/key.ts";
-import { readKeyVariables } from "../../platform/security/key-variables.ts";
+import { createSecret } from "../../platform/security/secret.ts";
+import { readSecretVariables } from "../../platform/security/secret-variables.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { findAddress } from "./address.ts";
 import { TableDisk } from "./disk.ts";
@@ -42,9 +42,9 @@ export async function joinPostgres(
     // These must fail now, and not at a takeover.
     machineOf(options);
     const config = sharedConfigOf(options);
-    const key = (await tables.readKey()) ?? (await tables.create(createKey()));
+    const secret = (await tables.readSecret()) ?? (await tables.create(createSecret()));
     await tables.checkRights();
-    return { config, environment: await withKey(options, config, key) };
+    return { config, environment: await withSecret(options, config, secret) };
   });
   const { resolver = realResolver } = environment;
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
@@ -68,9 +68,9 @@ export async function joinPostgres(
 export async function connectToPostgres(url: string, schema: string | undefined): Promise<Client> {
   const tables = await openTables(url, schema);
   return closeIfFails(tables, async () => {
-    const key = await tables.readKey();
-    if (key === null) throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
-    const environment = await withKey({}, sharedConfigOf({}), key);
+    const secret = await tables.readSecret();
+    if (secret === null) throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
+    const environment = await withSecret({}, sharedConfigOf({}), secret);
     const lock = new DatabaseLock(tables, environment, "a command");
     if ((await lock.findHolder(new AbortController().signal)) === null) {
       throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
@@ -95,10 +95,14 @@ const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>
     throw error;
   });
 
-/** Returns the environment with the key of the program, or else with the stored one. */
-async function withKey(given: Omit<StorageOptions, "storage">, config: Config, stored: string): Promise<Environment> {
-  const hasKey = given.keys !== undefined || readKeyVariables().some((value) => value !== undefined);
-  const options = { ...given, id: NODE_ID, keys: hasKey ? given.keys : [stored] };
+/** Returns the environment with the secret of the program, or else with the stored one. */
+async function withSecret(
+  given: Omit<StorageOptions, "storage">,
+  config: Config,
+  stored: string,
+): Promise<Environment> {
+  const hasSecret = given.secret !== undefined || readSecretVariables().some((value) => value !== undefined);
+  const options = { ...given, id: NODE_ID, secret: hasSecret ? given.secret : stored };
   return environmentOf(options, config, await loadSecurityFiles(options));
 }
 

@@ -221,12 +221,12 @@ const NO_CONTACT = {
 /** Returns an error if the holder goes on writing to the database, and this process is still not connected to it. */
 function explainIfUnreachable(contact: Contact): ConclaveError | null {
   const { holder, url, sinceMs, confirmedMs, isConnected, closing } = contact;
-  const hasWrongKey = closing?.code === CloseCode.wrongKey; // Each attempt is connected for a moment.
-  if ((isConnected && !hasWrongKey) || confirmedMs - sinceMs < UNREACHABLE_MS) return null;
+  const hasWrongSecret = closing?.code === CloseCode.wrongSecret; // Each attempt is connected for a moment.
+  if ((isConnected && !hasWrongSecret) || confirmedMs - sinceMs < UNREACHABLE_MS) return null;
   const problem = `The node runs in ${holder}, which this process can't reach at ${url}`;
   const failed = `${problem}: ${closing?.reason || "it does not answer"}.`;
-  if (hasWrongKey) {
-    return new ConclaveError("WRONG_KEY", `${failed} Give all replicas the same CONCLAVE_KEY, or none.`);
+  if (hasWrongSecret) {
+    return new ConclaveError("WRONG_SECRET", `${failed} Give all replicas the same CONCLAVE_SECRET, or none.`);
   }
   const remedy =
     "Replicas have to reach each other. Pass the right address as the option `host` or `url` of join, and for a " +

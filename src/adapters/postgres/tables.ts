@@ -95,7 +95,7 @@ export class Tables {
    *
    * @throws ConclaveError `DATABASE_UNREACHABLE`, `DATABASE_REJECTED`, `DATA_TOO_NEW`
    */
-  async readKey(): Promise<string | null> {
+  async readSecret(): Promise<string | null> {
     const [row] = await this.connection
       .run(null, (query) => query(`SELECT version, key FROM ${this.schema}.settings ORDER BY version DESC`))
       .catch((error: unknown) => (isMissingTable(error) ? [] : Promise.reject(error)));
@@ -105,7 +105,7 @@ export class Tables {
     throw new ConclaveError("DATA_TOO_NEW", `${found}. Use the release that has written them, or a newer one.`);
   }
 
-  /** Creates what is missing, and returns the stored key. Several processes may do that at once. @throws as `readKey` */
+  /** Creates what is missing, and returns the stored key. Several processes may do that at once. @throws as `readSecret` */
   async create(newKey: string): Promise<string> {
     const s = this.schema;
     const failure = await this.connection.run(null, (query) => query(createTables(s))).catch((error: unknown) => error);
@@ -114,10 +114,10 @@ export class Tables {
       .run(null, (query) => query(insert, [newKey]))
       // The failure does not matter if another process was faster.
       .catch((error: unknown) => Promise.reject(isMissingTable(error) && failure instanceof Error ? failure : error));
-    return (await this.readKey()) ?? newKey;
+    return (await this.readSecret()) ?? newKey;
   }
 
-  /** Fails now, and not at a takeover, if the user may not write. @throws as `readKey` */
+  /** Fails now, and not at a takeover, if the user may not write. @throws as `readSecret` */
   async checkRights(): Promise<void> {
     const s = this.schema;
     const statements = ["cluster", "epochs", "files", "blocks"].map((table) => `SELECT FROM ${s}.${table} WHERE false`);

@@ -147,8 +147,8 @@ export interface ActorContext<State = unknown> {
   /** The id of this actor, such as `lobby`. */
   readonly id: string;
   /**
-   * The subject of the caller's key, which the cluster has verified; for a limited key without one, its id. Null for
-   * other keys, and for scheduled and one-way calls. If another actor calls, it is that of the process which runs that actor.
+   * The subject of the caller's secret, which the cluster has verified; for a limited secret without one, its id. Null for
+   * other secrets, and for scheduled and one-way calls. If another actor calls, it is that of the process which runs that actor.
    */
   readonly caller: string | null;
   /**

@@ -121,7 +121,7 @@ export class ActorHost {
         await this.#membership.run();
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
-        // Rejected: for example, the key does not allow it, or there are too many types.
+        // Rejected: for example, the secret does not allow it, or there are too many types.
         warnOnce(`This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`);
         await backoff.wait(error, signal);
       }

@@ -74,7 +74,7 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly actor: Pick<SavedActor, "version" | "state" | "previous" | "timers"> | null;
   /** The time of day at the host, from which the times of new timers are measured. */
   readonly timeMs: number;
-  /** The account of the limited key whose calls have made the changes, if any. Their growth counts for it. */
+  /** The account of the limited secret whose calls have made the changes, if any. Their growth counts for it. */
   readonly account: string | null;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];

@@ -97,7 +97,7 @@ export const MOVED: ActorAnswer = { type: "moved" };
 export interface FailedCall {
   /** It is a `Rejection`, not a `ConclaveError`. */
   readonly isRejection: boolean;
-  /** Its text is meant for the caller. Otherwise callers with limited keys get only the code. */
+  /** Its text is meant for the caller. Otherwise callers with limited secrets get only the code. */
   readonly isPublic: boolean;
   readonly code: string;
   readonly message: string;

@@ -1,6 +1,6 @@
 /**
  * The calls that a host gets from other processes. It relies only on what the leader has added. A caller with a limited
- * key has lanes of its own and a share of the host, and gets no internal error texts.
+ * secret has lanes of its own and a share of the host, and gets no internal error texts.
  */
 
 import * as v from "valibot";

@@ -38,7 +38,7 @@ export interface OwnerDescription {
   readonly token: number | null;
   readonly value: unknown;
   readonly process: string | null;
-  /** The verified subject of its key. */
+  /** The verified subject of its secret. */
   readonly caller: string | null;
   /** The time of day at which it got the lock, or began to wait. */
   readonly startedAt: number;

@@ -28,7 +28,7 @@ const MESSAGE = v.variant("type", [
 /** An event as it is published, with its data encoded. */
 export type EventMessage = v.InferOutput<typeof MESSAGE>;
 
-/** The topic of a queue's events. Keys with limited access need `topics:` with the name of the queue. */
+/** The topic of a queue's events. Secrets with limited access need `topics:` with the name of the queue. */
 export const eventTopic = (queue: string): string => `${queue}:events`;
 
 /** Returns null for other messages: clients can publish anything on the topic. */

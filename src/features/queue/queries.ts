@@ -36,7 +36,7 @@ export interface JobRequest extends OfSerial {
 export interface JobAnswer {
   /** Also a job that was removed, while its outcome is kept. */
   readonly job: JobView | null;
-  /** The key of the caller is limited, so `anyJob` may answer with more. */
+  /** The secret of the caller is limited, so `anyJob` may answer with more. */
   readonly mayBeHidden: boolean;
   readonly revision: number;
 }
@@ -103,7 +103,7 @@ export const queueQueries = {
   },
 };
 
-/** Returns a job. A limited key gets only those that it has added or owns, and no texts of errors. */
+/** Returns a job. A limited secret gets only those that it has added or owns, and no texts of errors. */
 export function ownJob(
   state: State,
   request: JobRequest,

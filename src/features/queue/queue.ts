@@ -55,7 +55,7 @@ export interface Queue<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
   work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
-  /** Returns a job in any state; null if none with this id is kept, or the key of the client may not read it. */
+  /** Returns a job in any state; null if none with this id is kept, or the secret of the client may not read it. */
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
   /**
    * Lists the jobs in a state: waiting ones in the order in which they will be taken, delayed and active ones in the order in which

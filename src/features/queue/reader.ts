@@ -27,7 +27,7 @@ export interface JobInfo<T> {
   readonly result: unknown;
   /** Why a completed job has no result although its function has returned one; otherwise null. */
   readonly resultError: string | null;
-  /** Why the last attempt that failed did so; null if there is none, or the key may not read it. */
+  /** Why the last attempt that failed did so; null if there is none, or the secret may not read it. */
   readonly failedReason: string | null;
   /** The attempts that have ended. */
   readonly attemptsMade: number;
@@ -98,7 +98,7 @@ export class JobReader<T> {
   async *#follow(id: string, isBrief: boolean, signal: AbortSignal | undefined): AsyncGenerator<JobView> {
     if (!isJobId(id)) throw notFound(id);
     const options = signal === undefined ? {} : { signal };
-    // Unlike a query, a command does not overtake the `push` before it. But a key that can only read may watch its jobs.
+    // Unlike a query, a command does not overtake the `push` before it. But a secret that can only read may watch its jobs.
     let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
     for (let serial: number | undefined; ; ) {
       const request = { queue: this.#queue, id, serial, isBrief };
@@ -119,7 +119,7 @@ export class JobReader<T> {
     }
   }
 
-  /** Returns as much of a job as the key of the client may read. */
+  /** Returns as much of a job as the secret of the client may read. */
   async #read(method: "job" | "watchJob", request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
     const machine = this.#client.machine();
     const answer = await translateRejections(machine[method](request, options));
@@ -138,7 +138,7 @@ const notFound = (id: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
     `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, is no longer kept (see \`removeOnComplete\` ` +
-      "and `removeOnFail`), or is not one that this key may read.",
+      "and `removeOnFail`), or is not one that this secret may read.",
   );
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {

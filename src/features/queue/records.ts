@@ -35,7 +35,7 @@ export interface SentOptions {
 }
 
 export interface StoredOptions extends SentOptions {
-  /** The account that has added the job, if its key is limited. */
+  /** The account that has added the job, if its secret is limited. */
   readonly account?: string;
   /** The id of the schedule that has added it. */
   readonly schedule?: string;

@@ -43,7 +43,7 @@ export interface WorkOptions<T> {
   readonly backoffMs?: number;
   /**
    * Called with each error of the function, and if a result can't be stored. If it throws or rejects, the process gets a warning,
-   * and the worker goes on. If the worker has to stop, for example because its key has expired, it is called with that error and
+   * and the worker goes on. If the worker has to stop, for example because its secret has expired, it is called with that error and
    * `null`; without this option, or if it fails then, the error is an unhandled rejection.
    */
   onError?(error: unknown, job: Job<T> | null): void;

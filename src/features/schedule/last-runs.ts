@@ -27,7 +27,7 @@ interface ChargedRun extends LastRun {
 }
 
 export interface LastRuns {
-  /** The jobs that an unlimited key has changed last. By name, the job that was changed last at the end. */
+  /** The jobs that an unlimited secret has changed last. By name, the job that was changed last at the end. */
   readonly jobs: Map<string, LastRun>;
   /** The jobs that an account has changed last, by name. */
   readonly charged: Map<string, ChargedRun>;
@@ -35,7 +35,7 @@ export interface LastRuns {
   forgottenMs: number;
 }
 
-/** If unlimited keys have more jobs, the one that was not changed for the longest time is forgotten. */
+/** If unlimited secrets have more jobs, the one that was not changed for the longest time is forgotten. */
 export const MAX_JOBS = 100_000;
 const CHARGE_GROUP = "last runs";
 

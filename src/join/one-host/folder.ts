@@ -2,7 +2,7 @@
  * The folder that the processes of one host share, in their data directory. Only its owner can enter it. It has:
  *
  *     .gitignore     keeps the folder out of git
- *     key            the key of the cluster, created by the first process
+ *     secret            the secret of the cluster, created by the first process
  *     lock, lock.*   the lock of the process that runs the node
  *     address        the URL of that node, and the owner of the lock for which it is valid
  *     local/         the data of the node, with a lock of its own
@@ -18,7 +18,7 @@ import { retryWhileInUse } from "../../platform/runtime/folders.ts";
 import { getNetworkNamespace, getUserId } from "../../platform/runtime/host.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { createKey, parseKey } from "../../platform/security/key.ts";
+import { createSecret, parseSecret } from "../../platform/security/secret.ts";
 import { isNotFoundError, toDiskError } from "../../storage/index.ts";
 import { resolveDataDir } from "../data-dir.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
@@ -37,14 +37,14 @@ interface Address {
 
 export class HostFolder implements NodeLock {
   readonly path: string;
-  readonly key: string;
+  readonly secret: string;
 
-  private constructor(folder: string, key: string) {
+  private constructor(folder: string, secret: string) {
     this.path = folder;
-    this.key = key;
+    this.secret = secret;
   }
 
-  /** @throws ConclaveError `DATA_FOREIGN`, `KEY_INVALID`, `DISK_FULL`, `DISK_FAILED` */
+  /** @throws ConclaveError `DATA_FOREIGN`, `SECRET_INVALID`, `DISK_FULL`, `DISK_FAILED` */
   static create(dataDir: string): Promise<HostFolder> {
     const given = resolveDataDir(dataDir, FOLDER);
     return onDisk(given, async () => {
@@ -52,17 +52,17 @@ export class HostFolder implements NodeLock {
       await realEnvironment.disk.makeFolder(given);
       await makePrivate(given);
       const folder = await fsp.realpath(given);
-      const key = (await readKey(folder)) ?? (await createFiles(folder));
-      await checkOwner(path.join(folder, "key"));
-      return new HostFolder(folder, key);
+      const secret = (await readSecret(folder)) ?? (await createFiles(folder));
+      await checkOwner(path.join(folder, "secret"));
+      return new HostFolder(folder, secret);
     });
   }
 
-  /** Returns null if no process has used the data directory. @throws ConclaveError `KEY_INVALID`, `DISK_FAILED` */
+  /** Returns null if no process has used the data directory. @throws ConclaveError `SECRET_INVALID`, `DISK_FAILED` */
   static async find(dataDir: string): Promise<HostFolder | null> {
     const folder = path.resolve(dataDir, FOLDER);
-    const key = await onDisk(folder, () => readKey(folder));
-    return key === null ? null : new HostFolder(folder, key);
+    const secret = await onDisk(folder, () => readSecret(folder));
+    return secret === null ? null : new HostFolder(folder, secret);
   }
 
   get place(): string {
@@ -71,8 +71,8 @@ export class HostFolder implements NodeLock {
 
   findHolder(): Promise<Holder | null> {
     return onDisk(this.path, async () => {
-      // With another key, this process could not connect, and no other one could connect to its node.
-      if ((await readText(path.join(this.path, "key"))) !== this.key) {
+      // With another secret, this process could not connect, and no other one could connect to its node.
+      if ((await readText(path.join(this.path, "secret"))) !== this.secret) {
         const message = `The folder ${this.path} was deleted or replaced while this process used it. Start it again.`;
         throw new ConclaveError("DATA_FOREIGN", message);
       }
@@ -149,30 +149,30 @@ const readText = (file: string): Promise<string | null> =>
     (error: unknown) => (isNotFoundError(error) ? null : Promise.reject(error)),
   );
 
-async function readKey(folder: string): Promise<string | null> {
-  const file = path.join(folder, "key");
-  const key = await readText(file);
-  if (key !== null) parseKey(key, `The content of ${file}`);
-  return key;
+async function readSecret(folder: string): Promise<string | null> {
+  const file = path.join(folder, "secret");
+  const secret = await readText(file);
+  if (secret !== null) parseSecret(secret, `The content of ${file}`);
+  return secret;
 }
 
-/** Returns the key. Of several processes, only one can link its file, and none reads a part of it. */
+/** Returns the secret. Of several processes, only one can link its file, and none reads a part of it. */
 async function createFiles(folder: string): Promise<string> {
   await fsp.writeFile(path.join(folder, ".gitignore"), "*\n");
-  const key = createKey();
-  const draft = path.join(folder, `key.${realEnvironment.random.id()}`);
+  const secret = createSecret();
+  const draft = path.join(folder, `secret.${realEnvironment.random.id()}`);
   try {
     const file = await realEnvironment.disk.open(draft, "create");
     try {
-      await file.write(0, [new TextEncoder().encode(`${key}\n`)]);
+      await file.write(0, [new TextEncoder().encode(`${secret}\n`)]);
       await file.sync();
     } finally {
       await file.close();
     }
-    await fsp.link(draft, path.join(folder, "key"));
-    return key;
+    await fsp.link(draft, path.join(folder, "secret"));
+    return secret;
   } catch (error) {
-    return (await readKey(folder)) ?? Promise.reject(error);
+    return (await readSecret(folder)) ?? Promise.reject(error);
   } finally {
     await retryWhileInUse(() => fsp.rm(draft, { force: true }));
   }
@@ -185,10 +185,10 @@ async function makePrivate(folder: string): Promise<void> {
   if (process.platform === "win32" || !(await isOpen())) return;
   await fsp.chmod(folder, 0o700);
   if (!(await isOpen())) return;
-  warnOnce(`Other users can read the key in ${folder}: its file system has no permissions. Choose another dataDir.`);
+  warnOnce(`Other users can read the secret in ${folder}: its file system has no permissions. Choose another dataDir.`);
 }
 
-/** Another user could have created the file in advance, to know the key. */
+/** Another user could have created the file in advance, to know the secret. */
 async function checkOwner(file: string): Promise<void> {
   const own = getUserId();
   const { uid } = await fsp.lstat(file);

@@ -1,7 +1,7 @@
 /** `join` on one host: processes with the same data directory share a node, and the calls of one process a client. */
 
 import { machineOf } from "../../features/machines.ts";
-import { parseKey } from "../../platform/security/key.ts";
+import { parseSecret } from "../../platform/security/secret.ts";
 import { VERSION } from "../../server/version.ts";
 import type { ClusterNode } from "../cluster-node.ts";
 import { environmentOf } from "../environment.ts";
@@ -26,13 +26,13 @@ export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
   const global = globalThis as { [PARTICIPANTS]?: Map<string, Participant<OneHostOptions>> };
   global[PARTICIPANTS] ??= new Map();
   const participants = global[PARTICIPANTS];
-  const name = `${VERSION} ${folder.path} ${parseKey(folder.key).authority.id}`;
+  const name = `${VERSION} ${folder.path} ${parseSecret(folder.secret).authority.id}`;
   const starterOf = (merged: OneHostOptions) => nodeStarter(folder, merged);
   const participant =
     participants.get(name) ??
     new Participant<OneHostOptions>({
       lock: folder,
-      environment: environmentOf({ id: NODE_ID, keys: [folder.key] }, config),
+      environment: environmentOf({ id: NODE_ID, secret: folder.secret }, config),
       clientOptions: { ttlMs: options.ttlMs },
       starterOf,
       onClosing: () => participants.delete(name),

@@ -28,7 +28,7 @@ export const nodeStarter =
       if (event.type === "listening") onListening(event.url);
       log(event);
     };
-    const options = { ...rest, id: NODE_ID, dataDir: folder.path, keys: [folder.key], onEvent, thread };
+    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret: folder.secret, onEvent, thread };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options, config);
     for (let attempt = 1; ; attempt++) {

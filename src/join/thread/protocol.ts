@@ -16,7 +16,7 @@ export interface ThreadData {
   readonly functions: readonly string[];
   readonly hooks: JoinHooks;
   readonly config: Config;
-  /** The content of the files of keys and certificates, by path. */
+  /** The content of the files of secrets and certificates, by path. */
   readonly secrets: ReadonlyMap<string, string | undefined>;
   readonly memoryBytes: number | undefined;
   readonly thisProcess: typeof thisProcess;

@@ -62,7 +62,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * ```
    */
   useReserve(): void;
-  /** @internal The account of the caller, if its key is limited. */
+  /** @internal The account of the caller, if its secret is limited. */
   readonly account: string | null;
   /** @internal Counts the growth of this command for another account than that of its caller. */
   chargeTo(account: string | null): void;
@@ -91,11 +91,11 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
 /** The third argument of every query. */
 export interface QueryContext {
   /**
-   * The subject of the caller's key, which the cluster has verified; for a limited key without one, its id. Null for
-   * other keys, and for the commands of timers and leases.
+   * The subject of the caller's secret, which the cluster has verified; for a limited secret without one, its id. Null for
+   * other secrets, and for the commands of timers and leases.
    */
   readonly caller: string | null;
-  /** @internal The account of the caller, if its key is limited. */
+  /** @internal The account of the caller, if its secret is limited. */
   readonly account: string | null;
   /** The revision of the last change. Subscribe from `revision + 1` to receive all later ones. */
   readonly revision: number;

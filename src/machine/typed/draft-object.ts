@@ -50,7 +50,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   /** The written values and the drafts of nested ones: only these can have changed. Their keys may be deleted. */
   #touched: Map<PropertyKey, unknown> | null = null;
   /** False as long as the copy has the keys of the base. */
-  #hasOtherKeys = false;
+  #hasOtherSecrets = false;
 
   constructor(transaction: DraftTransaction, base: PlainObject, depth: number) {
     this.transaction = transaction;
@@ -96,7 +96,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   deleteProperty(_: PlainObject, key: PropertyKey): boolean {
     this.transaction.checkWrite();
     if (!Object.hasOwn(this.#copy ?? this.#base, key)) return true;
-    this.#hasOtherKeys = true;
+    this.#hasOtherSecrets = true;
     this.#copy ??= copyOf(this.#base);
     return Reflect.deleteProperty(this.#copy, key);
   }
@@ -137,7 +137,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   }
 
   edits(): Iterable<readonly [unknown, unknown]> | null {
-    if (this.#hasOtherKeys) return null;
+    if (this.#hasOtherSecrets) return null;
     const touched = this.#touched ?? [];
     return Array.isArray(this.#base) ? Array.from(touched, ([key, value]) => [Number(key), value]) : touched;
   }
@@ -147,10 +147,10 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     const latest = this.#copy ?? base;
     if (latest === base && this.#touched === null) return base;
     const at = enter(this.draft, parent);
-    if (this.#hasOtherKeys) checkKeys(latest, at);
+    if (this.#hasOtherSecrets) checkKeys(latest, at);
     let finalized = latest;
     for (const [key, value] of this.#touched ?? []) {
-      if (this.#hasOtherKeys && !Object.hasOwn(latest, key)) continue;
+      if (this.#hasOtherSecrets && !Object.hasOwn(latest, key)) continue;
       at.key = key;
       const result = finalizer.value(value, at, Object.hasOwn(base, key) ? base[key] : undefined);
       if (Object.is(result, latest[key])) continue;
@@ -158,7 +158,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
       if (finalized === latest) finalized = copyOf(latest);
       setProperty(finalized, key, result);
     }
-    if (this.#hasOtherKeys) finalizer.grow(growthOfProperties(base, finalized));
+    if (this.#hasOtherSecrets) finalizer.grow(growthOfProperties(base, finalized));
     return finalized;
   }
 
@@ -172,7 +172,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     const latest = this.#copy ?? this.#base;
     const isPresent = Object.hasOwn(latest, key);
     if (isPresent && !isObject(value) && Object.is(value, latest[key])) return;
-    this.#hasOtherKeys ||= isLength || !isPresent;
+    this.#hasOtherSecrets ||= isLength || !isPresent;
     this.#copy ??= copyOf(latest);
     setProperty(this.#copy, key, value);
     if (!isLength) this.#touch(key, value);

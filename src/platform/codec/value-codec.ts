@@ -123,7 +123,7 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
   return value;
 }
 
-/** Like `decodeUntrusted`, for what the holder of a limited key may have sent: no value takes long. */
+/** Like `decodeUntrusted`, for what the holder of a limited secret may have sent: no value takes long. */
 export function decodeFromUser(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
   const value = readUntrusted(reader, true);
@@ -332,7 +332,7 @@ function checkKey(key: unknown, state: DecodingState): unknown {
   if (typeof key === "number") state.numericKeys--;
   else if (typeof key === "bigint") state.numericKeys -= KEYS_PER_BIGINT;
   if (state.numericKeys >= 0) return key;
-  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with a limited key or in a topic`;
+  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with a limited secret or in a topic`;
   throw new RangeError(
     `Maps and Sets in a message can have at most ${limits}, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,
   );
@@ -345,7 +345,7 @@ function readCount(reader: ByteReader, state: DecodingState, itemsPerPart: numbe
   state.parts -= 1 + Math.floor(count / itemsPerPart);
   if (state.parts >= 0) return count;
   throw new RangeError(
-    `with a limited key or in a topic, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
+    `with a limited secret or in a topic, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
   );
 }
 

@@ -1,17 +1,17 @@
-/** Invitations: the key and the settings of a cluster, as one text with which a new node joins. */
+/** Invitations: the secret and the settings of a cluster, as one text with which a new node joins. */
 
 import { ConclaveError } from "../errors.ts";
-import { INVITATION_PREFIX } from "../security/key.ts";
-import { readKeys } from "../security/key-variables.ts";
+import { INVITATION_PREFIX } from "../security/secret.ts";
+import { readSecrets } from "../security/secret-variables.ts";
 import { parseConfig } from "./config.ts";
 import type { Config } from "./schema.ts";
 
 /** @param config the settings that all nodes need to have in common, and the present members */
-export function createInvitation({ $schema, directories, ...config }: Config, key: string): string {
+export function createInvitation({ $schema, directories, ...config }: Config, secret: string): string {
   const { cluster, nodes } = config;
   const defaults = parseConfig({ cluster, nodes }, "the invitation");
   const settings = { ...changed(config, defaults), limits: changed(config.limits, defaults.limits) };
-  return INVITATION_PREFIX + Buffer.from(JSON.stringify({ ...settings, cluster, nodes, key })).toString("base64url");
+  return INVITATION_PREFIX + Buffer.from(JSON.stringify({ ...settings, cluster, nodes, secret })).toString("base64url");
 }
 
 /** Returns the values that differ from the defaults. */
@@ -22,20 +22,20 @@ function changed<T extends object>(values: T, defaults: T): Partial<T> {
 }
 
 /**
- * Returns the configuration in an invitation, or null if none of the keys is one.
+ * Returns the configuration in an invitation, or null if none of the secrets is one.
  *
- * @param keys default: those in the environment variables
- * @throws ConclaveError `KEY_INVALID`, `CONFIG_INVALID`
+ * @param secrets default: those in the environment variables
+ * @throws ConclaveError `SECRET_INVALID`, `CONFIG_INVALID`
  */
-export function configOfInvitation(keys: readonly string[] = readKeys()): Config | null {
-  const text = keys.find((key) => key.startsWith(INVITATION_PREFIX));
+export function configOfInvitation(secrets: readonly string[] = readSecrets()): Config | null {
+  const text = secrets.find((secret) => secret.startsWith(INVITATION_PREFIX));
   if (text === undefined) return null;
   try {
-    const { key, ...config } = JSON.parse(Buffer.from(text.slice(INVITATION_PREFIX.length), "base64url").toString());
+    const { secret, ...config } = JSON.parse(Buffer.from(text.slice(INVITATION_PREFIX.length), "base64url").toString());
     return parseConfig(config, "the invitation");
   } catch (cause) {
     if (cause instanceof ConclaveError) throw cause;
     // It has no cause, because errors of `JSON.parse` quote the text.
-    throw new ConclaveError("KEY_INVALID", "The invitation is incomplete. `conclave invite` creates one.");
+    throw new ConclaveError("SECRET_INVALID", "The invitation is incomplete. `conclave invite` creates one.");
   }
 }

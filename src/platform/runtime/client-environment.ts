@@ -2,10 +2,9 @@
 
 import { authorityCertificate } from "../security/certificate.ts";
 import { createSecurity, loadSecurityFiles, type SecurityOptions } from "../security/create-security.ts";
-import { hasKeyPrefix, isAccessKey, parseKey } from "../security/key.ts";
-import { NO_KEY, splitKeys } from "../security/key-variables.ts";
+import { hasSecretPrefix, isAccessSecret, parseSecret } from "../security/secret.ts";
 import type { Security } from "../security/security.ts";
-import { checkToken, TokenAuthenticator } from "../security/token-authenticator.ts";
+import { type Credentials, checkToken, TokenAuthenticator } from "../security/token-authenticator.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
 import { network } from "./network.ts";
@@ -13,11 +12,9 @@ import { PROCESS_NAME } from "./process-name.ts";
 
 export { startJobThread } from "./thread/job-thread.ts";
 
-interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls"> {
-  readonly key?: string | (() => Promise<string>);
-}
+interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls">, Credentials {}
 
-/** @throws ConclaveError `KEY_INVALID`, `INVALID_ARGUMENT`, and the errors of `key` */
+/** @throws ConclaveError `SECRET_INVALID`, `INVALID_ARGUMENT`, and the errors of `accessToken` */
 export async function createClientEnvironment(options: ClientSecurityOptions): Promise<ClientEnvironment> {
   const security = await securityOf(options);
   return { clock: standardClock, random: standardRandom, network, security, processName: PROCESS_NAME };
@@ -26,27 +23,33 @@ export async function createClientEnvironment(options: ClientSecurityOptions): P
 const loadSecurity = async (options: SecurityOptions): Promise<Security | undefined> =>
   createSecurity(options, await loadSecurityFiles(options));
 
-async function securityOf({ key, tls, insecure }: ClientSecurityOptions): Promise<Security | undefined> {
-  if (key === undefined) return loadSecurity({ tls, insecure });
-  if (typeof key === "function") return withTokens(key, { tls, insecure });
-  if (key === NO_KEY || hasKeyPrefix(key)) return loadSecurity({ tls, insecure, keys: splitKeys(key, "`key`") });
-  return { ...(await loadSecurity({ tls, insecure, keys: [] })), authenticator: new TokenAuthenticator(key) };
+async function securityOf({
+  secret,
+  accessToken,
+  tls,
+  insecure,
+}: ClientSecurityOptions): Promise<Security | undefined> {
+  if (accessToken === undefined) return loadSecurity({ secret, tls, insecure });
+  if (typeof accessToken === "function") return withTokens(accessToken, { tls, insecure });
+  const token = checkToken(accessToken);
+  if (hasSecretPrefix(token)) return loadSecurity({ secret: token, tls, insecure });
+  return { ...(await loadSecurity({ secret: [], tls, insecure })), authenticator: new TokenAuthenticator(token) };
 }
 
-/** A token of the cluster names the authority to trust. That changes when the key of the cluster is replaced. */
+/** A token of the cluster names the authority to trust. That changes when the secret of the cluster is replaced. */
 async function withTokens(fetchToken: () => Promise<string>, options: SecurityOptions): Promise<Security> {
-  /** The certificates of authorities, by the id of the cluster's key. */
+  /** The certificates of authorities, by the id of the cluster's secret. */
   const authorities = new Map<string, string>();
   const getToken = async (): Promise<string> => {
     const token = checkToken(await fetchToken());
-    const authority = hasKeyPrefix(token) ? parseKey(token, "The token in `key`").authority : null;
+    const authority = hasSecretPrefix(token) ? parseSecret(token, "`accessToken`").authority : null;
     if (authority !== null && !authorities.has(authority.id)) {
       authorities.set(authority.id, authorityCertificate(authority));
     }
     return token;
   };
   const first = await getToken();
-  const security = await loadSecurity({ ...options, keys: isAccessKey(first) ? [first] : [] });
+  const security = await loadSecurity({ ...options, secret: isAccessSecret(first) ? [first] : [] });
   return {
     ...security,
     authenticator: new TokenAuthenticator(getToken),

@@ -9,21 +9,21 @@ const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
 const IS_RESET = /ECONNRESET|socket hang up/i;
 /** Matches errors of a TLS client that does not trust the certificate. */
 const IS_UNTRUSTED = /SELF_SIGNED|UNABLE_TO|ALTNAME/;
-/** A node with one key sends its certificate alone. That of a proxy is self-signed, or has a chain. */
+/** A node with one secret sends its certificate alone. That of a proxy is self-signed, or has a chain. */
 const IS_OF_OTHER_CLUSTER = /UNABLE_TO_VERIFY_LEAF_SIGNATURE/;
 
 export const mayBePlainText = (error: Error): boolean => [IS_PLAIN_TEXT, IS_RESET].some((is) => is.test(textOf(error)));
 export const isUntrusted = (error: Error): boolean => IS_UNTRUSTED.test(textOf(error));
 
 interface ConnectFailure {
-  /** One of `REJECTION_CODES`, only if the server itself has shown that the keys of the two sides differ. */
+  /** One of `REJECTION_CODES`, only if the server itself has shown that the secrets of the two sides differ. */
   readonly closeCode?: number;
   readonly reason: string;
 }
 
 export interface FailedAttempt {
   readonly url: string;
-  /** The client has a key, so it expects the TLS of a node. */
+  /** The client has a secret, so it expects the TLS of a node. */
   readonly expectsNode: boolean;
   /** The client has tried another kind of encryption first. */
   readonly isFallback: boolean;
@@ -34,11 +34,12 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
   const text = textOf(error);
   if (/Unexpected server response: 426/.test(text)) {
     if (isFallback) return { reason: "it requires TLS, and the connection with TLS was closed" };
-    const reason = "it requires TLS and a key. Set CONCLAVE_KEY, or the option `key`; with a token, write wss://";
-    return { closeCode: REJECTION_CODES.KEY_REQUIRED, reason };
+    const reason =
+      "it requires TLS and a secret. Set CONCLAVE_SECRET, or the option `secret`; with `accessToken`, write wss://";
+    return { closeCode: REJECTION_CODES.SECRET_REQUIRED, reason };
   }
   if (expectsNode && IS_OF_OTHER_CLUSTER.test(text)) {
-    return { closeCode: REJECTION_CODES.WRONG_KEY, reason: "it has the key of another cluster" };
+    return { closeCode: REJECTION_CODES.WRONG_SECRET, reason: "it has the secret of another cluster" };
   }
   if (expectsNode && isUntrusted(error)) return { reason: UNKNOWN_CERTIFICATE };
   // A proxy answers in plain text, too, while its server is away.
@@ -47,15 +48,15 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
 }
 
 const UNKNOWN_CERTIFICATE =
-  "its certificate is not one of this cluster: it is a proxy without its server, or a node with other keys. If it has " +
+  "its certificate is not one of this cluster: it is a proxy without its server, or a node with other secrets. If it has " +
   "a certificate of your own, write wss://, or name its authority in `tls.ca`";
 
 const NO_TLS =
-  "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` " +
+  "it does not use TLS. Start it with the secret of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` " +
   "on both sides";
 
 const REJECTED_HOST =
-  "the server rejects this host (HTTP status 403). A node without a key only accepts its own, and only by an IP " +
+  "the server rejects this host (HTTP status 403). A node without a secret only accepts its own, and only by an IP " +
   "address, localhost, or the name in its URL";
 
 const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;

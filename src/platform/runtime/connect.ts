@@ -1,4 +1,4 @@
-/** Opens WebSocket connections on Node, Deno and Bun, encrypted as the keys of the process require. */
+/** Opens WebSocket connections on Node, Deno and Bun, encrypted as the secrets of the process require. */
 
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { WebSocket } from "ws";

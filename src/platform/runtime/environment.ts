@@ -17,7 +17,7 @@ export interface Environment {
   readonly memoryBytes?: number | undefined;
   /** Finds other hosts for the option `discover`. Default: the one of the operating system. */
   readonly resolver?: Resolver | undefined;
-  /** The keys and certificates of the process. Default: none, so that it only accepts its own host. */
+  /** The secrets and certificates of the process. Default: none, so that it only accepts its own host. */
   readonly security?: Security | undefined;
   /** Shows operators which process holds a lock or runs actors. At most 512 characters. Default: none. */
   readonly processName?: string | undefined;
@@ -95,7 +95,7 @@ export interface ListenOptions extends SocketOptions {
   readonly host: string;
   /** 0 lets the system choose. */
   readonly port: number;
-  /** The URL at which others reach the process. Without a key, it rejects requests for most other host names. */
+  /** The URL at which others reach the process. Without a secret, it rejects requests for most other host names. */
   readonly url?: string | undefined;
   /** Connections from web pages of other origins are rejected with HTTP 403. */
   readonly allowedOrigins: readonly string[];
@@ -115,7 +115,7 @@ export interface ListenOptions extends SocketOptions {
 export interface Page {
   /** Default: GET. */
   readonly method?: "GET" | "POST";
-  /** The right that a request needs. Its key is the bearer token in the header `Authorization`. */
+  /** The right that a request needs. Its secret is the bearer token in the header `Authorization`. */
   readonly right: Right;
   /** Does not check the header `Host`: load balancers send any name. Only for pages that reveal nothing. */
   readonly allowsAnyHost?: boolean;
@@ -163,7 +163,7 @@ export interface Socket {
 
 /** A connection that a listener has accepted. It is open, and delivers nothing until `handle` is called. */
 export interface AcceptedSocket extends Socket {
-  /** Determines whether the other side may speak, and whether it needs a key. */
+  /** Determines whether the other side may speak, and whether it needs a secret. */
   readonly channel: Channel;
   handle(handlers: Omit<SocketHandlers, "onOpen">): void;
   /**

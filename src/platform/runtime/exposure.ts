@@ -44,24 +44,25 @@ export const usesTls = (server: Server): boolean => server instanceof TlsServer 
  * @param host the address on which the server listens, or the path of its Unix socket
  */
 export function findExposure(host: string, hasTls: boolean, security: Security | undefined): ConclaveError | null {
-  const { verifier, allowsNoKey = false, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
-  if (security !== undefined && verifier === undefined && !allowsNoKey) {
-    return new ConclaveError("LISTEN_FAILED", NEEDS_CLUSTER_KEY);
+  const { verifier, allowsNoSecret = false, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
+  if (security !== undefined && verifier === undefined && !allowsNoSecret) {
+    return new ConclaveError("LISTEN_FAILED", NEEDS_CLUSTER_SECRET);
   }
   if (LOOPBACK.test(host)) return null;
   if (isLocalOnly(security)) {
-    const risk = `Other hosts can reach ${host}, and without a key they could read and change everything.`;
-    return new ConclaveError("KEY_REQUIRED", `${risk} ${verifier === undefined ? SET_KEY : REMOVE_NONE}`);
+    const risk = `Other hosts can reach ${host}, and without a secret they could read and change everything.`;
+    return new ConclaveError("SECRET_REQUIRED", `${risk} ${verifier === undefined ? SET_SECRET : REMOVE_NONE}`);
   }
   return hasTls || isInsecure || proxies.length > 0 ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
 }
 
-const SET_KEY = 'Set CONCLAVE_KEY on every node to the output of "npx conclave key", or allow this with `insecure`.';
-const REMOVE_NONE = 'Remove "none" from the keys, or allow this with `insecure`.';
+const SET_SECRET =
+  'Set CONCLAVE_SECRET on every node to the output of "npx conclave secret", or allow this with `insecure`.';
+const REMOVE_NONE = 'Remove "none" from the secrets, or allow this with `insecure`.';
 
 const PLAIN_SERVER =
   "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts " +
   "its connections with `proxies`, or allow plain text with `insecure`.";
 
-const NEEDS_CLUSTER_KEY =
-  "This process has the key of a client. Nodes and directories need the key of the cluster: CONCLAVE_KEY.";
+const NEEDS_CLUSTER_SECRET =
+  "This process has the secret of a client. Nodes and directories need the secret of the cluster: CONCLAVE_SECRET.";

@@ -1,11 +1,11 @@
 /**
- * Protects a process without a key against DNS rebinding: a web site gives its own name the address of the process, and
+ * Protects a process without a secret against DNS rebinding: a web site gives its own name the address of the process, and
  * the browser then lets its scripts read the answers. Such a request has the name of the site in its header `Host`.
  */
 
 import type { IncomingMessage } from "node:http";
 import { isIP } from "node:net";
-import { allowsNoKey } from "../security/admission.ts";
+import { allowsNoSecret } from "../security/admission.ts";
 import type { ListenOptions } from "./environment.ts";
 import { channelOf } from "./exposure.ts";
 
@@ -14,7 +14,7 @@ export function findHostDenial(request: IncomingMessage, options: ListenOptions)
   const { security, url, allowedOrigins } = options;
   const { host } = request.headers;
   // Browsers always send the header, and with TLS they check the name themselves.
-  if (!allowsNoKey(security) || host === undefined || channelOf(request).tls !== "none") return null;
+  if (!allowsNoSecret(security) || host === undefined || channelOf(request).tls !== "none") return null;
   const name = nameOf(`http://${host}`);
   if (name !== null) {
     // No web site controls these names (RFC 6761, section 6.3).
@@ -23,7 +23,7 @@ export function findHostDenial(request: IncomingMessage, options: ListenOptions)
   }
   const problem = "this process does not answer to the name in the header Host. Use its IP address";
   if (url === undefined) return problem;
-  return `without a key, ${problem} or the name in its URL, add http://NAME to \`allowedOrigins\`, or set CONCLAVE_KEY`;
+  return `without a secret, ${problem} or the name in its URL, add http://NAME to \`allowedOrigins\`, or set CONCLAVE_SECRET`;
 }
 
 const nameOf = (url: string): string | null => (URL.canParse(url) ? new URL(url).hostname : null);

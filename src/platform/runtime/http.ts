@@ -53,7 +53,7 @@ export class HttpClient {
   readonly #agents = createAgents();
   readonly #urgentAgents = createAgents();
 
-  /** @throws ConclaveError `KEY_INVALID`, `INVALID_ARGUMENT` */
+  /** @throws ConclaveError `SECRET_INVALID`, `INVALID_ARGUMENT` */
   constructor(tls?: TlsFiles) {
     this.#files = tls === undefined ? null : new CertificateFiles(tls);
   }

@@ -261,7 +261,7 @@ const NEEDS_OWN_PORT =
   "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
 
 const NEEDS_TLS =
-  'This node has an address with wss://, and no key for TLS. Set CONCLAVE_KEY to the output of "npx conclave key", or pass ' +
+  'This node has an address with wss://, and no secret for TLS. Set CONCLAVE_SECRET to the output of "npx conclave secret", or pass ' +
   "the HTTPS server of your program to `join` as `server`.";
 
 const SERVER_IS_SHARED =

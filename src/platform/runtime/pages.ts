@@ -30,7 +30,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   }
   const admission = admit(options.security, channelOf(request));
   const isAdmitted = admission.type === "admitted";
-  // A request for a page that requires no right contains no key, so it may be plain text.
+  // A request for a page that requires no right contains no secret, so it may be plain text.
   if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
     return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
   }
@@ -49,5 +49,9 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   }
   const { status, reason } = denial;
   const headers = status === 401 ? { "www-authenticate": "Bearer" } : {};
-  return { status, headers, body: `Access denied: ${reason}\nThis page requires a key with the right "${right}".\n` };
+  return {
+    status,
+    headers,
+    body: `Access denied: ${reason}\nThis page requires a secret with the right "${right}".\n`,
+  };
 }

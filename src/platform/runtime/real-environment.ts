@@ -1,7 +1,7 @@
 /** The real environment on Node, Deno and Bun. */
 
 import { createSecurity } from "../security/create-security.ts";
-import { readKeyVariables } from "../security/key-variables.ts";
+import { readSecretVariables } from "../security/secret-variables.ts";
 import type { Security } from "../security/security.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import { disk } from "./disk.ts";
@@ -12,8 +12,8 @@ import { readOptionalVariable } from "./permissions.ts";
 import { PROCESS_NAME } from "./process-name.ts";
 
 /**
- * The real clock, random numbers, network and disk: the default of the option `environment`. The keys are
- * those in the environment variables CONCLAVE_KEY or CONCLAVE_KEY_FILE.
+ * The real clock, random numbers, network and disk: the default of the option `environment`. The secrets are
+ * those in the environment variables CONCLAVE_SECRET or CONCLAVE_SECRET_FILE.
  *
  * @example
  * ```ts
@@ -32,11 +32,11 @@ export const realEnvironment: Environment = {
     return getMemoryLimit();
   },
   /**
-   * The same object as long as the variables do not change: all parts of a process share its certificate, and a key file
+   * The same object as long as the variables do not change: all parts of a process share its certificate, and a secret file
    * is read once, so that a later failure to read it has no effect.
    */
   get security() {
-    const variables = JSON.stringify(readKeyVariables());
+    const variables = JSON.stringify(readSecretVariables());
     if (variables !== last?.variables) last = { variables, security: createSecurity({}) };
     return last.security;
   },

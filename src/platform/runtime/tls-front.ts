@@ -10,7 +10,7 @@ import { standardClock } from "./clock.ts";
 const TLS_HANDSHAKE = 0x16;
 
 const TLS_REQUIRED =
-  "This port requires TLS. Conclave's own programs use it if they have the key of the cluster: CONCLAVE_KEY.\n";
+  "This port requires TLS. Conclave's own programs use it if they have the secret of the cluster: CONCLAVE_SECRET.\n";
 const UPGRADE_REQUIRED = [
   "HTTP/1.1 426 Upgrade Required",
   "Upgrade: TLS/1.3",

@@ -1,6 +1,6 @@
 /**
  * Decides for each accepted connection whether it may speak, and how it has to prove who it is. Links and HTTP pages
- * get their `Verifier` from `admit`, and only this file grants rights to a connection without a key.
+ * get their `Verifier` from `admit`, and only this file grants rights to a connection without a secret.
  */
 
 import { ConclaveError } from "../errors.ts";
@@ -28,30 +28,31 @@ export type Admission =
   /** `plain-text`: the same process may connect with TLS. */
   | { readonly type: "forbidden" | "plain-text"; readonly reason: string };
 
-/** @param security undefined if the process has no key, and no other security option */
+/** @param security undefined if the process has no secret, and no other security option */
 export function admit(security: Security | undefined, channel: Channel): Admission {
   const { verifier, encryption, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
   if (encryption?.requestsCertificates && channel.tls !== "mutual") {
     return { type: "forbidden", reason: "this process requires the certificate of a client" };
   }
-  if (allowsNoKey(security)) {
+  if (allowsNoSecret(security)) {
     const isLocal = channel.isLoopback && !channel.isForwarded;
     if (isLocal || !isLocalOnly(security)) return { type: "admitted", verifier: orAnyone(verifier) };
-    return { type: "forbidden", reason: "without a key, this process only accepts connections from its own host" };
+    return { type: "forbidden", reason: "without a secret, this process only accepts connections from its own host" };
   }
-  if (verifier === undefined) return { type: "forbidden", reason: "this process does not have the key of a cluster" };
+  if (verifier === undefined)
+    return { type: "forbidden", reason: "this process does not have the secret of a cluster" };
   const isFromProxy = channel.address !== null && proxies.includes(channel.address);
   if (channel.tls !== "none" || channel.isLoopback || isFromProxy || isInsecure) return { type: "admitted", verifier };
   return { type: "plain-text", reason: "TLS required" };
 }
 
-/** Whether a connection without a key can get all rights. */
-export const allowsNoKey = (security: Security | undefined): boolean =>
-  security === undefined || security.allowsNoKey === true;
+/** Whether a connection without a secret can get all rights. */
+export const allowsNoSecret = (security: Security | undefined): boolean =>
+  security === undefined || security.allowsNoSecret === true;
 
 /** Whether nothing but the loopback interface keeps strangers out. */
 export const isLocalOnly = (security: Security | undefined): boolean =>
-  allowsNoKey(security) && security?.isInsecure !== true && security?.encryption?.requestsCertificates !== true;
+  allowsNoSecret(security) && security?.isInsecure !== true && security?.encryption?.requestsCertificates !== true;
 
 const NOTHING = new Uint8Array(0);
 
@@ -61,7 +62,10 @@ const orAnyone = (verifier: Verifier | undefined): Verifier => ({
   identify: async (proof, answer, exchange) => {
     if (proof.byteLength === 0) return UNRESTRICTED;
     if (verifier !== undefined) return verifier.identify(proof, answer, exchange);
-    throw new ConclaveError("WRONG_KEY", "it has no key to check a token with. Start it with the key of the cluster");
+    throw new ConclaveError(
+      "WRONG_SECRET",
+      "it has no secret to check a token with. Start it with the secret of the cluster",
+    );
   },
 });
 

@@ -1,12 +1,12 @@
 /**
  * Authentication in the handshake of a link: the acceptor proves that it is a node of the cluster, then the dialer proves which
- * key it has. Both proofs cover everything that was exchanged, so an attacker in between cannot change or reuse a part of it.
+ * secret it has. Both proofs cover everything that was exchanged, so an attacker in between cannot change or reuse a part of it.
  */
 
 import type { Identity } from "./rights.ts";
 
-/** The longest key or token that fits into a proof. */
-export const MAX_KEY_LENGTH = 15 * 1024;
+/** The longest secret or token that fits into a proof. */
+export const MAX_SECRET_LENGTH = 15 * 1024;
 
 /** The data that both sides have exchanged before a proof, which covers all of it. */
 export interface Exchange {
@@ -18,17 +18,17 @@ export interface Exchange {
   readonly certificate: string | null;
 }
 
-/** The dialer's side. `prove` throws a ConclaveError, such as `WRONG_KEY`, if the acceptor is not a node. */
+/** The dialer's side. `prove` throws a ConclaveError, such as `WRONG_SECRET`, if the acceptor is not a node. */
 export interface Authenticator {
   /** The next connection may use another token, so a rejection of this one is not final. */
   readonly canChange?: boolean;
   /** Returns the dialer's part of its hello. */
   offer(): Uint8Array;
-  /** Checks the acceptor's answer, and proves which key this process has. */
+  /** Checks the acceptor's answer, and proves which secret this process has. */
   prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array>;
 }
 
-/** The acceptor's side. `identify` throws a ConclaveError, such as `WRONG_KEY`, if the dialer is not accepted. */
+/** The acceptor's side. `identify` throws a ConclaveError, such as `WRONG_SECRET`, if the dialer is not accepted. */
 export interface Verifier {
   /** Returns the answer to the dialer's offer, for the acceptor's hello. */
   answer(offer: Uint8Array, exchange: Exchange): Uint8Array;
@@ -38,5 +38,5 @@ export interface Verifier {
 
 const NOTHING = new Uint8Array(0);
 
-/** The dialer's side of a process without a key. */
-export const WITHOUT_KEYS: Authenticator = { offer: () => NOTHING, prove: () => Promise.resolve(NOTHING) };
+/** The dialer's side of a process without a secret. */
+export const WITHOUT_SECRETS: Authenticator = { offer: () => NOTHING, prove: () => Promise.resolve(NOTHING) };

@@ -17,7 +17,7 @@ export class CertificateFiles {
   /** The number of checks that have failed since the files were last read. */
   #failures = 0;
 
-  /** @throws ConclaveError `INVALID_ARGUMENT`, `KEY_INVALID` */
+  /** @throws ConclaveError `INVALID_ARGUMENT`, `SECRET_INVALID` */
   constructor(files: TlsFiles, read = readSecretFile) {
     const problem = findProblem(files);
     if (problem !== null) throw invalidArgument(problem);
@@ -79,7 +79,7 @@ function readCertificate({ cert, key }: TlsFiles, read: SecretReader): ServerCer
   } catch (cause) {
     const remedy = "Name a certificate and its private key, in PEM format and without a password.";
     const message = `\`tls.cert\` and \`tls.key\` can't be used: ${messageOf(cause)}. ${remedy}`;
-    throw new ConclaveError("KEY_INVALID", message, { cause });
+    throw new ConclaveError("SECRET_INVALID", message, { cause });
   }
 }
 
@@ -91,6 +91,6 @@ function readAuthorities({ ca }: TlsFiles, read: SecretReader): readonly string[
     return [authority];
   } catch (cause) {
     const message = `\`tls.ca\` can't be used: ${messageOf(cause)}. Name the authority's certificate, in PEM format.`;
-    throw new ConclaveError("KEY_INVALID", message, { cause });
+    throw new ConclaveError("SECRET_INVALID", message, { cause });
   }
 }

@@ -1,6 +1,6 @@
 /**
  * X.509 certificates for the links between nodes, created in memory when a process starts (RFC 5280). The authority's key is
- * derived from the cluster's key, so nodes trust each other's certificates without any files.
+ * derived from the cluster's secret, so nodes trust each other's certificates without any files.
  *
  * Own code, because it takes a hundred lines: the libraries for this add 228 to 363 KB. Tests check the results with OpenSSL.
  */
@@ -28,7 +28,7 @@ const TRUE = der(0x01, Buffer.from([0xff]));
 
 const ECDSA_WITH_SHA256 = sequence(objectId("2a8648ce3d040302"));
 const P256 = sequence(objectId("2a8648ce3d0201"), objectId("2a8648ce3d030107"));
-/** From 1970 to 9999: keys do not expire, and clocks may be wrong. */
+/** From 1970 to 9999: secrets do not expire, and clocks may be wrong. */
 const VALIDITY = sequence(der(0x17, Buffer.from("700101000000Z")), der(0x18, Buffer.from("99991231235959Z")));
 
 const nameOf = (text: string): Buffer =>
@@ -88,20 +88,20 @@ function createCertificate({ issuer, subject, publicKey, extensions }: Certifica
 }
 
 const publicBytes = ({ publicKey }: CertificateAuthority): Buffer => publicKey.export({ format: "der", type: "spki" });
-const keyId = (publicKey: Uint8Array): Buffer => createHash("sha256").update(publicKey).digest().subarray(0, 20);
+const secretId = (publicKey: Uint8Array): Buffer => createHash("sha256").update(publicKey).digest().subarray(0, 20);
 
-/** Each authority has a name of its own, so that a process can trust several while a key is replaced. */
+/** Each authority has a name of its own, so that a process can trust several while a secret is replaced. */
 const authorityName = (authority: CertificateAuthority): string =>
-  `Conclave ${keyId(publicBytes(authority)).toString("hex", 0, 8)}`;
+  `Conclave ${secretId(publicBytes(authority)).toString("hex", 0, 8)}`;
 
 /** Names the key with which a certificate is signed (authorityKeyIdentifier). */
 const signedBy = (issuer: CertificateAuthority): Buffer =>
-  extension("551d23", false, sequence(der(0x80, keyId(publicBytes(issuer)))));
+  extension("551d23", false, sequence(der(0x80, secretId(publicBytes(issuer)))));
 
 const authorityExtensions = (publicKey: Uint8Array): Buffer[] => [
   extension("551d13", true, sequence(TRUE)), // basicConstraints: an authority.
   extension("551d0f", true, bits(Buffer.from([0x04]), 2)), // keyUsage: keyCertSign.
-  extension("551d0e", false, octets(keyId(publicKey))), // subjectKeyIdentifier.
+  extension("551d0e", false, octets(secretId(publicKey))), // subjectKeyIdentifier.
 ];
 
 /** Returns the certificate of an authority, for the trusted certificates of a client. */

@@ -1,40 +1,40 @@
-/** Creates the keys and certificates of a process from the options of its program, on Node, Deno and Bun. */
+/** Creates the secrets and certificates of a process from the options of its program, on Node, Deno and Bun. */
 
 import { isIP } from "node:net";
 import { ConclaveError, invalidArgument } from "../errors.ts";
 import { normalAddress } from "./admission.ts";
-import { WITHOUT_KEYS } from "./authenticator.ts";
+import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
 import { identityOf, parseGrant } from "./grant.ts";
-import { deriveKey, parseKey } from "./key.ts";
-import { KeyAuthenticator } from "./key-authenticator.ts";
-import { NO_KEY, readKeys, readKeyVariables, splitKeys } from "./key-variables.ts";
 import type { Grant } from "./rights.ts";
+import { deriveSecret, parseSecret } from "./secret.ts";
+import { SecretAuthenticator } from "./secret-authenticator.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
+import { NO_SECRET, readSecrets, readSecretVariables, splitSecrets } from "./secret-variables.ts";
 import type { Security } from "./security.ts";
 
 /** How a process proves who it is, and whom it accepts. An option that can't take effect is an error. */
 export interface SecurityOptions {
   /**
-   * The key of the cluster, from `npx conclave key`: it encrypts and authenticates all links. To replace it, restart every node
-   * with `[old, new]`, then with `[new, old]`, and then with `[new]`. "none" stands for no key, to add the first one, or to remove
+   * The secret of the cluster, from `npx conclave secret`: it encrypts and authenticates all links. To replace it, restart every node
+   * with `[old, new]`, then with `[new, old]`, and then with `[new]`. "none" stands for no secret, to add the first one, or to remove
    * the last.
    *
-   * Default: the environment variable CONCLAVE_KEY, which may have several separated by commas, or the content of the file that
-   * CONCLAVE_KEY_FILE names. Without a key, or with "none" among them, everyone who can connect may do everything,
+   * Default: the environment variable CONCLAVE_SECRET, which may have several separated by commas, or the content of the file that
+   * CONCLAVE_SECRET_FILE names. Without a secret, or with "none" among them, everyone who can connect may do everything,
    * so the process only accepts connections from its own host.
    */
-  readonly keys?: readonly string[] | undefined;
-  /** A certificate of your own, in place of the one that is created from the key. New files are used without a restart. */
+  readonly secret?: string | readonly string[] | undefined;
+  /** A certificate of your own, in place of the one that is created from the secret. New files are used without a restart. */
   readonly tls?: TlsFiles | undefined;
   /**
    * The IP addresses of proxies that decrypt connections for this process, for `join` with a `server` that does not use TLS:
    * plain text is accepted from them.
    */
   readonly proxies?: readonly string[] | undefined;
-  /** Accepts connections in plain text, and listens on all interfaces without a key. For networks that are secure otherwise. */
+  /** Accepts connections in plain text, and listens on all interfaces without a secret. For networks that are secure otherwise. */
   readonly insecure?: boolean | undefined;
   /**
    * Checks tokens of other issuers, for example of your users' sessions. Returns what the sender may do, or null if the token is
@@ -43,60 +43,66 @@ export interface SecurityOptions {
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }
 
-/** Returns the paths of the files that `createSecurity` needs. @throws ConclaveError `KEY_INVALID` */
-export function listSecurityFiles({ keys, tls }: SecurityOptions): string[] {
-  const keyFile = keys === undefined ? readKeyVariables()[1] : undefined;
-  return [keyFile, tls?.cert, tls?.key, tls?.ca].filter((path) => path !== undefined);
+/** Returns the paths of the files that `createSecurity` needs. @throws ConclaveError `SECRET_INVALID` */
+export function listSecurityFiles({ secret, tls }: SecurityOptions): string[] {
+  const secretFile = secret === undefined ? readSecretVariables()[1] : undefined;
+  return [secretFile, tls?.cert, tls?.key, tls?.ca].filter((path) => path !== undefined);
 }
 
-/** Reads those files without blocking the thread. @throws ConclaveError `KEY_INVALID` */
+/** Reads those files without blocking the thread. @throws ConclaveError `SECRET_INVALID` */
 export async function loadSecurityFiles(options: SecurityOptions): Promise<SecretReader> {
   return loadSecretFiles(listSecurityFiles(options));
 }
 
 /**
- * Returns undefined if there is no key, and no other option.
+ * Returns undefined if there is no secret, and no other option.
  *
- * @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT`
+ * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT`
  */
 export function createSecurity(options: SecurityOptions, read = readSecretFile): Security | undefined {
   const problem = findProblem(options);
   if (problem !== null) throw invalidArgument(problem);
   const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
-  const texts = options.keys === undefined ? readKeys(read) : options.keys.flatMap((text) => splitKeys(text, "`keys`"));
-  const keys = texts.filter((text) => text !== NO_KEY).map((text) => parseKey(text));
-  const [newest] = keys;
+  const texts =
+    options.secret === undefined
+      ? readSecrets(read)
+      : [options.secret].flat().flatMap((text) => splitSecrets(text, "`secret`"));
+  const secrets = texts.filter((text) => text !== NO_SECRET).map((text) => parseSecret(text));
+  const [newest] = secrets;
   if (newest === undefined) {
     if (authenticate !== undefined || proxies.length > 0) {
-      const problem = `Without a key, \`${authenticate === undefined ? "proxies" : "authenticate"}\` has no effect.`;
-      throw new ConclaveError("KEY_REQUIRED", `${problem} Set CONCLAVE_KEY to the output of "npx conclave key".`);
+      const problem = `Without a secret, \`${authenticate === undefined ? "proxies" : "authenticate"}\` has no effect.`;
+      throw new ConclaveError(
+        "SECRET_REQUIRED",
+        `${problem} Set CONCLAVE_SECRET to the output of "npx conclave secret".`,
+      );
     }
     if (tls === undefined && !isInsecure) return undefined;
     const encryption = tls === undefined ? undefined : encryptionWith(tls, [], isInsecure, read);
-    return { authenticator: WITHOUT_KEYS, allowsNoKey: true, isInsecure, encryption };
+    return { authenticator: WITHOUT_SECRETS, allowsNoSecret: true, isInsecure, encryption };
   }
-  const authorities = keys.map(({ authority }) => authority);
-  const allowsNoKey = texts.includes(NO_KEY);
-  if (allowsNoKey && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_KEY);
-  const revokedKeys = new Set<string>();
-  const authenticator = new KeyAuthenticator({ keys, allowsNoKey, revokedKeys, authenticate });
-  // With a derived key, a process would take every other holder of that key for a node.
-  const isNode = keys.every(({ grants }) => grants.length === 0);
+  const authorities = secrets.map(({ authority }) => authority);
+  const allowsNoSecret = texts.includes(NO_SECRET);
+  if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
+  const revokedSecrets = new Set<string>();
+  const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, authenticate });
+  // With a derived secret, a process would take every other holder of that secret for a node.
+  const isNode = secrets.every(({ grants }) => grants.length === 0);
   return {
     authenticator,
     verifier: isNode ? authenticator : undefined,
-    allowsNoKey: isNode && allowsNoKey,
+    allowsNoSecret: isNode && allowsNoSecret,
     isInsecure,
-    revokedKeys,
+    revokedSecrets,
     proxies: proxies.map(normalAddress),
     caller: identityOf(newest.grants.map(parseGrant)).caller,
-    deriveKey: (grant) => deriveKey(newest, grant),
-    encryption: encryptionWith(tls, authorities, allowsNoKey || isInsecure, read),
+    deriveSecret: (grant) => deriveSecret(newest, grant),
+    encryption: encryptionWith(tls, authorities, allowsNoSecret || isInsecure, read),
   };
 }
 
-const PROXIES_WITHOUT_KEY =
-  '`proxies` has no effect while "none" is among the keys: everyone who can connect may do everything. Leave out one of them.';
+const PROXIES_WITHOUT_SECRET =
+  '`proxies` has no effect while "none" is among the secrets: everyone who can connect may do everything. Leave out one of them.';
 
 /** Returns why an option can't take effect, or null. */
 function findProblem({ tls, proxies = [], insecure }: SecurityOptions): string | null {
@@ -110,12 +116,12 @@ function findProblem({ tls, proxies = [], insecure }: SecurityOptions): string |
 
 function encryptionWith(
   tls: TlsFiles | undefined,
-  keyAuthorities: readonly CertificateAuthority[],
+  secretAuthorities: readonly CertificateAuthority[],
   allowsPlainText: boolean,
   read: SecretReader,
 ): Encryption {
-  const authorities = keyAuthorities.map(authorityCertificate);
-  const created = createServerCertificate(keyAuthorities);
+  const authorities = secretAuthorities.map(authorityCertificate);
+  const created = createServerCertificate(secretAuthorities);
   if (tls === undefined) return { certificate: created, authorities, allowsPlainText };
   const files = new CertificateFiles(tls, read);
   const requestsCertificates = tls.requestCertificates === true;

@@ -2,7 +2,7 @@
 
 import type { OptionTypes } from "../options.ts";
 
-/** The host name in the certificates of nodes: the key proves that a process is a node, whatever its address is. */
+/** The host name in the certificates of nodes: the secret proves that a process is a node, whatever its address is. */
 export const CERTIFICATE_NAME = "node.conclave.internal";
 
 /** A certificate and its private key, as texts in PEM format. */

@@ -39,8 +39,8 @@ export function checkGrant(grant: unknown): Grant {
 export const parseGrant = (json: string): Grant => checkGrant(JSON.parse(json));
 
 /**
- * Returns what the holder of a key with these grants may do: the least that any of them allows. The holder of a limited
- * key can add grants, so its name comes from those that it has got.
+ * Returns what the holder of a secret with these grants may do: the least that any of them allows. The holder of a limited
+ * secret can add grants, so its name comes from those that it has got.
  */
 export function identityOf(grants: readonly Grant[]): Identity {
   if (grants.length === 0) return UNRESTRICTED;
@@ -52,7 +52,7 @@ export function identityOf(grants: readonly Grant[]): Identity {
   const right = RIGHTS.find((one) => rights.some((other) => other === one)) ?? "none";
   const subject = grants.find((grant) => grant.subject !== undefined)?.subject ?? null;
   const account = limited[0] === undefined ? null : (subject ?? limited[0].id ?? "anonymous");
-  return { right, grants, caller: account ?? subject, account, keyIds: grants.flatMap(({ id }) => id ?? []) };
+  return { right, grants, caller: account ?? subject, account, secretIds: grants.flatMap(({ id }) => id ?? []) };
 }
 
 /** Returns why a grant may not name its subject, or null if all may. */
@@ -61,8 +61,8 @@ export function findForgedSubject(grants: readonly Grant[]): string | null {
   const subject = grants[first]?.subject;
   if (subject === undefined) return null;
   if (grants.some((grant) => (grant.subject ?? subject) !== subject)) {
-    return "a key with a subject can't be used to derive one with another subject";
+    return "a secret with a subject can't be used to derive one with another subject";
   }
   const mayName = findMissingScope({ grants: grants.slice(0, first) }, [scopeOf(SUBJECTS, "write", subject)]) === null;
-  return mayName ? null : `a limited key can only name the subjects that it allows in "${SUBJECTS}"`;
+  return mayName ? null : `a limited secret can only name the subjects that it allows in "${SUBJECTS}"`;
 }

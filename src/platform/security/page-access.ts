@@ -6,20 +6,20 @@ import { findMissingRight, findMissingScope, METRICS_SCOPE, type Right } from ".
 import { proofOfToken } from "./token-authenticator.ts";
 
 export interface PageDenial {
-  /** 401 without a valid key, 403 if the key lacks the right. */
+  /** 401 without a valid secret, 403 if the secret lacks the right. */
   readonly status: 401 | 403;
   readonly reason: string;
 }
 
 const NOTHING = new Uint8Array(0);
-/** A request is not part of a handshake. Its key is sent as it is, like the token of a browser. */
+/** A request is not part of a handshake. Its secret is sent as it is, like the token of a browser. */
 const NO_EXCHANGE: Exchange = { dialerHello: NOTHING, acceptorHello: NOTHING, certificate: null };
 
 /**
- * Returns why a request is denied, or null if it is allowed. Pages show all of a process, so a limited key has to allow
+ * Returns why a request is denied, or null if it is allowed. Pages show all of a process, so a limited secret has to allow
  * `metrics`.
  *
- * @param authorization the header `Authorization`, with an access key or token: `Bearer conclave-access-…`
+ * @param authorization the header `Authorization`, with an access secret or token: `Bearer conclave-access-…`
  */
 export async function findPageDenial(
   verifier: Verifier,

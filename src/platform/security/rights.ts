@@ -21,46 +21,46 @@ interface Typed {
 /** The right that each type of message requires. A type without a right does not compile. */
 export type Rights<Message extends Typed> = Readonly<Record<Message["type"], Right>>;
 
-/** The rights of the holder of a key. */
+/** The rights of the holder of a secret. */
 export interface Grant {
   /**
    * `read`: queries and watches. `write`: also commands, locks and everything else that changes state. `admin`: also
    * members, backups and recordings, if `allow` is `"all"`.
    */
   readonly right: "read" | "write" | "admin";
-  /** Identifies the key in logs, and revokes it. Default: a random id. */
+  /** Identifies the secret in logs, and revokes it. Default: a random id. */
   readonly id?: string;
-  /** The user or program that gets the key. Commands and methods get it as `caller`. Derived keys keep it. */
+  /** The user or program that gets the secret. Commands and methods get it as `caller`. Derived secrets keep it. */
   readonly subject?: string;
   /**
-   * The names that the key may use, by machine and verb: `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list
+   * The names that the secret may use, by machine and verb: `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list
    * in place of the verbs stands for `read` and `write`. A name that ends with "/" stands for all that begin with it,
-   * and "" for all. `keys` is the key-value store. Default: nothing.
+   * and "" for all. `secrets` is the key-value store. Default: nothing.
    */
   readonly allow?: "all" | Readonly<Record<string, readonly string[] | Readonly<Record<string, readonly string[]>>>>;
-  /** The time of day, in milliseconds since 1970, at which the key expires. Default: never. */
+  /** The time of day, in milliseconds since 1970, at which the secret expires. Default: never. */
   readonly expiresAt?: number;
 }
 
 /** The sender of a command or call, as the node has verified it. */
 export interface Principal {
-  /** The subject of its key. A limited key without one has its id here; any other key null. */
+  /** The subject of its secret. A limited secret without one has its id here; any other secret null. */
   readonly caller: string | null;
-  /** The same if the key is limited, and otherwise null. All keys of an account have one share, see `shares.ts`. */
+  /** The same if the secret is limited, and otherwise null. All secrets of an account have one share, see `shares.ts`. */
   readonly account: string | null;
-  /** The ids of its key and of those from which that is derived. Each of them can be revoked. */
-  readonly keyIds: readonly string[];
+  /** The ids of its secret and of those from which that is derived. Each of them can be revoked. */
+  readonly secretIds: readonly string[];
 }
 
 /** The process at the other end of a link. */
 export interface Identity extends Principal {
   readonly right: Right;
-  /** Each of them must allow what the process does. None if it has the cluster's key, or if the cluster has no keys. */
+  /** Each of them must allow what the process does. None if it has the cluster's secret, or if the cluster has no secrets. */
   readonly grants: readonly Grant[];
 }
 
-/** A node, and every process if the cluster has no keys. */
-export const UNRESTRICTED: Identity = { right: "node", grants: [], caller: null, account: null, keyIds: [] };
+/** A node, and every process if the cluster has no secrets. */
+export const UNRESTRICTED: Identity = { right: "node", grants: [], caller: null, account: null, secretIds: [] };
 
 /** The names in `allow` that are not those of machines. No machine can have them. */
 export const KEY_VALUE_STORE = "keys";
@@ -70,25 +70,25 @@ export const SUBJECTS = "subjects";
 
 /** A part of the state that a message reads or changes. */
 export interface Scope {
-  /** A name in `allow`; null for the whole cluster, which no limited key allows. */
+  /** A name in `allow`; null for the whole cluster, which no limited secret allows. */
   readonly machine: string | null;
-  /** A key has to allow one of them; any verb if there are none. */
+  /** A secret has to allow one of them; any verb if there are none. */
   readonly verbs: readonly string[];
-  /** `name`: this name alone. `prefix`: all that begin with it. `any`: a key has to allow at least one of those. */
+  /** `name`: this name alone. `prefix`: all that begin with it. `any`: a secret has to allow at least one of those. */
   readonly touches: "name" | "prefix" | "any";
   readonly name: string;
 }
 
-/** The verb with which a key may use a message, command or query, and what that touches. */
+/** The verb with which a secret may use a message, command or query, and what that touches. */
 export interface Access {
-  /** With several, a key needs one of them. */
+  /** With several, a secret needs one of them. */
   readonly verb: string | readonly string[];
   /**
    * `key`, the default: nothing but the data of its key. `prefix`: that of all keys that begin with it. `everything`:
-   * the whole machine. `any`: nothing secret, so a key needs only one name that begins with the key.
+   * the whole machine. `any`: nothing secret, so a secret needs only one name that begins with the key.
    */
   readonly touches?: "key" | "prefix" | "everything" | "any";
-  /** The name that a key has to allow. Default: the key of the call. */
+  /** The name that a secret has to allow. Default: the key of the call. */
   readonly name?: string;
 }
 
@@ -114,9 +114,9 @@ export const hasRight = ({ right }: Pick<Identity, "right">, required: Right): b
 export function findMissingRight(identity: Identity, required: Right): string | null {
   if (hasRight(identity, required)) return null;
   const { right, account } = identity;
-  if (account === null) return `This requires the right "${required}", and the key has "${right}".`;
-  if (right === "none") return "The key allows nothing. Name what it may use in `allow`.";
-  return `This requires the right "${required}", and the key is limited, with the right "${right}".`;
+  if (account === null) return `This requires the right "${required}", and the secret has "${right}".`;
+  if (right === "none") return "The secret allows nothing. Name what it may use in `allow`.";
+  return `This requires the right "${required}", and the secret is limited, with the right "${right}".`;
 }
 
 /** The most characters of a name that an error or a log repeats. */
@@ -129,12 +129,12 @@ export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: I
   for (const scope of scopes) {
     if (grants.every((grant) => allows(grant, scope))) continue;
     const { machine, verbs, touches, name } = scope;
-    if (machine === null) return "This concerns the whole cluster, and the key is limited.";
+    if (machine === null) return "This concerns the whole cluster, and the secret is limited.";
     const quoted = quote(name);
     const all = name === "" ? "all names" : `all names that begin with ${quoted}`;
     const names = { name: quoted, prefix: all, any: name === "" ? "any name" : `any name in ${quoted}` }[touches];
     const verb = verbs[0] === undefined ? "a verb" : `the verb "${verbs[0]}"`;
-    return `The key does not have ${verb} for ${names} of ${quote(machine)}.`;
+    return `The secret does not have ${verb} for ${names} of ${quote(machine)}.`;
   }
   return null;
 }
@@ -169,5 +169,5 @@ const NO_NAMES: readonly string[] = [];
 
 const isList = (value: unknown): value is readonly string[] => Array.isArray(value);
 
-/** Returns the name of the process in logs: its subject, or the id of its key. */
-export const nameOf = ({ caller, keyIds, right }: Identity): string => caller ?? keyIds.at(-1) ?? right;
+/** Returns the name of the process in logs: its subject, or the id of its secret. */
+export const nameOf = ({ caller, secretIds, right }: Identity): string => caller ?? secretIds.at(-1) ?? right;

@@ -1,4 +1,4 @@
-/** Reads the files of keys and certificates. */
+/** Reads the files of secrets and certificates. */
 
 import { readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
@@ -8,7 +8,7 @@ import { ConclaveError } from "../errors.ts";
 /**
  * Returns the content of the file that an option or variable names.
  *
- * @throws ConclaveError `KEY_INVALID`, without the path: that may be the secret itself, by mistake
+ * @throws ConclaveError `SECRET_INVALID`, without the path: that may be the secret itself, by mistake
  */
 export type SecretReader = (path: string, source: string) => string;
 
@@ -42,5 +42,5 @@ export async function loadSecretFiles(paths: readonly (string | undefined)[]): P
 function unreadable(source: string, error: unknown): ConclaveError {
   const reason = error instanceof Error ? ("code" in error && error.code) || error.name : "unknown reason";
   const remedy = "Set it to the path of a file that this process may read, and not to its content.";
-  return new ConclaveError("KEY_INVALID", `The file in ${source} can't be read (${reason}). ${remedy}`);
+  return new ConclaveError("SECRET_INVALID", `The file in ${source} can't be read (${reason}). ${remedy}`);
 }

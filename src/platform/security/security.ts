@@ -1,4 +1,4 @@
-/** The keys and certificates of a process. */
+/** The secrets and certificates of a process. */
 
 import { invalidArgument } from "../errors.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
@@ -6,37 +6,37 @@ import type { Encryption } from "./encryption.ts";
 import type { Grant } from "./rights.ts";
 
 /** The WebSocket close codes with which a process rejects another one, by error code. */
-export const REJECTION_CODES = { KEY_REQUIRED: 4008, WRONG_KEY: 4009, KEY_EXPIRED: 4010 } as const;
+export const REJECTION_CODES = { SECRET_REQUIRED: 4008, WRONG_SECRET: 4009, SECRET_EXPIRED: 4010 } as const;
 export type RejectionCode = keyof typeof REJECTION_CODES;
 
-/** The reason with which a node closes the link of a key that was revoked. */
-export const REVOKED = "the key was revoked";
+/** The reason with which a node closes the link of a secret that was revoked. */
+export const REVOKED = "the secret was revoked";
 
 export const isRejectionCode = (code: string): code is RejectionCode => Object.hasOwn(REJECTION_CODES, code);
 
-/** The keys and certificates of a process, as part of its environment. */
+/** The secrets and certificates of a process, as part of its environment. */
 export interface Security {
-  /** Proves to other processes which key this one has. */
+  /** Proves to other processes which secret this one has. */
   readonly authenticator: Authenticator;
-  /** Checks the keys of processes that connect. Missing unless this process has the key of a cluster. */
+  /** Checks the secrets of processes that connect. Missing unless this process has the secret of a cluster. */
   readonly verifier?: Verifier | undefined;
-  /** Accepts processes without a key: from its own host, with a certificate, or if `isInsecure` is set. */
-  readonly allowsNoKey?: boolean | undefined;
+  /** Accepts processes without a secret: from its own host, with a certificate, or if `isInsecure` is set. */
+  readonly allowsNoSecret?: boolean | undefined;
   /** The option `insecure` is set. */
   readonly isInsecure?: boolean | undefined;
   /** Undefined if only connections to URLs with wss:// are encrypted. */
   readonly encryption?: Encryption | undefined;
   /** The IP addresses of proxies that decrypt connections for this process. */
   readonly proxies?: readonly string[] | undefined;
-  /** The ids of derived keys that are no longer accepted. */
-  readonly revokedKeys?: Set<string> | undefined;
+  /** The ids of derived secrets that are no longer accepted. */
+  readonly revokedSecrets?: Set<string> | undefined;
   /** The `Principal.caller` of this process. Missing if it connects with a token that it does not read. */
   readonly caller?: string | null | undefined;
-  /** Derives a key with fewer rights from that of the process. Missing if it has none, and in browsers. */
-  readonly deriveKey?: ((grant: Grant) => string) | undefined;
+  /** Derives a secret with fewer rights from that of the process. Missing if it has none, and in browsers. */
+  readonly deriveSecret?: ((grant: Grant) => string) | undefined;
 }
 
-const OPTION_NAMES = ["key", "keys", "tls", "proxies", "insecure", "authenticate"] as const;
+const OPTION_NAMES = ["secret", "accessToken", "tls", "proxies", "insecure", "authenticate"] as const;
 
 /**
  * Whether the options of `join` or `connect` include one from which the `Security` of the process has to be created.
@@ -51,5 +51,5 @@ export function hasSecurityOptions(
   if (name === undefined || existing === undefined) return name !== undefined;
   const problem = `\`${name}\` has no effect, because \`environment\` has its own \`security\``;
   const remedy = "Leave it out, or pass `{ ...environment, security: undefined }`.";
-  throw invalidArgument(`${problem}, for example from CONCLAVE_KEY. ${remedy}`);
+  throw invalidArgument(`${problem}, for example from CONCLAVE_SECRET. ${remedy}`);
 }

@@ -1,6 +1,6 @@
 /**
- * Divides a limit among accounts, which are the holders of limited keys. Together they get three quarters of it, and the
- * rest stays for nodes and programs with unlimited keys. One account gets an eighth of what the accounts have left
+ * Divides a limit among accounts, which are the holders of limited secrets. Together they get three quarters of it, and the
+ * rest stays for nodes and programs with unlimited secrets. One account gets an eighth of what the accounts have left
  * (dynamic thresholds: Choudhury and Hahne, 1998), so there is room for a new one until many have used up their shares.
  */
 
@@ -18,7 +18,7 @@ export const HANDLED_BYTES_PER_MS = 32 * 1024;
 /** For the work to receive or to send a message. */
 export const SOCKET_BYTES_PER_MS = 256 * 1024;
 
-/** Counts how much of one resource each account uses. The account null, of unlimited keys, is not counted. */
+/** Counts how much of one resource each account uses. The account null, of unlimited secrets, is not counted. */
 export class Shares {
   readonly #used = new Map<string, number>();
   #total = 0;

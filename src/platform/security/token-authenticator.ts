@@ -1,16 +1,16 @@
 /** Authentication with a token, for browsers and for tokens of other issuers: the token is sent as it is, so only over TLS. */
 
 import { ConclaveError } from "../errors.ts";
-import { type Authenticator, WITHOUT_KEYS } from "./authenticator.ts";
+import { type Authenticator, WITHOUT_SECRETS } from "./authenticator.ts";
 
 export class TokenAuthenticator implements Authenticator {
-  readonly offer = WITHOUT_KEYS.offer;
+  readonly offer = WITHOUT_SECRETS.offer;
   readonly canChange: boolean;
   readonly #getToken: () => Promise<string>;
 
   /**
    * @param token a function is called for each connection, so that it can replace a token that has expired
-   * @throws ConclaveError `KEY_INVALID`
+   * @throws ConclaveError `SECRET_INVALID`
    */
   constructor(token: string | (() => Promise<string>)) {
     this.canChange = typeof token === "function";
@@ -28,14 +28,23 @@ export class TokenAuthenticator implements Authenticator {
   }
 }
 
+/** The options of `connect` with which a client proves who it is. */
+export interface Credentials {
+  readonly secret?: string | undefined;
+  readonly accessToken?: string | (() => Promise<string>) | undefined;
+}
+
 export const proofOfToken = (token: string): Uint8Array => new TextEncoder().encode(JSON.stringify({ token }));
 
-/** Returns the token without white space around it. @throws ConclaveError `KEY_INVALID`, without the token */
+/** Returns the token without white space around it. @throws ConclaveError `SECRET_INVALID`, without the token */
 export function checkToken(token: unknown): string {
-  const remedy = 'Use one from `client.accessToken` or "npx conclave key --client".';
+  const remedy = 'Use one from `client.accessToken` or "npx conclave secret --client".';
   if (typeof token !== "string" || token.trim() === "") {
-    throw new ConclaveError("KEY_INVALID", `The token in \`key\` is empty, or not a text. ${remedy}`);
+    throw new ConclaveError("SECRET_INVALID", `\`accessToken\` is empty, or not a text. ${remedy}`);
   }
-  if (!/conclave-(key|invitation)-/.test(token)) return token.trim();
-  throw new ConclaveError("KEY_INVALID", `A token is sent as it is, so it must not be a cluster's key. ${remedy}`);
+  if (!/conclave-(secret|invitation)-/.test(token)) return token.trim();
+  throw new ConclaveError(
+    "SECRET_INVALID",
+    `A token is sent as it is, so it must not be a cluster's secret. ${remedy}`,
+  );
 }

@@ -133,7 +133,7 @@ export class Readiness {
     return isDue ? "it does not vote yet" : null;
   }
 
-  /** Returns why the node is not ready, or null if it is. Requests without a key get the text, so it has no names. */
+  /** Returns why the node is not ready, or null if it is. Requests without a secret get the text, so it has no names. */
   whyNotReady(): string | null {
     const { raft, replica, health } = this.#context;
     if (replica.missing !== null) return "its program lacks a machine that the cluster uses";

@@ -1,4 +1,4 @@
-/** Sends requests to nodes that have no link with this process. Each connects like a client, with the cluster's key. */
+/** Sends requests to nodes that have no link with this process. Each connects like a client, with the cluster's secret. */
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { ActorSystem, type SystemOptions } from "../../transport/mailbox/index.ts";

@@ -137,7 +137,7 @@ export class Admission {
       throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${maxBytes}.`);
     }
     if (link?.account != null && !isQuickToApply(commandsIn(bytes))) {
-      throw new ConclaveError("TOO_LARGE", "The batch has too many commands for a limited key.");
+      throw new ConclaveError("TOO_LARGE", "The batch has too many commands for a limited secret.");
     }
     replica.checkCommands(bytes, limits);
     return batch.session;

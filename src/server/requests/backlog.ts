@@ -94,7 +94,7 @@ export class Backlog {
       throw this.#busy(`Too many ${name} of this connection wait.`);
     }
     if (link?.account != null && !this.#hasRoomFor(link.account.name)) {
-      throw this.#busy(`Too many ${name} of this key wait.`);
+      throw this.#busy(`Too many ${name} of this secret wait.`);
     }
     if (maxWaitMs === Number.POSITIVE_INFINITY) return;
     // On slow disks one of the node's own entries, such as ticks and renewals, can always be waiting.

@@ -151,7 +151,7 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
     case "ticked":
     case "outcomes-compared":
     case "comparing":
-    case "key-revoked":
+    case "secret-revoked":
     case "backup-recorded":
     case "leases-renewed":
       answer.ok({ type: "done" });

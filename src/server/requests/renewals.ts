@@ -20,7 +20,7 @@ const WAIT_SHARE = 1 / 32;
 const MAX_WAIT_MS = 250;
 /** The wait in a program that blocks its event loop: the next block would prolong a longer one. */
 const HURRIED_WAIT_MS = 2;
-/** The time to live that is assumed for an unknown lease of a limited key, so that it can't get an entry for each. */
+/** The time to live that is assumed for an unknown lease of a limited secret, so that it can't get an entry for each. */
 const ACCOUNT_TTL_MS = 1_000;
 
 interface Renewal {

@@ -16,7 +16,7 @@ import type { Proposals } from "./proposals.ts";
 const MAX_EXPIRED_PER_ENTRY = 1_000;
 /** A client needs one session. More than this many on one connection are ignored. */
 const MAX_SESSIONS_PER_LINK = 1_000;
-/** The same for a limited key, which can have many connections. */
+/** The same for a limited secret, which can have many connections. */
 const MAX_HELD_PER_LIMITED_LINK = 16;
 const RETRY_MS = 1_000;
 
@@ -56,7 +56,7 @@ export class Sessions {
     }
     const principal = peer?.identity ?? UNRESTRICTED;
     if (replica.sessionRoomOf(principal.account, maxSessions) <= 0) {
-      throw busy("This key has used up its share of the sessions.", RETRY_MS);
+      throw busy("This secret has used up its share of the sessions.", RETRY_MS);
     }
     if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= MAX_SESSIONS_PER_LINK) {
       throw busy("Too many sessions of this connection are open.", RETRY_MS);

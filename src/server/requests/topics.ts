@@ -307,7 +307,7 @@ export class Topics {
     else if (members !== undefined && members.size >= MAX_MEMBERS) {
       throw new ConclaveError("BUSY", `The topic has ${MAX_MEMBERS} members, which is the limit.`);
     } else if (members !== undefined && !hasPlaceFor(peer, members)) {
-      throw new ConclaveError("BUSY", "This key has used up its share of the members of the topic.");
+      throw new ConclaveError("BUSY", "This secret has used up its share of the members of the topic.");
     }
     this.#checkRoom(owner);
     const topic = this.#getTopic("members", name);
@@ -363,7 +363,7 @@ export class Topics {
       throw new ConclaveError("BUSY", `The cluster has ${MAX_ENTRIES} subscriptions, which is the limit.`);
     }
     if (this.#shares.roomOf(peer.identity.account, MAX_ENTRIES) <= 0) {
-      throw new ConclaveError("BUSY", "This key has used up its share of the subscriptions.");
+      throw new ConclaveError("BUSY", "This secret has used up its share of the subscriptions.");
     }
   }
 

@@ -27,7 +27,7 @@ export const define = (command: Command) =>
         "others join it. Do not repeat this after a disk was lost, and keep it out of start scripts.\n\n" +
         "After a disaster, --restore or --force-new-cluster gives the new cluster the data of the old one.\n\n" +
         "Replicas that use the option discover never start a cluster by themselves. Run this once with --discover, " +
-        "while they run, on a host that reaches them and has their key.",
+        "while they run, on a host that reaches them and has their secret.",
     )
     .option("--id <id>", "the node's id in the configuration")
     .addOption(CONFIG_OPTION)

@@ -42,9 +42,9 @@ const COMMANDS: readonly ListedCommand[] = [
     load: () => import("./ui.ts"),
   },
   {
-    name: "key",
-    summary: "create the key of a cluster, or keys with fewer rights",
-    load: () => import("./key.ts"),
+    name: "secret",
+    summary: "create the secret of a cluster, or secrets with fewer rights",
+    load: () => import("./secret.ts"),
   },
   {
     name: "certificate",

@@ -33,7 +33,7 @@ const TARGETS: Readonly<Record<string, Target>> = {
   docker: {
     files: ["Dockerfile", "Dockerfile.dockerignore", "compose.yaml"],
     next: [
-      `echo "CONCLAVE_KEY=$(${TYPED_COMMAND} key)" >> .env`,
+      `echo "CONCLAVE_SECRET=$(${TYPED_COMMAND} secret)" >> .env`,
       "docker compose up --build --detach",
       "docker compose exec n1 node_modules/.bin/conclave client status",
     ],
@@ -43,14 +43,14 @@ const TARGETS: Readonly<Record<string, Target>> = {
     first: `${TYPED_COMMAND} init docker --name shop && docker build --tag shop .  # Push the image, and write its name into all files.`,
     next: [
       // Not as an option: other users of the host could read it.
-      `${TYPED_COMMAND} key | kubectl create secret generic shop --from-file=key=/dev/stdin`,
+      `${TYPED_COMMAND} secret | kubectl create secret generic shop --from-file=secret=/dev/stdin`,
       "kubectl apply -f kubernetes.yaml -f kubernetes-backup.yaml",
     ],
   },
   systemd: {
     files: ["conclave@.service", "conclave-backup.service", "conclave-backup.timer"],
     next: [
-      `${TYPED_COMMAND} key | sudo install -m 600 /dev/stdin /etc/conclave.key  # Copy this file to the other hosts.`,
+      `${TYPED_COMMAND} secret | sudo install -m 600 /dev/stdin /etc/conclave.secret  # Copy this file to the other hosts.`,
       "sudo cp conclave@.service conclave-backup.* /etc/systemd/system",
       "sudo systemctl enable --now conclave@n1  # On each host, with the id of its node.",
       "sudo systemctl enable --now conclave-backup.timer  # On one host.",

@@ -39,8 +39,8 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
 
 /** @throws ConclaveError `DATA_CORRUPT` */
 async function showBackup(file: string, isJson = false): Promise<true> {
-  const { cluster, savedAt, index, term, bytes, pieces } = await verifyBackup(disk, file);
-  const savedAt = new Date(savedAt).toISOString();
+  const { cluster, index, term, bytes, pieces, ...origin } = await verifyBackup(disk, file);
+  const savedAt = new Date(origin.savedAt).toISOString();
   if (isJson) console.log(JSON.stringify({ file, cluster, savedAt, index, term, bytes, pieces }));
   else
     console.log(

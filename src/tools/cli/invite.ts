@@ -3,23 +3,23 @@
 import type { Command } from "commander";
 import { createInvitation, portOf } from "../../platform/config/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
-import { isAccessKey } from "../../platform/security/key.ts";
-import { readOwnKey } from "../../platform/security/key-variables.ts";
+import { isAccessSecret } from "../../platform/security/secret.ts";
+import { readOwnSecret } from "../../platform/security/secret-variables.ts";
 import { CONFIG_OPTION, configOf, connectToCluster } from "./processes/cluster.ts";
 
 export const define = (command: Command) =>
   command
     .description(
-      "Prints an invitation for a new node: the key, the settings and the addresses of the cluster. Keep it " +
+      "Prints an invitation for a new node: the secret, the settings and the addresses of the cluster. Keep it " +
         "secret.",
     )
     .addOption(CONFIG_OPTION)
     .addHelpText(
       "after",
       `
-On the new host, set CONCLAVE_KEY to it, and start the node with an id and the URL at which others reach it:
+On the new host, set CONCLAVE_SECRET to it, and start the node with an id and the URL at which others reach it:
 
-  CONCLAVE_KEY=... npx conclave node --id n4 --url ws://10.0.0.4:7101`,
+  CONCLAVE_SECRET=... npx conclave node --id n4 --url ws://10.0.0.4:7101`,
     );
 
 /** Members are stored without the default ports, which a configuration has to name. */
@@ -27,15 +27,15 @@ const withPort = (url: string): string => url.replace(/^(wss?:\/\/(?:\[[^\]]*\]|
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const key = readOwnKey();
-  if (key === undefined || isAccessKey(key))
-    throw invalidArgument("Set CONCLAVE_KEY to the key of the cluster. Without a key, use --join.");
+  const secret = readOwnSecret();
+  if (secret === undefined || isAccessSecret(secret))
+    throw invalidArgument("Set CONCLAVE_SECRET to the secret of the cluster. Without a secret, use --join.");
   const config = await configOf(values.config);
   const client = await connectToCluster(config);
   try {
     const members = await client.cluster.members();
     console.log(
-      createInvitation({ ...config, nodes: members.map(({ id, url }) => ({ id, url: withPort(url) })) }, key),
+      createInvitation({ ...config, nodes: members.map(({ id, url }) => ({ id, url: withPort(url) })) }, secret),
     );
   } finally {
     await client.close();

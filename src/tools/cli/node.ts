@@ -38,7 +38,7 @@ export const define = (command: Command) =>
     .option(
       "--join <url>",
       "any member of a running cluster that this new node joins; needed for its first start, unless " +
-        'CONCLAVE_KEY is an invitation ("conclave invite")',
+        'CONCLAVE_SECRET is an invitation ("conclave invite")',
       repeated,
     )
     .addOption(forceOption().conflicts("join"))

@@ -15,7 +15,7 @@ export const define = (command: Command) =>
   command
     .description(
       "Writes everything that the nodes of a running cluster receive and decide to a file, until Ctrl-C. The " +
-        'data of clients is not recorded. If the cluster has a key, this needs one with the right "admin".\n\n' +
+        'data of clients is not recorded. If the cluster has a secret, this needs one with the right "admin".\n\n' +
         "The exit code is 1 if no node could be recorded.",
     )
     .argument("<file>", "a new file")

@@ -9,17 +9,17 @@ export const define = (command: Command) =>
   withClusterOptions(command)
     .description(
       "Serves a page on this computer that shows the cluster live: its leader, elections, log, members, " +
-        "keys, jobs, locks and actors. It can change jobs and members if the key in CONCLAVE_KEY allows that. " +
-        "Without a key, every node serves the same page itself, but without data and changes: " +
+        "keys, jobs, locks and actors. It can change jobs and members if the secret in CONCLAVE_SECRET allows that. " +
+        "Without a secret, every node serves the same page itself, but without data and changes: " +
         "http://HOST:PORT/ui.",
     )
     .option("--port <port>", "the port of the page; 0 for a free one", integer(0, 65_535), 0);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const { client, config, hasStoredKey = false } = await connectByOptions(values);
+  const { client, config, hasStoredSecret = false } = await connectByOptions(values);
   const urls = config?.nodes.map(({ url }) => url) ?? values.url ?? [];
-  const page = await serveLivePage({ client, urls, port: values.port, hasStoredKey, supervisor: null });
+  const page = await serveLivePage({ client, urls, port: values.port, hasStoredSecret, supervisor: null });
   onStop((reason) => {
     void Promise.all([page.close(), client.close()]).then(() => process.exit(exitCodeOf(reason)));
   });

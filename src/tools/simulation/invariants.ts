@@ -118,7 +118,8 @@ export const INVARIANTS = {
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
   "access-limited": "A key does only what it allows, and nothing after it was revoked.",
-  "secrets-kept": "A process with a limited key receives no data from outside its scope, and no internal error text.",
+  "secrets-kept":
+    "A process with a limited secret receives no data from outside its scope, and no internal error text.",
 
   // State machines of users
   "drafts-exact": "A command does to the state what it would do to plain objects, arrays, Maps and Sets.",

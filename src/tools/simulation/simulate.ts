@@ -156,8 +156,8 @@ class Simulation {
     });
     this.#workload = workload;
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
-    const hasKeys = settings.hasKeys || workload.needsKeys === true;
-    const context = { ...settings, hasKeys, scheduler, network, report, prng: prng.fork() };
+    const hasSecrets = settings.hasSecrets || workload.needsSecrets === true;
+    const context = { ...settings, hasSecrets, scheduler, network, report, prng: prng.fork() };
     const idle = new IdlePeriods(scheduler, settings.idleShare * DEFAULT_EVENTS);
     this.#idle = idle;
     this.#cluster = new SimulatedCluster(context, {

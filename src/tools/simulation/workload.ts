@@ -63,7 +63,7 @@ export interface Workload {
   /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
   /** @internal The processes have keys, whatever the seed picks. */
-  readonly needsKeys?: boolean;
+  readonly needsSecrets?: boolean;
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
   /**

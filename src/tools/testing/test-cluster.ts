@@ -174,7 +174,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       ttlMs: options.ttlMs,
       dataDir: "/data",
       restore: restore !== undefined && id === "n1" && host.kills === 0 ? BACKUP : undefined,
-      keys: ["none"], // Otherwise CONCLAVE_KEY would apply to the nodes, but not to the clients.
+      secret: "none", // Otherwise CONCLAVE_SECRET would apply to the nodes, but not to the clients.
       onEvent: (event) => {
         if (["leader-elected", "admitted", "configuration-changed"].includes(event.type)) resume();
         onEvent(id, event);

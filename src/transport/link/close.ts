@@ -14,7 +14,7 @@ export const CloseCode = {
   abnormal: 1006,
   tooBig: 1009,
   internalError: 1011,
-  /** The process has no connection for this key now. */
+  /** The process has no connection for this secret now. */
   tryAgainLater: 1013,
 
   /** The two sides have no protocol version in common. */
@@ -30,12 +30,12 @@ export const CloseCode = {
   /** The other side reads more slowly than this side sends. */
   sendBufferFull: 4007,
 
-  /** The other side requires a key, has another key, or does not accept this one any longer. */
-  keyRequired: REJECTION_CODES.KEY_REQUIRED,
-  wrongKey: REJECTION_CODES.WRONG_KEY,
-  keyExpired: REJECTION_CODES.KEY_EXPIRED,
-  /** The key has expired since the link was opened: connect again with a new one. */
-  renewKey: 4011,
+  /** The other side requires a secret, has another secret, or does not accept this one any longer. */
+  secretRequired: REJECTION_CODES.SECRET_REQUIRED,
+  wrongSecret: REJECTION_CODES.WRONG_SECRET,
+  secretExpired: REJECTION_CODES.SECRET_EXPIRED,
+  /** The secret has expired since the link was opened: connect again with a new one. */
+  renewSecret: 4011,
 } as const;
 
 /** How a link ended. */
@@ -59,7 +59,7 @@ const REJECTIONS: readonly number[] = [
   CloseCode.wrongProtocol,
   CloseCode.wrongCluster,
   CloseCode.wrongIdentity,
-  CloseCode.keyRequired,
-  CloseCode.wrongKey,
-  CloseCode.keyExpired,
+  CloseCode.secretRequired,
+  CloseCode.wrongSecret,
+  CloseCode.secretExpired,
 ];

@@ -21,9 +21,9 @@ import { admit } from "../../platform/security/admission.ts";
 import {
   type Authenticator,
   type Exchange,
-  MAX_KEY_LENGTH,
+  MAX_SECRET_LENGTH,
   type Verifier,
-  WITHOUT_KEYS,
+  WITHOUT_SECRETS,
 } from "../../platform/security/authenticator.ts";
 import { type Identity, nameOf, UNRESTRICTED } from "../../platform/security/rights.ts";
 import { isRejectionCode, REJECTION_CODES, type Security } from "../../platform/security/security.ts";
@@ -77,7 +77,7 @@ export const DEFAULT_LINK_LIMITS: LinkLimits = {
   silenceMaxMs: 8_000,
 };
 
-/** Counts the messages and buffers of links with limited keys. */
+/** Counts the messages and buffers of links with limited secrets. */
 export interface LinkAccount {
   /** Returns why the link has to be closed, or null. */
   handleReceived(bytes: number, frames: number): string | null;
@@ -105,7 +105,7 @@ export interface LinkOwner {
 type State = "connecting" | "hello" | "verifying" | "proof" | "accepted" | "open" | "closing" | "closed";
 
 /** The largest message of a handshake. It can contain a token. */
-export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_KEY_LENGTH + 1024;
+export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_SECRET_LENGTH + 1024;
 /** Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its own. */
 const MAX_JOINED_BYTES = 64 * 1024;
 
@@ -149,7 +149,7 @@ export class Link {
 
   private constructor(owner: LinkOwner, isDialer: boolean, timeoutMs: number, open: (link: Link) => Socket) {
     this.#owner = owner;
-    this.#authenticator = owner.security?.authenticator ?? WITHOUT_KEYS;
+    this.#authenticator = owner.security?.authenticator ?? WITHOUT_SECRETS;
     this.isDialer = isDialer;
     this.#state = isDialer ? "connecting" : "hello";
     this.#lastReceivedMs = owner.clock.nowMs();
@@ -181,7 +181,7 @@ export class Link {
     socket.handle(link.#handlers());
     const admission = admit(owner.security, socket.channel);
     if (admission.type === "admitted") link.#verifier = admission.verifier;
-    else link.#shut(CloseCode.keyRequired, admission.reason);
+    else link.#shut(CloseCode.secretRequired, admission.reason);
     return link;
   }
 
@@ -383,13 +383,13 @@ export class Link {
     this.#owner.onOpen(this);
   }
 
-  /** Closes the link when the key of the other side expires. */
+  /** Closes the link when the secret of the other side expires. */
   #checkExpiry(): void {
     const { clock } = this.#owner;
     const expiresAt = Math.min(...this.#identity.grants.map((grant) => grant.expiresAt ?? Number.POSITIVE_INFINITY));
     if (expiresAt === Number.POSITIVE_INFINITY) return;
     const leftMs = expiresAt - clock.timeMs();
-    if (leftMs <= 0) this.#shut(CloseCode.renewKey, "the key has expired");
+    if (leftMs <= 0) this.#shut(CloseCode.renewSecret, "the secret has expired");
     else this.#expiryTimer = clock.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
   }
 

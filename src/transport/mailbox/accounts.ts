@@ -1,4 +1,4 @@
-/** The connections, processor time and buffers that the holders of limited keys use in this process. */
+/** The connections, processor time and buffers that the holders of limited secrets use in this process. */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -28,11 +28,11 @@ const IDLE_MS = 60_000;
 /** The share of the connections that only nodes and administrators can use. */
 const RESERVED_SHARE = 1 / 8;
 
-export const FLOODING = "this key has sent too many requests";
+export const FLOODING = "this secret has sent too many requests";
 
 const workMsOf = (bytes: number): number => HANDLING_MS + bytes / HANDLED_BYTES_PER_MS;
 
-/** All links whose keys have the same `Principal.account`. */
+/** All links whose secrets have the same `Principal.account`. */
 export class Account {
   readonly name: string;
   readonly #clock: Clock;
@@ -92,7 +92,7 @@ export class Account {
       retryMs = Math.min(Math.max(retryMs, this.#retriesEndMs - nowMs), MAX_WAIT_MS);
       this.#retriesEndMs = nowMs + retryMs + workMsOf(bytes) / TIME_SHARE;
     }
-    return busy("The requests of this key have used up their share of the node.", retryMs);
+    return busy("The requests of this secret have used up their share of the node.", retryMs);
   }
 
   /** About how many bytes wait to be sent over its links. */
@@ -141,10 +141,10 @@ export class Accounts {
     if (this.#count >= maxConnections * (1 - RESERVED_SHARE)) return "it has too many connections";
     if (this.#accounts.get(identity.account ?? "")?.isFlooding === true) return FLOODING;
     const hasRoom = this.#connections.roomOf(identity.account, maxConnections) > 0;
-    return hasRoom ? null : "this key has used up its share of the connections";
+    return hasRoom ? null : "this secret has used up its share of the connections";
   }
 
-  /** Counts an accepted link. Returns its account; null if its key is not limited. */
+  /** Counts an accepted link. Returns its account; null if its secret is not limited. */
   add({ account: name }: Identity): Account | null {
     this.#count++;
     if (name === null) return null;

@@ -33,7 +33,7 @@ export interface Peer {
   readonly url: string | null;
   /** The rights of the process. */
   readonly identity: Identity;
-  /** Its share of this process, if its key is limited. */
+  /** Its share of this process, if its secret is limited. */
   readonly account: Account | null;
   /** The IP address from which the process has connected; null if this side has connected. */
   readonly remoteAddress: string | null;

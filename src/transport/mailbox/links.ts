@@ -70,7 +70,7 @@ const DEFAULT_MAX_CONNECTIONS = 20_000;
 const CLOSE_TIMEOUT_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
-/** How many failures of unknown processes and limited keys are reported per minute, so that they can't fill the log. */
+/** How many failures of unknown processes and limited secrets are reported per minute, so that they can't fill the log. */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
 const STOPPING = "the process is stopping";
@@ -176,9 +176,9 @@ export class Links {
     else watcher.link(false, null, peer);
   }
 
-  /** Closes links because their key was revoked. */
+  /** Closes links because their secret was revoked. */
   closeRevoked(isAffected: (link: Link) => boolean): void {
-    for (const link of this.#links.keys()) if (isAffected(link)) link.close(CloseCode.keyExpired, REVOKED);
+    for (const link of this.#links.keys()) if (isAffected(link)) link.close(CloseCode.secretExpired, REVOKED);
   }
 
   /** Closes links, also those in their handshake. The ones that are needed are made again. */

@@ -44,18 +44,18 @@ export type ActorEvent =
   | { readonly type: "listening"; readonly url: string }
   /** An actor's handler threw. `count` is how often it has done so. */
   | { readonly type: "handler-failed"; readonly actor: string; readonly error: string; readonly count: number }
-  /** The option `insecure` is set, or the cluster is about to get its first key. */
-  | { readonly type: "plain-text-accepted"; readonly hasKey: boolean }
+  /** The option `insecure` is set, or the cluster is about to get its first secret. */
+  | { readonly type: "plain-text-accepted"; readonly hasSecret: boolean }
   /** A message was rejected because its sender does not have the right that it requires. */
   | {
       readonly type: "access-denied";
       readonly actor: string;
       readonly peer: string;
-      /** The subject or id of the key. */
-      readonly key: string;
+      /** The subject or id of the secret. */
+      readonly secret: string;
       readonly remoteAddress: string | null;
       readonly reason: string;
-      /** The number of messages that were rejected on this link, or on all of a limited key. */
+      /** The number of messages that were rejected on this link, or on all of a limited secret. */
       readonly count: number;
     }
   /** `rejected` is how many messages to this actor have been rejected so far. */
@@ -188,7 +188,7 @@ export class ActorSystem {
     this.#emit({ type: "listening", url: (at.port === 0 ? null : this.#url) ?? `ws://${at.host}:${port}` });
     const { security } = this.#options.environment;
     const acceptsPlainText = security !== undefined && security.encryption?.allowsPlainText !== false;
-    if (acceptsPlainText) this.#emit({ type: "plain-text-accepted", hasKey: security.verifier !== undefined });
+    if (acceptsPlainText) this.#emit({ type: "plain-text-accepted", hasSecret: security.verifier !== undefined });
     return port;
   }
 
@@ -248,12 +248,12 @@ export class ActorSystem {
     return this.#links.openCount;
   }
 
-  /** Closes the links of clients whose key is one of these, and accepts no new ones. */
-  rejectKeys(ids: ReadonlySet<string>): void {
-    const { revokedKeys } = this.#options.environment.security ?? {};
-    if (revokedKeys === undefined || ids.size === 0) return;
-    for (const id of ids) revokedKeys.add(id);
-    this.#links.closeRevoked(({ identity }) => identity.keyIds.some((id) => ids.has(id)));
+  /** Closes the links of clients whose secret is one of these, and accepts no new ones. */
+  rejectSecrets(ids: ReadonlySet<string>): void {
+    const { revokedSecrets } = this.#options.environment.security ?? {};
+    if (revokedSecrets === undefined || ids.size === 0) return;
+    for (const id of ids) revokedSecrets.add(id);
+    this.#links.closeRevoked(({ identity }) => identity.secretIds.some((id) => ids.has(id)));
   }
 
   /** Stops all actors and closes all links. Open questions fail with `CLOSED`. */
@@ -305,7 +305,15 @@ export class ActorSystem {
     // At the 1st, 2nd, 4th, 8th, … message.
     if ((count & (count - 1)) !== 0) return;
     const { hello, identity, remoteAddress } = peer;
-    this.#emit({ type: "access-denied", actor, peer: hello.name, key: nameOf(identity), remoteAddress, reason, count });
+    this.#emit({
+      type: "access-denied",
+      actor,
+      peer: hello.name,
+      secret: nameOf(identity),
+      remoteAddress,
+      reason,
+      count,
+    });
   }
 
   #handle<M, A, I>(name: string, behaviour: Behaviour<M, A, I>, batch: readonly Delivery<M, A, I>[]) {
@@ -464,9 +472,9 @@ function decodeIfAllowed<M>(
   return denied === null ? { message } : { denied };
 }
 
-/** Returns the text of an internal error, unless the key of its receiver is limited. */
+/** Returns the text of an internal error, unless the secret of its receiver is limited. */
 export const reasonFor = (peer: Pick<Peer, "account"> | null, error: unknown): string =>
-  peer?.account == null ? messageOf(error) : "only keys without limits get the reason.";
+  peer?.account == null ? messageOf(error) : "only secrets without limits get the reason.";
 
 function encodeMessage<M>(
   frame: ByteWriter,

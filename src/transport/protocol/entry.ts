@@ -25,7 +25,7 @@ export interface CommandBatch {
   readonly commands: readonly Uint8Array[];
   /** The W3C `traceparent` of each command, "" for none. Missing if no command has one. For tracing only: the state ignores it. */
   readonly traceparents?: readonly string[];
-  /** Added by the leader if the client has a derived key, see `withPrincipal`. */
+  /** Added by the leader if the client has a derived secret, see `withPrincipal`. */
   readonly principal?: Principal;
 }
 
@@ -67,8 +67,8 @@ export type Payload =
   | { readonly type: "compare" }
   /** A backup was saved at the time of this entry. */
   | { readonly type: "record-backup" }
-  /** From now on no process may connect with the key that has this id. */
-  | { readonly type: "revoke-key"; readonly id: string };
+  /** From now on no process may connect with the secret that has this id. */
+  | { readonly type: "revoke-secret"; readonly id: string };
 
 /** The times of an entry, set by the leader that receives it. Before that, both are 0. */
 export interface EntryTimes {
@@ -98,7 +98,7 @@ const PayloadKind = {
   activate: 6,
   compare: 7,
   renewLeases: 8,
-  revokeKey: 9,
+  revokeSecret: 9,
   /** Like `commands`, with the `traceparent` before each command. */
   tracedCommands: 10,
   recordBackup: 11,
@@ -156,8 +156,8 @@ export function encodePayload(payload: Payload): Uint8Array {
       return writeActivation(startPayload(PayloadKind.activate), payload).finish();
     case "suspend":
       return writeSuspension(startPayload(PayloadKind.suspend), payload).finish();
-    case "revoke-key":
-      return startPayload(PayloadKind.revokeKey).text(payload.id).finish();
+    case "revoke-secret":
+      return startPayload(PayloadKind.revokeSecret).text(payload.id).finish();
     case "set-quota":
       return startPayload(PayloadKind.setQuota).u53(payload.bytes).u8(Number(payload.canRaise)).finish();
     case "compare":
@@ -184,15 +184,15 @@ export const principalBytes = (principal?: Principal): number => withPrincipal(N
 
 const NO_BYTES = new Uint8Array(0);
 
-/** Whether there is nothing to know about a sender, because it has the key of the cluster, or that has none. */
-export const isAnonymous = ({ caller, keyIds }: Principal): boolean => caller === null && keyIds.length === 0;
+/** Whether there is nothing to know about a sender, because it has the secret of the cluster, or that has none. */
+export const isAnonymous = ({ caller, secretIds }: Principal): boolean => caller === null && secretIds.length === 0;
 
-export function writePrincipal(writer: ByteWriter, { caller, account, keyIds }: Principal): ByteWriter {
+export function writePrincipal(writer: ByteWriter, { caller, account, secretIds }: Principal): ByteWriter {
   writer
     .shortText(caller ?? "")
     .u8(account === null ? 0 : 1)
-    .u8(keyIds.length);
-  for (const id of keyIds) writer.shortText(id);
+    .u8(secretIds.length);
+  for (const id of secretIds) writer.shortText(id);
   return writer;
 }
 
@@ -200,7 +200,7 @@ export function writePrincipal(writer: ByteWriter, { caller, account, keyIds }: 
 export function readPrincipal(reader: ByteReader): Principal {
   const caller = reader.knownText() || null;
   const account = reader.u8() === 1 ? caller : null;
-  const principal = { caller, account, keyIds: Array.from({ length: reader.u8() }, () => reader.knownText()) };
+  const principal = { caller, account, secretIds: Array.from({ length: reader.u8() }, () => reader.knownText()) };
   return isAnonymous(principal) ? UNRESTRICTED : principal;
 }
 
@@ -211,10 +211,10 @@ function readEnd(reader: ByteReader): Pick<CommandBatch, "principal"> {
   return end;
 }
 
-/** Returns the id of the key that a payload revokes; null for all other payloads, which are not decoded. */
-export function revokedKeyOf(bytes: Uint8Array): string | null {
-  const payload = bytes[0] === PayloadKind.revokeKey ? decodePayload(bytes) : null;
-  return payload?.type === "revoke-key" ? payload.id : null;
+/** Returns the id of the secret that a payload revokes; null for all other payloads, which are not decoded. */
+export function revokedSecretOf(bytes: Uint8Array): string | null {
+  const payload = bytes[0] === PayloadKind.revokeSecret ? decodePayload(bytes) : null;
+  return payload?.type === "revoke-secret" ? payload.id : null;
 }
 
 /** Returns a record of outcomes without its hashes; null for all other payloads. */
@@ -263,10 +263,10 @@ export function decodePayload(bytes: Uint8Array): Payload {
     reader.end();
     return quota;
   }
-  if (kind === PayloadKind.revokeKey) {
+  if (kind === PayloadKind.revokeSecret) {
     const id = reader.text();
     reader.end();
-    return { type: "revoke-key", id };
+    return { type: "revoke-secret", id };
   }
   if (kind === PayloadKind.recordOutcomes) {
     const head = readRecordHead(reader);
@@ -360,7 +360,7 @@ export function headOf(bytes: Uint8Array): BatchHead | null {
 
 /** The part of the state that has used up its share of the quota. */
 export interface QuotaOwner {
-  /** "" for the machine without a name; `ACCOUNTS` if `name` is the account of a limited key. */
+  /** "" for the machine without a name; `ACCOUNTS` if `name` is the account of a limited secret. */
   readonly machine: string;
   /** A name in the machine, such as that of a queue; "" for the whole machine. */
   readonly name: string;
@@ -371,7 +371,7 @@ export const ACCOUNTS = "(accounts)";
 
 /** Returns, for example, `"mail" in machine "queues"`. */
 export function describeOwner({ machine, name }: QuotaOwner): string {
-  if (machine === ACCOUNTS) return `the limited keys of ${JSON.stringify(name)}`;
+  if (machine === ACCOUNTS) return `the limited secrets of ${JSON.stringify(name)}`;
   const whole = machine === "" ? "the store" : `machine "${machine}"`;
   return name === "" ? whole : `${JSON.stringify(name)} in ${whole}`;
 }
@@ -405,7 +405,7 @@ export type Applied =
   /** An activation or suspension. `hasEffect` is false if the machine was in another state, or a function has thrown. */
   | { readonly type: "machine-switched"; readonly entry: Activation | Suspension; readonly hasEffect: boolean }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
-  | { readonly type: "key-revoked"; readonly id: string }
+  | { readonly type: "secret-revoked"; readonly id: string }
   | { readonly type: "backup-recorded" }
   | { readonly type: "comparing" };
 

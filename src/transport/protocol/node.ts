@@ -165,8 +165,8 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("state-digest"), index: count, form: v.pipe(v.string(), v.maxLength(32)), digest }),
   /** Lets the members compare their states. Answered when the leader has applied the entry at which they do. */
   v.object({ type: v.literal("compare") }),
-  /** Rejects a derived key from now on. Answered when that is committed. */
-  v.object({ type: v.literal("revoke-key"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
+  /** Rejects a derived secret from now on. Answered when that is committed. */
+  v.object({ type: v.literal("revoke-secret"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
   /**
    * From a member whose state has diverged, to one whose state was that of the majority at entry `agreedAt` or later: takes a
    * snapshot, and keeps it like one for a backup. With 0, any state will do that is not known to be wrong.
@@ -225,7 +225,7 @@ export const ANSWER_TYPES = {
   change: "done",
   transfer: "done",
   compare: "done",
-  "revoke-key": "done",
+  "revoke-secret": "done",
   "suspend-machine": "done",
   "take-snapshot": "snapshot",
   "read-snapshot": "chunks",
@@ -254,7 +254,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   change: "admin",
   transfer: "admin",
   compare: "admin",
-  "revoke-key": "admin",
+  "revoke-secret": "admin",
   "suspend-machine": "admin",
   "take-snapshot": "admin",
   "read-snapshot": "admin",
@@ -378,7 +378,7 @@ function rightOf(bytes: Uint8Array): Right {
 /** Returns what a command or query touches. See `StateMachine.scopesOf`. */
 type ScopesOfCall = (target: Target) => Iterable<Scope>;
 
-/** The most keys in a message of a limited key: each is compared with all names in its grants. Clients split a longer batch. */
+/** The most keys in a message of a limited secret: each is compared with all names in its grants. Clients split a longer batch. */
 const MAX_KEYS = MAX_QUERIES;
 
 /** A generator, so that no call is read after one that is denied. @throws RangeError */
@@ -387,7 +387,7 @@ function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<S
   for (const call of callsIn(message)) {
     const target = targetOf(call);
     keys += Math.max(1, target.keys.length);
-    if (keys > MAX_KEYS) throw new RangeError(`a message of a limited key can have at most ${MAX_KEYS} keys`);
+    if (keys > MAX_KEYS) throw new RangeError(`a message of a limited secret can have at most ${MAX_KEYS} keys`);
     yield* scopesOfCall(target);
   }
   if (message.type === "status") yield METRICS_SCOPE;

@@ -35,7 +35,7 @@ export interface TopicMessage<Type extends string> {
   readonly value: Uint8Array;
 }
 
-/** The name of the machine of virtual actors, which is also theirs in the rights of keys. */
+/** The name of the machine of virtual actors, which is also theirs in the rights of secrets. */
 export const ACTORS = "actors";
 /** The right to run actors. It includes all actors, because these can call each other. */
 export const HOSTING: Access = { verb: "host", touches: "everything" };

@@ -20,7 +20,7 @@ async function open({ machine, key, restore, ...program }: Setup): Promise<Store
   afterTest(skipStalls());
   const storage = postgres((await getServer()).url, { schema: `test_${schemas++}` });
   // Users find the node at one port, as behind a load balancer.
-  const forUsers = key === undefined ? {} : { keys: [key], port: (await freePorts(1))[0] };
+  const forUsers = key === undefined ? {} : { secret: [key], port: (await freePorts(1))[0] };
   const start = (backup?: string): Promise<ClusterNode> =>
     join({ storage, host: HOST, ...program, ...forUsers, machine: machine?.(), restore: backup });
   const first = await start(restore);
@@ -34,7 +34,7 @@ async function open({ machine, key, restore, ...program }: Setup): Promise<Store
       await first.close();
     },
     async connectUser(token) {
-      const user = await connect({ nodes: [`ws://${HOST}:${forUsers.port}`], key: token });
+      const user = await connect({ nodes: [`ws://${HOST}:${forUsers.port}`], accessToken: token });
       users.push(user);
       return user;
     },

@@ -6,7 +6,7 @@
 // Needs its own process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { type ClusterNode, createKey, defineMachine, saveBackup } from "../../../src/index.ts";
+import { type ClusterNode, createSecret, defineMachine, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { Prng } from "../../../src/tools/simulation/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
@@ -172,11 +172,11 @@ test("join fails if the database goes away at any write of the first start", asy
 
 test("join fails with another key, also if an attempt to connect is in progress at that time", async (host) => {
   const { launch, start } = createCluster(host);
-  const [, holder] = await start({ keys: [createKey()] });
-  const code = codeOf(launch({ keys: [createKey()] }).joined);
+  const [, holder] = await start({ secret: [createSecret()] });
+  const code = codeOf(launch({ secret: [createSecret()] }).joined);
   await sleep(4_000);
   holder.freeze(2_000);
-  assert.is(await code, "WRONG_KEY");
+  assert.is(await code, "WRONG_SECRET");
 });
 
 for (const what of ["first start", "restore", "recovery"]) {

@@ -8,7 +8,7 @@ import * as path from "node:path";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { type ClusterNode, connect, createKey, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
+import { type ClusterNode, connect, createSecret, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { connectByOptions } from "../../../src/tools/cli/processes/cluster.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
@@ -276,22 +276,22 @@ test.slow("each mistake in the access to the database has its own error, without
   assert.not.match(await unreachable, "secret");
 });
 
-test.slow("a replica that can't reach the holder, or has another key, says so and leaves it the lock", async () => {
+test.slow("a replica that can't reach the holder, or has another secret, says so and leaves it the lock", async () => {
   const [hidden, keyed] = [await createStore(), await createStore()];
   const [port = 0, closedPort] = await freePorts(2);
   await using _hidden = await hidden.start({ port, url: `ws://127.0.0.1:${closedPort}` });
-  await using _keyed = await keyed.start({ keys: [createKey()] });
-  const [unreachable, wrongKey] = await Promise.all([errorOf(hidden.start()), errorOf(keyed.start())]);
+  await using _keyed = await keyed.start({ secret: createSecret() });
+  const [unreachable, wrongSecret] = await Promise.all([errorOf(hidden.start()), errorOf(keyed.start())]);
   assert.match(unreachable, new RegExp(`^UNREACHABLE .* at ws://127.0.0.1:${closedPort}: nothing listens.*\`host\``));
-  assert.match(wrongKey, /^WRONG_KEY .*same CONCLAVE_KEY/);
+  assert.match(wrongSecret, /^WRONG_SECRET .*same CONCLAVE_SECRET/);
   assert.equal(await hidden.sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
 });
 
-test.slow("with a key and a port, other programs connect as clients, and can't add members", async () => {
+test.slow("with a secret and a port, other programs connect as clients, and can't add members", async () => {
   const { start } = await createStore();
-  const [key, [port]] = [createKey(), await freePorts(1)];
-  await using node = await start({ keys: [key], port });
-  const client = await connect({ nodes: [`ws://127.0.0.1:${port}`], key });
+  const [secret, [port]] = [createSecret(), await freePorts(1)];
+  await using node = await start({ secret, port });
+  const client = await connect({ nodes: [`ws://127.0.0.1:${port}`], secret });
   try {
     await client.put("from", "outside");
     assert.is((await node.client.get("from"))?.value, "outside");

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { createKey, saveBackup } from "../../../src/index.ts";
+import { createSecret, saveBackup } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { afterTest } from "../../support/suite.ts";
 import { type Feature, notSupported } from "../feature.ts";
@@ -23,8 +23,8 @@ export const tokens: Feature = {
           connectUser(a.accessToken({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 }));
         const [ann, eve] = [await logIn("ann"), await logIn("eve")];
         await eve.put("users/eve", "Eve");
-        await a.cluster.revokeKey("user/eve");
-        const isRejected = (error: { readonly code: string }): boolean => error.code === "KEY_EXPIRED";
+        await a.cluster.revokeSecret("user/eve");
+        const isRejected = (error: { readonly code: string }): boolean => error.code === "SECRET_EXPIRED";
         await eventually("the rejection of the token", () =>
           eve.get("news/1", { timeoutMs: 200 }).then(() => false, isRejected),
         );
@@ -35,7 +35,7 @@ export const tokens: Feature = {
           assert.is(await codeOf(call()), "FORBIDDEN");
         }
       },
-      { setup: { key: createKey() } },
+      { setup: { key: createSecret() } },
     );
   },
 };

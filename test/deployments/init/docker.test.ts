@@ -8,7 +8,7 @@ testDeployment(
   "the compose file starts a cluster, keeps its backup after all volumes are lost, restores it, and forces a cluster",
   ["podman", "runc", "iptables", "docker-compose"],
   async (sandbox, project) => {
-    const [createKey = "", up = "", status = ""] = await init(sandbox, "docker");
+    const [createSecret = "", up = "", status = ""] = await init(sandbox, "docker");
     const follow = (start: string, file = ""): Promise<string> =>
       sandbox.run(commandsOf(project, "compose.yaml", start).replaceAll("FILE", file));
     const client = (words: string): Promise<string> => sandbox.run(status.replace("status", words));
@@ -18,7 +18,7 @@ testDeployment(
     await sandbox.start("podman", "podman system service --time 0 unix:///run/podman.sock");
     sandbox.profile += "; export DOCKER_HOST=unix:///run/podman.sock DOCKER_BUILDKIT=0";
     await until(() => sandbox.run("test -S /run/podman.sock"));
-    await sandbox.run(`${createKey}\n${up}`);
+    await sandbox.run(`${createSecret}\n${up}`);
     await untilThreeVote();
     assert.match(await sandbox.run(status), "leader");
     await until(async () => assert.match(await sandbox.run("docker compose logs backup"), "restored it as a test"));

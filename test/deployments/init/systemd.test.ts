@@ -42,7 +42,7 @@ testDeployment(
           bash -e -o pipefail -c ${quote(`cd /opt/shop\n${commands}`)}`);
     const unit = (start: string): string => commandsOf(project, "conclave@.service", start);
     const conclave = (words: string): Promise<string> =>
-      on("n1", `CONCLAVE_KEY_FILE=/etc/conclave.key node_modules/.bin/conclave ${words}`);
+      on("n1", `CONCLAVE_SECRET_FILE=/etc/conclave.secret node_modules/.bin/conclave ${words}`);
     const untilThreeVote = () =>
       until(async () => assert.is((await conclave("client members")).match(/ voter /g)?.length, 3));
     const deleteData = async (...ids: readonly string[]): Promise<void> => {
@@ -53,12 +53,12 @@ testDeployment(
     };
     const backUp = (): Promise<string> => on("n1", commandsOf(project, "conclave-backup.service", "To save"));
 
-    const [createKey = "", copyUnits = "", enable = "", enableTimer = ""] = await init(sandbox, "systemd");
+    const [createSecret = "", copyUnits = "", enable = "", enableTimer = ""] = await init(sandbox, "systemd");
     await sandbox.write("cluster.config.json", guideBlock('"cluster": "shop"'));
     for (const id of IDS) await boot(sandbox, id);
     for (const id of IDS) await until(() => on(id, "systemctl is-active multi-user.target"));
-    await on("n1", createKey);
-    await sandbox.run("for id in n2 n3; do cp -p /var/lib/hosts/{n1,$id}/etc/conclave.key; done");
+    await on("n1", createSecret);
+    await sandbox.run("for id in n2 n3; do cp -p /var/lib/hosts/{n1,$id}/etc/conclave.secret; done");
     for (const id of IDS) await on(id, copyUnits);
 
     try {
@@ -71,7 +71,7 @@ testDeployment(
       await until(() => conclave("client put greeting saved"));
       await on("n3", enable.replace("n1", "n3"));
       await untilThreeVote();
-      assert.match(await on("n1", "npx conclave client status").catch(String), /KEY_REQUIRED .*Set CONCLAVE_KEY/);
+      assert.match(await on("n1", "npx conclave client status").catch(String), /SECRET_REQUIRED .*Set CONCLAVE_SECRET/);
       await on("n1", enableTimer);
       const backup = lastBackupIn(await backUp());
 
@@ -104,7 +104,7 @@ testDeployment(
     // By names that the nodes do not know.
     await sandbox.run(`echo 10.0.0.1 first.example > /run/hosts; mount --bind /run/hosts /etc/hosts
       mkdir -p /etc/prometheus
-      export CONCLAVE_KEY_FILE=/var/lib/hosts/n1/etc/conclave.key
+      export CONCLAVE_SECRET_FILE=/var/lib/hosts/n1/etc/conclave.secret
       ${guideBlock("conclave certificate")}`);
     const config = guideBlock("scrape_configs").replace("10.0.0.1", "first.example");
     await sandbox.write("/etc/prometheus/prometheus.yml", `global: { scrape_interval: 1s }\n${config}`);

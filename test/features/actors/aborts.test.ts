@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { type ActorContext, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
-import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -115,10 +115,10 @@ test("a method fails after `maxRunMs`, and a scheduled one is then repeated", as
 });
 
 test("an operator aborts the methods of an actor, and a user can't", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { stuck } = createStuck();
     const { client } = await start("n1", { actors: [stuck] });
-    const eve = await connect({ key: tokenFor("eve", { actors: ["stuck/"] }) });
+    const eve = await connect({ accessToken: tokenFor("eve", { actors: ["stuck/"] }) });
     const one = client.actor(stuck, "1");
     await one.add();
     const calls = [one.hang(), one.hangBeside(), one.add()].map(outcomeOf);
@@ -129,10 +129,10 @@ test("an operator aborts the methods of an actor, and a user can't", () =>
   }));
 
 test("a user can cancel a method only until it calls another actor", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { stuck, reasons } = createStuck({ maxRunMs: 1_000 });
     await start("n1", { actors: [stuck] });
-    const eve = await connect({ key: tokenFor("eve", { actors: ["stuck/"] }) });
+    const eve = await connect({ accessToken: tokenFor("eve", { actors: ["stuck/"] }) });
     await eve.actor(stuck, "1").add();
     for (const method of ["hang", "payAndHang"] as const) {
       const controller = new AbortController();

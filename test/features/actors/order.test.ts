@@ -10,7 +10,7 @@ import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -96,9 +96,9 @@ test("a call that has changed nothing keeps its outcome, if its answer is lost a
 });
 
 test("the calls of a user keep their order beyond its share, and none waits for a method that interleaves", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     await start("n1", { actors: [list] });
-    const ann = await connect({ key: tokenFor("ann", { actors: ["list/"] }) });
+    const ann = await connect({ accessToken: tokenFor("ann", { actors: ["list/"] }) });
     const names = { name: "list", methods: { push: null, read: null, wait: null } } as unknown as typeof list;
     const all = ["1", "2"].map((id) => ann.actor(names, id));
     let hasWaited = false;

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -176,11 +176,11 @@ test("a stream ends when its caller is gone", async () => {
 });
 
 test("a user reads streams, but gets no internal errors, and only a share", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { agent } = createAgent();
     const { client } = await start("n1", { actors: [agent] });
     const names = { name: "agent", methods: { watch: null, fail: null, buy: null } } as unknown as typeof agent;
-    const one = (await connect({ key: tokenFor("ann", { actors: ["agent/"] }) })).actor(names, "1");
+    const one = (await connect({ accessToken: tokenFor("ann", { actors: ["agent/"] }) })).actor(names, "1");
     assert.equal(await collect(one.watch(3, 0)), range(3));
     const failing = one.fail(false)[Symbol.asyncIterator]();
     await failing.next();

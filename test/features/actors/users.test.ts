@@ -8,8 +8,8 @@ import type { CallMessage, Messenger } from "../../../src/features/actors/messag
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { ANSWERS } from "../../../src/transport/protocol/topics.ts";
-import { type KeyedCluster, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { eventually } from "../../support/network.ts";
+import { outcomeOf, type SecureCluster, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -50,20 +50,20 @@ const room = defineActor({
 });
 
 interface Scene {
-  readonly cluster: KeyedCluster;
+  readonly cluster: SecureCluster;
   readonly server: Client;
   /** Connects a user who may call and subscribe to these actors. */
   user(subject: string, ...names: string[]): Promise<Client>;
 }
 
 const withRooms = (body: (scene: Scene) => Promise<void>, quotaBytes?: number): Promise<void> =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     const { client: server } = await cluster.start("n1", { actors: [room], ...(quotaBytes && { quotaBytes }) });
     await server.actor(room, "first").read();
     await body({
       cluster,
       server,
-      user: (subject, ...names) => cluster.connect({ key: tokenFor(subject, { actors: names }) }),
+      user: (subject, ...names) => cluster.connect({ accessToken: tokenFor(subject, { actors: names }) }),
     });
   });
 
@@ -105,7 +105,7 @@ test("a method gets the actor and the caller that the leader has verified, whate
 
 test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
   withRooms(async ({ cluster, user }) => {
-    const eve = await cluster.connect({ key: tokenFor("eve", { actors: ["room/"], topics: [""] }) });
+    const eve = await cluster.connect({ accessToken: tokenFor("eve", { actors: ["room/"], topics: [""] }) });
     const ann = await user("ann", "room/1");
     const [overheard, heard]: [unknown[], unknown[]] = [[], []];
     await eve.messenger.listen({ kind: "answer", topic: ANSWERS }, (answer) => overheard.push(answer));
@@ -210,7 +210,7 @@ test("a host ignores calls with invalid fields, and answers the next one", () =>
   }));
 
 test("a caller ignores invalid answers of a host, and a status an invalid status", () =>
-  withKeyedCluster(1, async ({ start }) => {
+  withSecureCluster(1, async ({ start }) => {
     const { client } = await start("n1");
     const wrong = [null, { answer: null }, { answer: { type: "failed" } }, { busiest: [null], awake: 1n }];
     const send: Messenger["send"] = async (route, message) => {
@@ -233,12 +233,12 @@ test("a caller ignores invalid answers of a host, and a status an invalid status
     await host.close();
   }));
 
-test("a key with the verb host runs actors, and one that may call all of them does not", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("a secret with the verb host runs actors, and one that may call all of them does not", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1");
-    await connect({ key: tokenFor("eve", { actors: [""] }), actors: [room] });
+    await connect({ accessToken: tokenFor("eve", { actors: [""] }), actors: [room] });
     assert.is(await outcomeOf(client.actor(room, "1").read()), "TIMEOUT");
-    await connect({ key: tokenFor("worker", { actors: { host: [""] } }), actors: [room] });
+    await connect({ accessToken: tokenFor("worker", { actors: { host: [""] } }), actors: [room] });
     await client.actor(room, "1").closeOther("2");
     assert.is((await client.actor(room, "2").read()).closedBy, "worker");
   }));

@@ -8,8 +8,8 @@ import {
   type TransactionCommand,
 } from "../../../src/features/key-value/payloads.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
-import { KEY, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { codeOf } from "../../support/network.ts";
+import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("key-value: size checks");
@@ -73,9 +73,9 @@ test("an invalid command is left to the state machine", () => {
 });
 
 test("a leader rejects commands above its limits, and accepts the others that are sent with them", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: other } = await start("n1");
-    const client = await connect({ key: KEY, maxKeyBytes: 1_000_000, maxValueBytes: 4_000_000 });
+    const client = await connect({ secret: SECRET, maxKeyBytes: 1_000_000, maxValueBytes: 4_000_000 });
     await client.put("a", "1");
     const values = ["1", "2".repeat(1_100_000), "3"];
     const codes = await Promise.all(

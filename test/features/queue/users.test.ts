@@ -1,7 +1,7 @@
 /** Queues that users with tokens add jobs to. */
 
 import * as assert from "uvu/assert";
-import { keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("queues: users with tokens");
@@ -9,21 +9,21 @@ const test = virtualSuite("queues: users with tokens");
 const PRODUCER = tokenFor("eve", { queues: ["mail"] });
 
 test("a producer can't take the id of a scheduled job", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: server } = await start("n1");
     await server.queue("mail").schedule("report", "real", { cron: "* * * * * *" });
     const { id } = await server.queue("mail").take();
     const next = id.replace(/\d+$/, (timeMs) => `${Number(timeMs) + 1_000}`);
-    const mail = (await connect({ key: PRODUCER })).queue("mail");
+    const mail = (await connect({ secret: PRODUCER })).queue("mail");
     assert.is(await outcomeOf(mail.push("forged", { id: next })), "INVALID_ARGUMENT");
     assert.is((await server.queue("mail").take()).id, next);
     assert.is(await outcomeOf(mail.push("own", { id: "report" })), "done");
   }));
 
 test("a producer learns that its job has failed, and not the error of the worker", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: server } = await start("n1");
-    const eve = await connect({ key: PRODUCER });
+    const eve = await connect({ secret: PRODUCER });
     server.queue("mail", { maxAttempts: 1 }).work(() => Promise.reject(new Error("password")));
     await eve.queue("mail").push("hello", { id: "a" });
     const messages = await Promise.all([eve, server].map((client) => client.queue("mail").result("a").catch(String)));
@@ -32,9 +32,9 @@ test("a producer learns that its job has failed, and not the error of the worker
   }));
 
 test("a user follows the jobs that it owns, and reads neither those of others nor the texts of errors", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail");
-    const open = async (key: string) => (await connect({ key })).queue("mail");
+    const open = async (secret: string) => (await connect({ secret })).queue("mail");
     const ann = await open(tokenFor("ann", { queues: { read: ["mail"] } }));
     const operator = await open(tokenFor("operator", { queues: { manage: ["mail"] } }));
     const eve = await open(PRODUCER);
@@ -56,19 +56,19 @@ test("a user follows the jobs that it owns, and reads neither those of others no
   }));
 
 test("a user who can't send commands waits for the result of its job", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail");
-    const key = keyFor({ right: "read", subject: "ann", id: "ann", allow: { queues: { read: ["mail"] } } });
-    const ann = (await connect({ key })).queue("mail");
+    const secret = secretFor({ right: "read", subject: "ann", id: "ann", allow: { queues: { read: ["mail"] } } });
+    const ann = (await connect({ secret })).queue("mail");
     const id = await mail.push(1, { owner: "ann", delayMs: 1_000 });
     await using _worker = mail.work(() => 7);
     assert.is(await ann.result(id), 7);
   }));
 
 test("a producer can neither replace the job of another, nor make the queue forget it", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail");
-    const eve = (await connect({ key: PRODUCER })).queue("mail");
+    const eve = (await connect({ secret: PRODUCER })).queue("mail");
     const deduplication = { id: "d", replace: true };
     await mail.push("real", { deduplication });
     await eve.push("forged", { deduplication, removeOnComplete: { count: 1, ageMs: 0 } });

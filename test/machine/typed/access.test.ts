@@ -3,8 +3,8 @@
 import * as assert from "uvu/assert";
 import { defineChanges, defineMachine } from "../../../src/index.ts";
 import { scopesOfCall } from "../../../src/machine/typed/access.ts";
-import { keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { eventually } from "../../support/network.ts";
+import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("machines: access");
@@ -40,10 +40,10 @@ const chat = defineMachine({
 const OWN = { room: "1" };
 
 test("a key that a command or query ignores grants nothing, unless the machine declares it", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     await start("n1", { machines: [chat] });
     const outcomesWith = async (allow: Parameters<typeof tokenFor>[1]): Promise<string[]> => {
-      const own = (await connect({ key: tokenFor("ann", allow) })).machine(chat);
+      const own = (await connect({ accessToken: tokenFor("ann", allow) })).machine(chat);
       const calls = [own.enter(OWN), own.enter({ room: "10" }), own.ban(OWN), own.clear(OWN), own.all(OWN)];
       return Promise.all(calls.map(outcomeOf));
     };
@@ -54,10 +54,10 @@ test("a key that a command or query ignores grants nothing, unless the machine d
   }));
 
 test("a user can watch the changes of its own topic only", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1", { machines: [chat] });
     await client.machine(chat).ban(OWN);
-    const own = (await connect({ key: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
+    const own = (await connect({ accessToken: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
     const watches = [{ topic: "1" }, { topic: "10" }, {}].map((topic) =>
       own.changes({ ...topic, fromRevision: 1 }).next(),
     );
@@ -65,10 +65,10 @@ test("a user can watch the changes of its own topic only", () =>
   }));
 
 test("commands and queries get the subject of their caller, on every node, and timers get none", () =>
-  withKeyedCluster(2, async ({ start, connect }) => {
+  withSecureCluster(2, async ({ start, connect }) => {
     const [{ client }] = await Promise.all([start("n1", { machines: [chat] }), start("n2", { machines: [chat] })]);
-    const ann = (await connect({ key: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
-    const device = await connect({ key: keyFor({ right: "write", id: "device", allow: { chat: ["1"] } }) });
+    const ann = (await connect({ accessToken: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
+    const device = await connect({ secret: secretFor({ right: "write", id: "device", allow: { chat: ["1"] } }) });
     for (const one of [ann, device.machine(chat), client.machine(chat)]) await one.enter(OWN);
     await ann.enterLater(OWN);
     await eventually("the timer", async () => (await ann.visitors(OWN)).visitors.length === 4);
@@ -78,9 +78,9 @@ test("commands and queries get the subject of their caller, on every node, and t
   }));
 
 test("a user does not get the text of an error that a query throws", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1", { machines: [chat] });
-    const ann = await connect({ key: tokenFor("ann", { chat: ["1"] }) });
+    const ann = await connect({ accessToken: tokenFor("ann", { chat: ["1"] }) });
     const texts = await Promise.all([client, ann].map((one) => one.machine(chat).fail(OWN).catch(String)));
     assert.equal(
       texts.map((text) => text.includes("internal text")),

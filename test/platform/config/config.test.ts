@@ -15,7 +15,7 @@ import {
 import { JSON_SCHEMA_FILE, jsonSchemaText } from "../../../src/platform/config/json-schema.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { createKey } from "../../../src/platform/security/key.ts";
+import { createSecret } from "../../../src/platform/security/secret.ts";
 import { suite } from "../../support/suite.ts";
 
 const FILE = "my.config.json";
@@ -259,7 +259,7 @@ test("an invitation carries the settings that all nodes need to have in common",
   const timing = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 3_000, maxClockDrift: 0.01 };
   const limits = { maxValueBytes: 2 * 1024 * 1024 };
   const config = parseConfig({ cluster: "shop", nodes, ...timing, limits }, "test");
-  assert.equal(configOfInvitation([createInvitation(config, createKey())]), config);
+  assert.equal(configOfInvitation([createInvitation(config, createSecret())]), config);
 });
 
 test.run();

@@ -5,7 +5,15 @@ import * as etcd from "../../../src/adapters/etcd/index.ts";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
-import { bootstrap, type Client, ConclaveError, connect, createKey, defineMachine, join } from "../../../src/index.ts";
+import {
+  bootstrap,
+  type Client,
+  ConclaveError,
+  connect,
+  createSecret,
+  defineMachine,
+  join,
+} from "../../../src/index.ts";
 import { parseConfig } from "../../../src/platform/config/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -28,7 +36,10 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ dataDir: undefined }), 'The option "dataDir" of join is missing.'],
   [joinWith({ id: 1 }), 'The option "id" of join must have the type string, not number.'],
   [joinWith({ joinUrls: url }), 'The option "joinUrls" of join must have the type string[], not string.'],
-  [joinWith({ keys: [undefined] }), 'The option "keys" of join must have the type string[], not [undefined].'],
+  [
+    joinWith({ secret: [undefined] }),
+    'The option "secret" of join must have the type string or string[], not [undefined].',
+  ],
   [joinWith({ joinUrls: ["10.0.0.1"] }), '"10.0.0.1" in the option "joinUrls" of join is not a URL'],
   [joinWith({ url: "a" }), '"a" in the option "url" of join is not a URL'],
   [joinWith({ server: { server: {} } }), 'The option "server" of join must be a server of node:http.'],
@@ -43,7 +54,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
     'The option "host" of join has no effect beside "server".',
   ],
   [joinWith({ port: 1 }), 'Unknown option "port" of join. The known names are oneHost, id,'],
-  [() => Reflect.apply(createKey, null, [{ right: "read" }]), "createKey has no options."],
+  [() => Reflect.apply(createSecret, null, [{ right: "read" }]), "createSecret has no options."],
   [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],
   [(client) => Reflect.apply(client.settings, client, ["a", { ttlMs: 1 }]), "settings has no options."],
   [({ cluster }) => Reflect.apply(cluster.status, cluster, [{ timeoutMs: 1 }]), "cluster.status has no options."],

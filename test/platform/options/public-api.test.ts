@@ -99,7 +99,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ClusterAdmin.recordBackup(options)": (o) => client.cluster.recordBackup(o),
     "ClusterAdmin.suspendMachine(options)": (o) => client.cluster.suspendMachine("a", o),
     "ClusterAdmin.resumeMachine(options)": (o) => client.cluster.resumeMachine("a", o),
-    "ClusterAdmin.revokeKey(options)": (o) => client.cluster.revokeKey("a", o),
+    "ClusterAdmin.revokeSecret(options)": (o) => client.cluster.revokeSecret("a", o),
     "Counter.add(options)": (o) => counter.add(1, o),
     "Counter.get(options)": (o) => counter.get(o),
     "Counter.reset(options)": (o) => counter.reset(0, o),

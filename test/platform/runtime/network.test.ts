@@ -14,7 +14,7 @@ import { standardClock, standardRandom } from "../../../src/platform/runtime/clo
 import type { ListenOptions, Network, Page } from "../../../src/platform/runtime/environment.ts";
 import { networkOn, network as ws } from "../../../src/platform/runtime/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { createKey } from "../../../src/platform/security/key.ts";
+import { createSecret } from "../../../src/platform/security/secret.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import {
@@ -171,7 +171,7 @@ function conformance(title: string, network: Network): void {
     const tcp = net.createServer((socket) => {
       socket.once("data", (request) => {
         const key = /sec-websocket-key: (\S+)/i.exec(request.toString())?.[1] ?? "";
-        void acceptKey(key).then((accept) => {
+        void acceptSecret(key).then((accept) => {
           socket.write(
             `HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ${accept}\r\n\r\n`,
           );
@@ -261,7 +261,7 @@ function conformance(title: string, network: Network): void {
   test.run();
 }
 
-async function acceptKey(key: string): Promise<string> {
+async function acceptSecret(key: string): Promise<string> {
   const text = new TextEncoder().encode(`${key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`);
   return Buffer.from(await crypto.subtle.digest("SHA-1", text)).toString("base64");
 }
@@ -289,13 +289,13 @@ listening("listening on a port in use fails with ADDRESS_IN_USE, and the message
 const badAddresses: Record<string, { readonly options: Partial<ListenOptions>; readonly message: RegExp }> = {
   "an address of another host": { options: { host: "192.0.2.1" }, message: /192\.0\.2\.1.*Set `host` to/ },
   "a host name without an address": { options: { host: "name.invalid" }, message: /name\.invalid.*set `host` to/i },
-  "a URL with wss://": { options: { isSecure: true }, message: /no key for TLS.*CONCLAVE_KEY.*as `server`/ },
+  "a URL with wss://": { options: { isSecure: true }, message: /no key for TLS.*CONCLAVE_SECRET.*as `server`/ },
 };
 
 for (const [name, { options, message }] of Object.entries(badAddresses)) {
   listening(`listening on ${name} fails with LISTEN_FAILED and one line that says what to change`, async () => {
     const error = await ws
-      .listen({ ...LISTEN, security: createSecurity({ keys: [], insecure: true }), ...options }, () => {})
+      .listen({ ...LISTEN, security: createSecurity({ secret: [], insecure: true }), ...options }, () => {})
       .catch((reason: unknown) => reason);
     assert.instance(error, ConclaveError);
     if (!(error instanceof ConclaveError)) return;
@@ -373,7 +373,7 @@ listening(
     const server = await serve({
       maxConnections: 1,
       upgradeTimeoutMs: 60_000,
-      security: createSecurity({ keys: [createKey()], insecure: true }),
+      security: createSecurity({ secret: [createSecret()], insecure: true }),
     });
     const { port } = server.listener;
     const silent = Array.from({ length: 1_001 }, () => net.createConnection(port, "127.0.0.1"));

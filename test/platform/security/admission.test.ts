@@ -1,4 +1,4 @@
-/** Each accepted connection needs a key, the loopback interface, a certificate or `insecure`. */
+/** Each accepted connection needs a secret, the loopback interface, a certificate or `insecure`. */
 
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
@@ -10,12 +10,12 @@ import * as assert from "uvu/assert";
 import { connect, type JoinOptions, join, realEnvironment, type SecurityOptions } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { admit, type Channel, normalAddress } from "../../../src/platform/security/admission.ts";
-import { WITHOUT_KEYS } from "../../../src/platform/security/authenticator.ts";
+import { WITHOUT_SECRETS } from "../../../src/platform/security/authenticator.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
-import { KEY, keyFor } from "../../support/keyed-cluster.ts";
 import { codeOf, Events } from "../../support/network.ts";
+import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: admission");
@@ -31,7 +31,7 @@ const CHANNELS: Readonly<Record<string, Channel>> = {
   mutual: { ...OTHER_HOST, tls: "mutual" },
 };
 
-/** Returns the names of the channels that are admitted, with a star if they need no key. */
+/** Returns the names of the channels that are admitted, with a star if they need no secret. */
 async function admitted(options: SecurityOptions): Promise<string> {
   const security = createSecurity(options);
   const nothing = new Uint8Array(0);
@@ -51,31 +51,31 @@ async function admitted(options: SecurityOptions): Promise<string> {
   return names.join(" ");
 }
 
-test("only loopback and `insecure` admit a connection without a key", async () => {
+test("only loopback and `insecure` admit a connection without a secret", async () => {
   const all = Object.keys(CHANNELS);
-  for (const keys of [[], ["none"], [KEY, "none"]]) {
-    assert.is(await admitted({ keys }), "loopback*");
-    assert.is(await admitted({ keys, insecure: true }), all.map((name) => `${name}*`).join(" "));
+  for (const secrets of [[], ["none"], [SECRET, "none"]]) {
+    assert.is(await admitted({ secret: secrets }), "loopback*");
+    assert.is(await admitted({ secret: secrets, insecure: true }), all.map((name) => `${name}*`).join(" "));
   }
-  assert.is(await admitted({ keys: [KEY] }), "loopback forwarded tls mutual");
-  assert.is(await admitted({ keys: [KEY], proxies: ["2001:DB8:0::5"] }), "loopback forwarded proxy tls mutual");
-  assert.is(await admitted({ keys: [KEY], insecure: true }), all.join(" "));
+  assert.is(await admitted({ secret: SECRET }), "loopback forwarded tls mutual");
+  assert.is(await admitted({ secret: SECRET, proxies: ["2001:DB8:0::5"] }), "loopback forwarded proxy tls mutual");
+  assert.is(await admitted({ secret: SECRET, insecure: true }), all.join(" "));
 });
 
-test("a process without the key of the cluster admits no connection", async () => {
-  assert.is(await admitted({ keys: [keyFor({ right: "admin" }), "none"], insecure: true }), "");
+test("a process without the secret of the cluster admits no connection", async () => {
+  assert.is(await admitted({ secret: [secretFor({ right: "admin" }), "none"], insecure: true }), "");
   for (const channel of Object.values(CHANNELS)) {
-    assert.is(admit({ authenticator: WITHOUT_KEYS }, channel).type, "forbidden");
+    assert.is(admit({ authenticator: WITHOUT_SECRETS }, channel).type, "forbidden");
   }
 });
 
-const MUTUAL = 'mutual TLS admits no connection without a certificate, also with "none" among the keys';
+const MUTUAL = 'mutual TLS admits no connection without a certificate, also with "none" among the secrets';
 if (!hasOpenSsl) test.skip(MUTUAL, "needs the command openssl");
 else {
   test(MUTUAL, async () => {
     const tls = { ...createAuthority("mutual")("a"), requestCertificates: true };
-    for (const keys of [[], [KEY, "none"]]) assert.is(await admitted({ keys, tls }), "mutual*");
-    assert.is(await admitted({ keys: [KEY], tls }), "mutual");
+    for (const secrets of [[], [SECRET, "none"]]) assert.is(await admitted({ secret: secrets, tls }), "mutual*");
+    assert.is(await admitted({ secret: SECRET, tls }), "mutual");
     const [port = 0] = await freePorts(1);
     const url = `wss://127.0.0.1:${port}`;
     await using _node = await join({ id: "a", peers: { a: url }, dataDir: path.join(folder, "mutual"), tls });
@@ -89,34 +89,37 @@ else {
 
 const PEERS = { a: "ws://127.0.0.1:7001" };
 
-test.virtual("a node without a key closes a link from another host, also if its network has accepted it", async () => {
-  const real = realEnvironment.network;
-  const network: Network = {
-    connect: real.connect,
-    listen: (options, accept) =>
-      real.listen(options, (socket) => accept(Object.assign(socket, { channel: OTHER_HOST }))),
-  };
-  await using _node = await join({
-    id: "a",
-    peers: PEERS,
-    dataDir: "/a",
-    environment: { ...realEnvironment, network },
-  });
-  await using client = await connect({ nodes: [PEERS.a] });
-  assert.is(await codeOf(client.put("a", "1")), "KEY_REQUIRED");
-});
+test.virtual(
+  "a node without a secret closes a link from another host, also if its network has accepted it",
+  async () => {
+    const real = realEnvironment.network;
+    const network: Network = {
+      connect: real.connect,
+      listen: (options, accept) =>
+        real.listen(options, (socket) => accept(Object.assign(socket, { channel: OTHER_HOST }))),
+    };
+    await using _node = await join({
+      id: "a",
+      peers: PEERS,
+      dataDir: "/a",
+      environment: { ...realEnvironment, network },
+    });
+    await using client = await connect({ nodes: [PEERS.a] });
+    assert.is(await codeOf(client.put("a", "1")), "SECRET_REQUIRED");
+  },
+);
 
-test.virtual("a node without a key rejects a token, and does not grant all rights in its place", async () => {
+test.virtual("a node without a secret rejects a token, and does not grant all rights in its place", async () => {
   await using _node = await join({ id: "a", peers: PEERS, dataDir: "/a" });
-  await using client = await connect({ nodes: [PEERS.a], key: async () => keyFor({ right: "read" }) });
-  assert.is(await codeOf(client.put("a", "1")), "WRONG_KEY");
+  await using client = await connect({ nodes: [PEERS.a], accessToken: async () => secretFor({ right: "read" }) });
+  assert.is(await codeOf(client.put("a", "1")), "WRONG_SECRET");
 });
 
 const UPGRADE = [
   "Upgrade: websocket",
   "Connection: Upgrade",
   "Sec-WebSocket-Version: 13",
-  "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
+  "Sec-WebSocket-Secret: dGhlIHNhbXBsZSBub25jZQ==",
 ];
 
 /** Returns the HTTP status of a WebSocket, of a page that requires a right, and of one that requires none. */
@@ -165,8 +168,8 @@ if (outerAddress === undefined) test.skip(LATER, "this host has only the loopbac
 else {
   test(LATER, async () => {
     for (const [options, outer, local, warning] of [
-      [{}, [403, 403, 403], [101, 200, 200], /Set CONCLAVE_KEY/],
-      [{ keys: [KEY] }, [426, 426, 200], [101, 401, 200], /does not use TLS/],
+      [{}, [403, 403, 403], [101, 200, 200], /Set CONCLAVE_SECRET/],
+      [{ secret: SECRET }, [426, 426, 200], [101, 401, 200], /does not use TLS/],
     ] as const) {
       await withServer(options, async (server, port, warnings) => {
         await once(server.listen(port, "0.0.0.0"), "listening");
@@ -178,7 +181,7 @@ else {
   });
 }
 
-test("a node without a key rejects a local proxy, and the Unix socket on which its server listens afterwards", () =>
+test("a node without a secret rejects a local proxy, and the Unix socket on which its server listens afterwards", () =>
   withServer({}, async (server, port) => {
     await once(server.listen(port, "127.0.0.1"), "listening");
     assert.equal(await statusesAt({ host: "127.0.0.1", port }, ["X-Forwarded-For: 192.0.2.1"]), [403, 403, 403]);
@@ -187,13 +190,13 @@ test("a node without a key rejects a local proxy, and the Unix socket on which i
     await once(server.listen(path.join(folder, "socket")), "listening");
     assert.equal(await statusesAt({ path: path.join(folder, "socket") }), [403, 403, 403]);
     const second = join({ id: "b", peers: { b: `ws://127.0.0.1:${port}/b` }, dataDir: folder, server });
-    assert.is(await codeOf(second), "KEY_REQUIRED");
+    assert.is(await codeOf(second), "SECRET_REQUIRED");
   }));
 
 const REBOUND = [403, 403, 200];
 const OPEN = [101, 200, 200];
 
-test("a node and a directory without a key answer only to names that no other web site controls", async () => {
+test("a node and a directory without a secret answer only to names that no other web site controls", async () => {
   const [port = 0, directoryPort = 0] = await freePorts(2);
   const config = {
     cluster: "demo",
@@ -219,12 +222,12 @@ test("a node and a directory without a key answer only to names that no other we
   }
 });
 
-test("the name in a request matters only without a key, and not for the routes of the program", async () => {
+test("the name in a request matters only without a secret, and not for the routes of the program", async () => {
   for (const [options, statuses] of [
     [{}, REBOUND],
-    [{ keys: [KEY, "none"] }, REBOUND],
+    [{ secret: [SECRET, "none"] }, REBOUND],
     [{ insecure: true }, [101, 403, 200]],
-    [{ keys: [KEY] }, [101, 401, 200]],
+    [{ secret: SECRET }, [101, 401, 200]],
   ] as const) {
     await withServer(options, async (server, port) => {
       server.on("request", (_, response) => response.writeHead(204).end());

@@ -8,12 +8,12 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { authorityCertificate, createServerCertificate } from "../../../src/platform/security/certificate.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
-import { createKey, parseKey } from "../../../src/platform/security/key.ts";
+import { createSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: certificates");
 
-const newAuthority = () => parseKey(createKey()).authority;
+const newAuthority = () => parseSecret(createSecret()).authority;
 
 /** Returns whether `openssl verify` accepts the first certificate in `chain`, and what it prints. */
 async function verify(trusted: string, chain: string): Promise<{ isValid: boolean; output: string }> {

@@ -12,8 +12,8 @@ import { encodeBatch, encodeList, withPrincipal } from "../../../src/transport/p
 import { encodeCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../../src/transport/protocol/node.ts";
 import { writeTarget } from "../../../src/transport/protocol/target.ts";
-import { ask, keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { eventually } from "../../support/network.ts";
+import { ask, outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -31,24 +31,24 @@ const queriesOf = (...queries: Uint8Array[]): NodeMessage => ({
 });
 
 test.virtual("a message without its right is denied before it is decoded", () =>
-  withKeyedCluster(1, async ({ start, system, peers }) => {
+  withSecureCluster(1, async ({ start, system, peers }) => {
     await start("n1");
     const bytes = {
       ...nodeProtocol,
       message: { write: (writer: ByteWriter) => void writer.u8(0).shortText("change").u8(255), decode: () => null },
     };
-    const sendWith = (key: string) =>
+    const sendWith = (secret: string) =>
       outcomeOf(
-        system(key)
+        system(secret)
           .ref(`${peers["n1"]}/${NODE_ACTOR}`, bytes as never)
           .ask({}, ASK),
       );
-    assert.equal([await sendWith(EVE), await sendWith(keyFor({ right: "admin" }))], ["FORBIDDEN", "BAD_MESSAGE"]);
+    assert.equal([await sendWith(EVE), await sendWith(secretFor({ right: "admin" }))], ["FORBIDDEN", "BAD_MESSAGE"]);
   }),
 );
 
 test.virtual("a user can't send the large sets of numbers whose hashes could collide, in any message", () =>
-  withKeyedCluster(1, async ({ start, system, ref, connect }) => {
+  withSecureCluster(1, async ({ start, system, ref, connect }) => {
     const sets = defineMachine({
       name: "sets",
       version: 1,
@@ -56,7 +56,7 @@ test.virtual("a user can't send the large sets of numbers whose hashes could col
       commands: { count: (_, set: Set<number>) => set.size },
     });
     const { client } = await start("n1", { machines: [sets] });
-    const eve = await connect({ key: EVE });
+    const eve = await connect({ secret: EVE });
     const node = ref(system(EVE), "n1");
     const heard: number[] = [];
     await client.subscribe<Set<number>>("a", ({ size }) => heard.push(size));
@@ -74,11 +74,11 @@ test.virtual("a user can't send the large sets of numbers whose hashes could col
 );
 
 test.virtual("a user can't send a value that has too many parts to decode quickly", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const commands = { count: (_: object, value: object) => Object.keys(value).length };
     const sets = defineMachine({ name: "sets", version: 1, state: () => ({}), commands });
     const { client } = await start("n1", { machines: [sets] });
-    const eve = (await connect({ key: EVE })).machine(sets);
+    const eve = (await connect({ secret: EVE })).machine(sets);
     const properties = (count: number) => Object.fromEntries([...numbers(count)].map((i) => [`p${i}`, 0]));
     const values = [properties(32_000), properties(33_000), new Array(250_000).fill(0), new Array(270_000).fill(0)];
     assert.equal(await Promise.all(values.map((value) => outcomeOf(eve.count(value)))), [
@@ -92,7 +92,7 @@ test.virtual("a user can't send a value that has too many parts to decode quickl
 );
 
 test.virtual("a user can't send a batch that takes long to check or to apply, and its client splits one", () =>
-  withKeyedCluster(1, async ({ start, system, ref, connect }) => {
+  withSecureCluster(1, async ({ start, system, ref, connect }) => {
     await (await start("n1")).client.put("a", "ready");
     const node = ref(system(EVE), "n1");
     const opened = await node.ask({ type: "open-session", secret: "" }, ASK);
@@ -122,14 +122,14 @@ test.virtual("a user can't send a batch that takes long to check or to apply, an
     };
     assert.equal([await get(5), await get(4)], ["BAD_MESSAGE", "done"]);
 
-    const eve = await connect({ key: EVE });
+    const eve = await connect({ secret: EVE });
     const then = [...numbers(100)].map((i) => ({ put: `eve/${i}`, value: "1" }));
     await Promise.all(Array.from({ length: 30 }, () => eve.transaction({ then })));
   }),
 );
 
 test.virtual("a user who floods a node with pings loses its connection", () =>
-  withKeyedCluster(1, async ({ start, open }) => {
+  withSecureCluster(1, async ({ start, open }) => {
     await start("n1");
     const closeCodeAfter = async (pings: number): Promise<number | undefined> => {
       const { socket, end } = await open(tokenFor("eve", {}), "n1");
@@ -143,7 +143,7 @@ test.virtual("a user who floods a node with pings loses its connection", () =>
 );
 
 test.virtual("denied requests with long names, over many links, add little to the log", () =>
-  withKeyedCluster(1, async ({ start, system, ref }) => {
+  withSecureCluster(1, async ({ start, system, ref }) => {
     const denials: object[] = [];
     await start("n1", { onEvent: (event) => event.type === "access-denied" && denials.push(event) });
     const query = queriesOf(encodeQuery({ op: "get", key: "x".repeat(100_000) }));
@@ -154,7 +154,7 @@ test.virtual("denied requests with long names, over many links, add little to th
 );
 
 test.virtual("a client can't state the sender of its commands", () =>
-  withKeyedCluster(1, async ({ start, system, ref }) => {
+  withSecureCluster(1, async ({ start, system, ref }) => {
     await (await start("n1")).client.put("a", "ready");
     const node = ref(system(EVE), "n1");
     const opened = await node.ask({ type: "open-session", secret: "" }, ASK);
@@ -168,7 +168,7 @@ test.virtual("a client can't state the sender of its commands", () =>
 );
 
 test("the slow queries of a user pause when it has used its share, and those of others are answered before", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     let answered = 0;
     const work = (): number => {
       for (const endMs = standardClock.nowMs() + 10; standardClock.nowMs() < endMs; );
@@ -177,7 +177,7 @@ test("the slow queries of a user pause when it has used its share, and those of 
     const queries = { work, answered: () => answered };
     const sets = defineMachine({ name: "sets", version: 1, state: () => ({}), commands: {}, queries });
     const { client } = await start("n1", { machines: [sets] });
-    const eve = (await connect({ key: EVE })).machine(sets);
+    const eve = (await connect({ secret: EVE })).machine(sets);
     await Promise.all([eve.answered(), client.machine(sets).answered()]);
     const all = Promise.all(Array.from({ length: 50 }, () => eve.work(undefined, ASK)));
     await eventually("the first query", () => answered > 0);
@@ -186,7 +186,7 @@ test("the slow queries of a user pause when it has used its share, and those of 
   }));
 
 test.virtual("a user who ignores that it has to wait loses its connection, and gets one again later", () =>
-  withKeyedCluster(1, async ({ start, system, ref }) => {
+  withSecureCluster(1, async ({ start, system, ref }) => {
     await (await start("n1")).client.put("a", "ready");
     const node = ref(system(EVE), "n1");
     const commands = [encodeCommand({ op: "put", key: "eve/a", value: new Uint8Array(4e6) })];
@@ -201,16 +201,16 @@ test.virtual("a user who ignores that it has to wait loses its connection, and g
 );
 
 test.virtual("a user can't make a node collect a message in parts", () =>
-  withKeyedCluster(1, async ({ start, open }) => {
+  withSecureCluster(1, async ({ start, open }) => {
     await start("n1");
-    const closeCodeOf = async (key: string): Promise<number | undefined> => {
-      const { socket, end } = await open(key, "n1");
+    const closeCodeOf = async (secret: string): Promise<number | undefined> => {
+      const { socket, end } = await open(secret, "n1");
       socket.send(ask(NODE_ACTOR, new Uint8Array(10), 1).with(5, 3));
       await sleep(100);
       return end.events.all.flatMap((event) => (event.type === "close" ? [event.closing.code] : []))[0];
     };
     assert.equal(
-      [await closeCodeOf(EVE), await closeCodeOf(keyFor({ right: "read" }))],
+      [await closeCodeOf(EVE), await closeCodeOf(secretFor({ right: "read" }))],
       [CloseCode.protocolError, undefined],
     );
   }),

@@ -1,5 +1,5 @@
 /**
- * Lists every message, command and query that exists, sends each with every kind of key, and compares the answers with
+ * Lists every message, command and query that exists, sends each with every kind of secret, and compares the answers with
  * `src/platform/security/rights.md`. `RIGHTS=write node test/platform/security/declarations.test.ts` updates that table.
  */
 
@@ -33,7 +33,7 @@ import {
   type TopicRequestType,
   topicsProtocol,
 } from "../../../src/transport/protocol/topics.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
 
@@ -96,7 +96,7 @@ const MACHINE_CALLS = BUILT_IN_MACHINES.flatMap((machine): Call[] => {
   ];
 });
 
-/** A limited key has to be able to send these. Others lack their fields, so they are harmless if they are allowed. */
+/** A limited secret has to be able to send these. Others lack their fields, so they are harmless if they are allowed. */
 const NODE_SAMPLES: { readonly [Type in NodeMessage["type"]]?: NodeMessage } = {
   raft: { type: "raft", packed: Uint8Array.of(255) },
   commands: batchOf(),
@@ -164,13 +164,13 @@ function createTable(): string {
   return [
     "# The rights that each message, command and query requires",
     "",
-    "A key needs the **right** of a row, or a higher one: `none`, `read`, `write`, `admin`, `node`. A **limited** key also",
+    "A secret needs the **right** of a row, or a higher one: `none`, `read`, `write`, `admin`, `node`. A **limited** secret also",
     "needs one of the verbs, for the names in the last column. See [the guide](README.md#tokens-for-users).",
-    "`commands`, `queries` and `poll` carry the calls of the machines. HTTP pages read the header `Authorization: Bearer KEY`.",
+    "`commands`, `queries` and `poll` carry the calls of the machines. HTTP pages read the header `Authorization: Bearer SECRET`.",
     "",
-    "This table is generated from the declarations, and a test sends each row with every kind of key.",
+    "This table is generated from the declarations, and a test sends each row with every kind of secret.",
     "",
-    "| to | messages | right | a limited key needs | for |",
+    "| to | messages | right | a limited secret needs | for |",
     "| --- | --- | --- | --- | --- |",
     ...[...rows].map(([row, names]) => `| ${row.replace("NAMES", names.join(", "))} |`),
     "",
@@ -190,8 +190,8 @@ test("every command and query of the built-in machines declares its access", () 
   }
 });
 
-/** A key, with what it is meant to allow. */
-interface KeyKind {
+/** A secret, with what it is meant to allow. */
+interface SecretKind {
   readonly right: Right;
   readonly limits?: { readonly machines: readonly string[]; readonly verbs: readonly string[]; readonly name: string };
 }
@@ -199,7 +199,7 @@ interface KeyKind {
 const MACHINES = ["keys", "topics", "metrics", ...BUILT_IN_MACHINES.map(({ name }) => name)];
 const VERBS = ["read", "write", "take", "manage", "host"];
 
-const KEY_KINDS: readonly KeyKind[] = [
+const SECRET_KINDS: readonly SecretKind[] = [
   ...(["node", "admin", "write", "read"] as const).map((right) => ({ right })),
   { right: "write", limits: { machines: [], verbs: [], name: "" } },
   ...(["read", "admin"] as const).map((right) => ({ right, limits: { machines: MACHINES, verbs: VERBS, name: "" } })),
@@ -212,11 +212,11 @@ const KEY_KINDS: readonly KeyKind[] = [
   ...MACHINES.map((one) => ({ right: "write" as const, limits: { machines: [one], verbs: VERBS, name: "" } })),
 ];
 
-function createKeyOf({ right, limits }: KeyKind): string {
-  if (right === "node") return KEY;
+function createKeyOf({ right, limits }: SecretKind): string {
+  if (right === "node") return SECRET;
   const byVerb = Object.fromEntries(limits?.verbs.map((verb) => [verb, [limits.name]]) ?? []);
   const allow = limits === undefined ? "all" : Object.fromEntries(limits.machines.map((name) => [name, byVerb]));
-  return keyFor({ right: right as Grant["right"], allow });
+  return secretFor({ right: right as Grant["right"], allow });
 }
 
 /** Reads the table, as a user would. */
@@ -230,7 +230,7 @@ function readRows(): (call: Call, key: string) => readonly string[] {
     (key === "a/" && rows.get(`${to} ${name} of a type`)) || (rows.get(`${to} ${name}`) ?? []);
 }
 
-function isAllowedByRow([right, needs = "", names]: readonly string[], kind: KeyKind, key: string): boolean {
+function isAllowedByRow([right, needs = "", names]: readonly string[], kind: SecretKind, key: string): boolean {
   const { limits } = kind;
   if (right === "none") return true;
   if (RIGHTS.indexOf(kind.right) < RIGHTS.indexOf(right as Right)) return false;
@@ -250,12 +250,12 @@ function isAllowedByRow([right, needs = "", names]: readonly string[], kind: Key
   return byNames[names ?? ""] ?? false;
 }
 
-test.virtual("each kind of key is denied exactly the messages, commands and queries that the table denies it", () =>
-  withKeyedCluster(1, async ({ start, system, peers }) => {
+test.virtual("each kind of secret is denied exactly the messages, commands and queries that the table denies it", () =>
+  withSecureCluster(1, async ({ start, system, peers }) => {
     await (await start("n1")).client.put("a", "ready");
     const [port = 0] = await choosePorts(1);
     const url = `ws://127.0.0.1:${port}`;
-    const environment = { ...realEnvironment, security: createSecurity({ keys: [KEY] }) };
+    const environment = { ...realEnvironment, security: createSecurity({ secret: [SECRET] }) };
     const directory = await startDirectory({
       cluster: "conclave",
       url,
@@ -270,7 +270,7 @@ test.virtual("each kind of key is denied exactly the messages, commands and quer
     const rowOf = readRows();
     const wrong: string[] = [];
     const counts = { allowed: 0, denied: 0 };
-    for (const kind of KEY_KINDS) {
+    for (const kind of SECRET_KINDS) {
       const sender = system(createKeyOf(kind));
       const send = async (call: Call, key: string, message: unknown): Promise<void> => {
         const receiver = sender.ref(
@@ -279,7 +279,7 @@ test.virtual("each kind of key is denied exactly the messages, commands and quer
         );
         const error = await receiver.ask(message, { timeoutMs: 10_000 }).catch((thrown: unknown) => thrown);
         assert.not(hasCode(error, "UNREACHABLE", "TIMEOUT"), `${call.name}: ${error}`);
-        const isAllowed = !hasCode(error, "FORBIDDEN") || !/^(This|The key) /.test(error.message);
+        const isAllowed = !hasCode(error, "FORBIDDEN") || !/^(This|The secret) /.test(error.message);
         counts[isAllowed ? "allowed" : "denied"]++;
         if (isAllowed === isAllowedByRow(rowOf(call, key), kind, key)) return;
         wrong.push(`${call.name} to ${call.to} with "${key}" and ${JSON.stringify(kind)}: ${error}`);

@@ -1,5 +1,5 @@
 /**
- * Random and changed messages of processes with a read key, with the key of the cluster, and without any key. The cluster
+ * Random and changed messages of processes with a read secret, with the secret of the cluster, and without any secret. The cluster
  * continues to serve clients, and its memory does not grow.
  *
  *     FRAMES=10000000 node test/platform/security/fuzz.test.ts   more frames
@@ -17,9 +17,9 @@ import { FIRST_FREE_KIND, join, parseFrames } from "../../../src/transport/link/
 import { readEnvelope } from "../../../src/transport/mailbox/protocol.ts";
 import { corrupt, variantOf } from "../../server/message-variants.ts";
 import { recordTraffic } from "../../server/recorded-traffic.ts";
-import { ask, KEY, type KeyedCluster, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { connect, uncaught } from "../../support/network.ts";
 import { frameOf, type LinkEndEvent } from "../../support/peers.ts";
+import { ask, SECRET, type SecureCluster, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { Kind } from "../../support/systems.ts";
 
@@ -54,9 +54,9 @@ function changePayloads(message: Uint8Array, prng: Prng): readonly Uint8Array[] 
 }
 
 /** Sends changed messages until the node closes the link. Returns the number of frames that the node has read. */
-async function attackWith(cluster: KeyedCluster, key: string, maxFrames: number, prng: Prng): Promise<number> {
-  const hello = key === KEY ? { name: "r2", url: "ws://127.0.0.3:1" } : {};
-  const { socket, end } = await cluster.open(key, prng.pick(Object.keys(cluster.peers)), hello);
+async function attackWith(cluster: SecureCluster, secret: string, maxFrames: number, prng: Prng): Promise<number> {
+  const hello = secret === SECRET ? { name: "r2", url: "ws://127.0.0.3:1" } : {};
+  const { socket, end } = await cluster.open(secret, prng.pick(Object.keys(cluster.peers)), hello);
   const { all } = end.events;
   let frames = 0;
   while (frames < maxFrames && all.at(-1)?.type !== "close") {
@@ -71,10 +71,10 @@ async function attackWith(cluster: KeyedCluster, key: string, maxFrames: number,
   return frames;
 }
 
-/** Sends changed messages of handshakes to a node, without a key. */
-async function attackHandshake(cluster: KeyedCluster, prng: Prng): Promise<number> {
+/** Sends changed messages of handshakes to a node, without a secret. */
+async function attackHandshake(cluster: SecureCluster, prng: Prng): Promise<number> {
   const url = cluster.peers[prng.pick(Object.keys(cluster.peers))] ?? "";
-  const security = createSecurity({ keys: [keyFor({ right: "read" })] });
+  const security = createSecurity({ secret: [secretFor({ right: "read" })] });
   const secured = {
     ...network,
     connect: (...[to, options, handlers]: Parameters<typeof network.connect>) =>
@@ -96,14 +96,14 @@ async function checkServes(client: Client, value: string): Promise<void> {
 test(
   "a cluster continues to serve its clients after random messages, before and after authentication",
   () =>
-    withKeyedCluster(2, async (cluster) => {
+    withSecureCluster(2, async (cluster) => {
       const events = new Map<string, number>();
       const onEvent = ({ type }: { readonly type: string }): void => void events.set(type, (events.get(type) ?? 0) + 1);
       const nodes = await Promise.all(Object.keys(cluster.peers).map((id) => cluster.start(id, { onEvent })));
-      const client = await cluster.connect({ key: keyFor({ right: "write" }), timeoutMs: 20_000 });
+      const client = await cluster.connect({ secret: secretFor({ right: "write" }), timeoutMs: 20_000 });
       await checkServes(client, "start");
       const prng = new Prng(Number(process.env["SEED"] ?? 1));
-      const reader = keyFor({ right: "read" });
+      const reader = secretFor({ right: "read" });
       const sent = { none: 0, read: 0, node: 0 };
       let links = 0;
       const lines: string[] = [];
@@ -113,7 +113,7 @@ test(
           links++;
           sent.none += await attackHandshake(cluster, prng);
           sent.read += await attackWith(cluster, reader, 50_000, prng);
-          sent.node += await attackWith(cluster, KEY, 50_000, prng);
+          sent.node += await attackWith(cluster, SECRET, 50_000, prng);
           if (total < checkedAt) continue;
           checkedAt += FRAMES_PER_CHECK;
           await checkServes(client, `${total}`);

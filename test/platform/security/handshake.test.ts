@@ -1,23 +1,29 @@
-/** The proofs in a handshake, attacked by a process that can read, change, repeat and send everything, but has no key. */
+/** The proofs in a handshake, attacked by a process that can read, change, repeat and send everything, but has no secret. */
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../../src/platform/errors.ts";
 import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
 import type { Authenticator, Exchange, Verifier } from "../../../src/platform/security/authenticator.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { createKey, deriveKey, parseKey, secretOf } from "../../../src/platform/security/key.ts";
-import { KeyAuthenticator, type KeyAuthenticatorOptions } from "../../../src/platform/security/key-authenticator.ts";
 import { type Identity, UNRESTRICTED } from "../../../src/platform/security/rights.ts";
+import { createSecret, deriveBytes, deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
+import {
+  SecretAuthenticator,
+  type SecretAuthenticatorOptions,
+} from "../../../src/platform/security/secret-authenticator.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: handshake");
 
-const KEY = createKey();
+const SECRET = createSecret();
 const CERTIFICATE = "AA:BB";
 const hello = (name: string, data: Uint8Array): Uint8Array => Buffer.concat([Buffer.from(name), data]);
 
-const withKeys = (keys: readonly string[], options: Partial<KeyAuthenticatorOptions> = {}): KeyAuthenticator =>
-  new KeyAuthenticator({ keys: keys.map((key) => parseKey(key)), ...options });
+const withSecrets = (
+  secrets: readonly string[],
+  options: Partial<SecretAuthenticatorOptions> = {},
+): SecretAuthenticator =>
+  new SecretAuthenticator({ secrets: secrets.map((secret) => parseSecret(secret)), ...options });
 
 /** The parts of the handshake that an attacker between the two sides can change. */
 interface Attack {
@@ -58,110 +64,118 @@ async function rejects(code: string, handshake: Promise<unknown>): Promise<void>
     () => null,
     (reason: unknown) => reason,
   );
-  assert.ok(hasCode(error, code as "WRONG_KEY"), `expected ${code}, not ${error}`);
+  assert.ok(hasCode(error, code as "WRONG_SECRET"), `expected ${code}, not ${error}`);
 }
 
 const rename = (bytes: Uint8Array): Uint8Array => Buffer.from(Buffer.from(bytes).toString().replace(/[eo]r/, "x"));
-const derived = (grant: Parameters<typeof deriveKey>[1]): string =>
-  deriveKey(parseKey(KEY), { allow: "all", ...grant });
+const derived = (grant: Parameters<typeof deriveSecret>[1]): string =>
+  deriveSecret(parseSecret(SECRET), { allow: "all", ...grant });
 
-test("the key of the cluster gives all rights, and a derived key those of its grants", async () => {
-  assert.equal(await shakeHands(withKeys([KEY]), withKeys([KEY])), UNRESTRICTED);
-  const reader = await shakeHands(withKeys([derived({ right: "read", id: "r1" })]), withKeys([KEY]));
-  assert.equal([reader.right, reader.keyIds], ["read", ["r1"]]);
+test("the secret of the cluster gives all rights, and a derived secret those of its grants", async () => {
+  assert.equal(await shakeHands(withSecrets([SECRET]), withSecrets([SECRET])), UNRESTRICTED);
+  const reader = await shakeHands(withSecrets([derived({ right: "read", id: "r1" })]), withSecrets([SECRET]));
+  assert.equal([reader.right, reader.secretIds], ["read", ["r1"]]);
 });
 
-test("a grant can't add rights to those of the key from which it was derived", async () => {
+test("a grant can't add rights to those of the secret from which it was derived", async () => {
   const reader = derived({ right: "read", id: "r1" });
-  const key = deriveKey(parseKey(reader), { right: "admin", id: "r2", allow: "all" });
-  assert.is((await shakeHands(withKeys([key]), withKeys([KEY]))).right, "read");
+  const secret = deriveSecret(parseSecret(reader), { right: "admin", id: "r2", allow: "all" });
+  assert.is((await shakeHands(withSecrets([secret]), withSecrets([SECRET]))).right, "read");
 });
 
-test("a key whose holder has added another subject is rejected", async () => {
-  const own = parseKey(derived({ right: "read", subject: "eve", allow: { keys: ["a"] } }));
+test("a secret whose holder has added another subject is rejected", async () => {
+  const own = parseSecret(derived({ right: "read", subject: "eve", allow: { keys: ["a"] } }));
   const shakeHandsAs = (subject: string): Promise<Identity> => {
     const added = JSON.stringify({ right: "read", subject, allow: "all" });
-    const key = { ...own, grants: [...own.grants, added], secret: secretOf(own.secret, [added]) };
-    return shakeHands(new KeyAuthenticator({ keys: [key] }), withKeys([KEY]));
+    const secret = { ...own, grants: [...own.grants, added], bytes: deriveBytes(own.bytes, [added]) };
+    return shakeHands(new SecretAuthenticator({ secrets: [secret] }), withSecrets([SECRET]));
   };
   assert.is((await shakeHandsAs("eve")).caller, "eve");
-  await rejects("WRONG_KEY", shakeHandsAs("ann"));
-  assert.throws(() => deriveKey(own, { right: "read", subject: "ann" }), /another subject/);
+  await rejects("WRONG_SECRET", shakeHandsAs("ann"));
+  assert.throws(() => deriveSecret(own, { right: "read", subject: "ann" }), /another subject/);
 });
 
-test("a process with the key of another cluster is rejected on both sides", async () => {
-  await rejects("WRONG_KEY", shakeHands(withKeys([createKey()]), withKeys([KEY])));
+test("a process with the secret of another cluster is rejected on both sides", async () => {
+  await rejects("WRONG_SECRET", shakeHands(withSecrets([createSecret()]), withSecrets([SECRET])));
 });
 
-test("while a key is replaced, processes with the old, the new or both keys accept each other", async () => {
-  const fresh = createKey();
-  const stages = [[KEY], [fresh, KEY], [fresh]];
+test("while a secret is replaced, processes with the old, the new or both secrets accept each other", async () => {
+  const fresh = createSecret();
+  const stages = [[SECRET], [fresh, SECRET], [fresh]];
   for (const [i, dialer] of stages.entries()) {
     for (const [j, acceptor] of stages.entries()) {
-      const handshake = shakeHands(withKeys(dialer), withKeys(acceptor));
+      const handshake = shakeHands(withSecrets(dialer), withSecrets(acceptor));
       if (Math.abs(i - j) < 2) assert.is((await handshake).right, "node");
-      else await rejects("WRONG_KEY", handshake);
+      else await rejects("WRONG_SECRET", handshake);
     }
   }
 });
 
 test("a changed hello is rejected, on whichever side it was changed", async () => {
-  await rejects("WRONG_KEY", shakeHands(withKeys([KEY]), withKeys([KEY]), { dialerHello: rename }));
-  await rejects("WRONG_KEY", shakeHands(withKeys([KEY]), withKeys([KEY]), { acceptorHello: rename }));
+  await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { dialerHello: rename }));
+  await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { acceptorHello: rename }));
 });
 
 test("an answer or proof of an earlier handshake is rejected", async () => {
-  const [dialer, acceptor] = [withKeys([KEY]), withKeys([KEY])];
+  const [dialer, acceptor] = [withSecrets([SECRET]), withSecrets([SECRET])];
   let answer: Uint8Array = Buffer.alloc(0);
   let proof: Uint8Array = Buffer.alloc(0);
   await shakeHands(dialer, acceptor, { answer: (bytes) => (answer = bytes), proof: (bytes) => (proof = bytes) });
-  await rejects("WRONG_KEY", shakeHands(dialer, acceptor, { answer: () => answer }));
-  await rejects("WRONG_KEY", shakeHands(dialer, acceptor, { proof: () => proof }));
+  await rejects("WRONG_SECRET", shakeHands(dialer, acceptor, { answer: () => answer }));
+  await rejects("WRONG_SECRET", shakeHands(dialer, acceptor, { proof: () => proof }));
 });
 
-test("a client can't answer as a node, not even to a client with the same key", async () => {
-  const client = withKeys([derived({ right: "admin" })]);
+test("a client can't answer as a node, not even to a client with the same secret", async () => {
+  const client = withSecrets([derived({ right: "admin" })]);
   const impostor = (_answer: Uint8Array, exchange: Exchange): Uint8Array => client.answer(client.offer(), exchange);
-  await rejects("WRONG_KEY", shakeHands(client, withKeys([KEY]), { answer: impostor }));
+  await rejects("WRONG_SECRET", shakeHands(client, withSecrets([SECRET]), { answer: impostor }));
 });
 
-test("an attacker who has a certificate that the dialer trusts, but no key, is rejected", async () => {
-  await rejects("WRONG_KEY", shakeHands(withKeys([KEY]), withKeys([KEY]), { certificate: "CC:DD" }));
-  await rejects("WRONG_KEY", shakeHands(withKeys([KEY]), withKeys([KEY]), { certificate: null }));
+test("an attacker who has a certificate that the dialer trusts, but no secret, is rejected", async () => {
+  await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { certificate: "CC:DD" }));
+  await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { certificate: null }));
 });
 
-test("a proof with the grants of another key is rejected", async () => {
-  const [reader, admin] = [derived({ right: "read" }), derived({ right: "admin" })].map((key) => parseKey(key));
+test("a proof with the grants of another secret is rejected", async () => {
+  const [reader, admin] = [derived({ right: "read" }), derived({ right: "admin" })].map((secret) =>
+    parseSecret(secret),
+  );
   const proof = (bytes: Uint8Array): Uint8Array =>
     Buffer.from(JSON.stringify({ ...JSON.parse(Buffer.from(bytes).toString()), grants: admin?.grants }));
   assert.is.not(reader, undefined);
-  await rejects("WRONG_KEY", shakeHands(withKeys([derived({ right: "read" })]), withKeys([KEY]), { proof }));
+  await rejects(
+    "WRONG_SECRET",
+    shakeHands(withSecrets([derived({ right: "read" })]), withSecrets([SECRET]), { proof }),
+  );
   const without = (bytes: Uint8Array): Uint8Array =>
     Buffer.from(JSON.stringify({ ...JSON.parse(Buffer.from(bytes).toString()), grants: [] }));
-  await rejects("WRONG_KEY", shakeHands(withKeys([derived({ right: "read" })]), withKeys([KEY]), { proof: without }));
+  await rejects(
+    "WRONG_SECRET",
+    shakeHands(withSecrets([derived({ right: "read" })]), withSecrets([SECRET]), { proof: without }),
+  );
 });
 
-test("a dialer without a key is rejected with KEY_REQUIRED, unless the cluster is about to get its first key", async () => {
+test("a dialer without a secret is rejected with SECRET_REQUIRED, unless the cluster is about to get its first secret", async () => {
   const nothing = (): Uint8Array => new Uint8Array(0);
-  await rejects("KEY_REQUIRED", shakeHands(withKeys([KEY]), withKeys([KEY]), { proof: nothing }));
-  const open = admit(createSecurity({ keys: [KEY, "none"] }), IN_PROCESS);
+  await rejects("SECRET_REQUIRED", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { proof: nothing }));
+  const open = admit(createSecurity({ secret: [SECRET, "none"] }), IN_PROCESS);
   assert.ok(open.type === "admitted");
-  assert.is((await shakeHands(withKeys([KEY]), open.verifier, { proof: nothing })).right, "node");
+  assert.is((await shakeHands(withSecrets([SECRET]), open.verifier, { proof: nothing })).right, "node");
 });
 
-test("an expired or revoked key is rejected with KEY_EXPIRED", async () => {
-  const key = derived({ right: "read", id: "r1", expiresAt: 1_000 });
+test("an expired or revoked secret is rejected with SECRET_EXPIRED", async () => {
+  const secret = derived({ right: "read", id: "r1", expiresAt: 1_000 });
   const at = (timeMs: number, isRevoked = false): Promise<Identity> =>
     shakeHands(
-      withKeys([key]),
-      withKeys([KEY], { timeMs: () => timeMs, revokedKeys: new Set(isRevoked ? ["r1"] : []) }),
+      withSecrets([secret]),
+      withSecrets([SECRET], { timeMs: () => timeMs, revokedSecrets: new Set(isRevoked ? ["r1"] : []) }),
     );
   assert.is((await at(999)).right, "read");
-  await rejects("KEY_EXPIRED", at(1_000));
-  await rejects("KEY_EXPIRED", at(999, true));
+  await rejects("SECRET_EXPIRED", at(1_000));
+  await rejects("SECRET_EXPIRED", at(999, true));
 });
 
-test("invalid bytes are rejected with WRONG_KEY, and never throw anything else", async () => {
+test("invalid bytes are rejected with WRONG_SECRET, and never throw anything else", async () => {
   const invalid = [
     "{",
     "[]",
@@ -173,8 +187,8 @@ test("invalid bytes are rejected with WRONG_KEY, and never throw anything else",
   ];
   for (const text of invalid) {
     const bytes = (): Uint8Array => Buffer.from(text);
-    await rejects("WRONG_KEY", shakeHands(withKeys([KEY]), withKeys([KEY]), { proof: bytes }));
-    await rejects("WRONG_KEY", shakeHands(withKeys([KEY]), withKeys([KEY]), { answer: bytes }));
+    await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { proof: bytes }));
+    await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { answer: bytes }));
   }
 });
 

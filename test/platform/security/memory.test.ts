@@ -1,4 +1,4 @@
-/** Clients with a valid key that try to fill the memory of a node. */
+/** Clients with a valid secret that try to fill the memory of a node. */
 
 // Needs its own process: it measures the heap.
 
@@ -11,16 +11,16 @@ import { join, LinkKind, TrafficClass } from "../../../src/transport/link/frame.
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import { NODE_ACTOR } from "../../../src/transport/protocol/node.ts";
-import {
-  ask,
-  type KeyedCluster,
-  keyFor,
-  type OpenedLink,
-  tokenFor,
-  withKeyedCluster,
-} from "../../support/keyed-cluster.ts";
 import { eventually, runtime } from "../../support/network.ts";
 import { frameOf } from "../../support/peers.ts";
+import {
+  ask,
+  type OpenedLink,
+  type SecureCluster,
+  secretFor,
+  tokenFor,
+  withSecureCluster,
+} from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { Kind } from "../../support/systems.ts";
 
@@ -36,17 +36,17 @@ function usedMemory(): number {
   return heapUsed + arrayBuffers;
 }
 
-/** Sends messages with a key, and checks that the node keeps almost nothing of them. */
+/** Sends messages with a secret, and checks that the node keeps almost nothing of them. */
 const checkMemory = (
   right: "read" | "write",
   count: number,
-  createMessages: (cluster: KeyedCluster) => Promise<(i: number) => Uint8Array>,
+  createMessages: (cluster: SecureCluster) => Promise<(i: number) => Uint8Array>,
 ): Promise<void> =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
     await client.put("a", "1");
     const messageAt = await createMessages(cluster);
-    const { socket, end }: OpenedLink = await cluster.open(keyFor({ right }), "n1");
+    const { socket, end }: OpenedLink = await cluster.open(secretFor({ right }), "n1");
     const before = usedMemory();
     for (let i = 1; i <= count; i++) {
       socket.send(messageAt(i));
@@ -79,7 +79,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
 
   "a small command does not keep the large message in memory with which it came": () =>
     checkMemory("write", 25, async (cluster) => {
-      const system = cluster.system(keyFor({ right: "write" }));
+      const system = cluster.system(secretFor({ right: "write" }));
       const secret = "secret";
       const answer = await cluster.ref(system, "n1").ask({ type: "open-session", secret }, { timeoutMs: 60_000 });
       const session = answer.type === "session" ? answer.session : 0;
@@ -91,7 +91,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     }),
 
   "the incomplete messages of all links of a user take no more than two large ones": () =>
-    withKeyedCluster(1, async ({ start, open }) => {
+    withSecureCluster(1, async ({ start, open }) => {
       await start("n1");
       const streams: Socket[] = [];
       const { connect } = Socket.prototype;
@@ -99,8 +99,8 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
         streams.push(this);
         return Reflect.apply(connect, this, args);
       };
-      const key = tokenFor("eve", { keys: ["a"] });
-      const links = await Promise.all([1, 2, 3].map(() => open(key, "n1"))).finally(() => {
+      const secret = tokenFor("eve", { keys: ["a"] });
+      const links = await Promise.all([1, 2, 3].map(() => open(secret, "n1"))).finally(() => {
         Socket.prototype.connect = connect;
       });
       // The header of a masked binary message of 8,000,000 bytes.

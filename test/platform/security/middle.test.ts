@@ -17,18 +17,18 @@ import {
 } from "../../../src/transport/link/hello.ts";
 import { CloseCode, type Hello } from "../../../src/transport/link/index.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
-import { KEY, type KeyedCluster, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { closed, codeOf, connect as connectRaw, LISTEN } from "../../support/network.ts";
+import { SECRET, type SecureCluster, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: attackers in the middle");
 
-const CLIENT_KEY = keyFor({ right: "write" });
+const CLIENT_SECRET = secretFor({ right: "write" });
 const MAX_MESSAGE_BYTES = 8 * 1024 * 1024;
 
 /** The code with which a client fails that reaches the cluster only through the attacker. */
 async function codeThrough(url: string, options: ConnectOptions = {}): Promise<string> {
-  const client = await connect({ nodes: [url], key: CLIENT_KEY, timeoutMs: 200, ...options });
+  const client = await connect({ nodes: [url], secret: CLIENT_SECRET, timeoutMs: 200, ...options });
   await new Promise((resolve) => client.on("link-failed", resolve));
   const code = await codeOf(client.put("a", "stolen"));
   await client.close();
@@ -63,13 +63,13 @@ async function relay(server: net.Server, event: "connection" | "secureConnection
   return { port, close };
 }
 
-const portOf = ({ peers }: KeyedCluster): number => Number(new URL(peers["n1"] ?? "").port);
+const portOf = ({ peers }: SecureCluster): number => Number(new URL(peers["n1"] ?? "").port);
 
 test("a client does not use a connection that another process decrypts on the same host", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
     const { port, close } = await relay(net.createServer(), "connection", portOf(cluster));
-    assert.is(await codeThrough(`ws://127.0.0.1:${port}`), "WRONG_KEY");
+    assert.is(await codeThrough(`ws://127.0.0.1:${port}`), "WRONG_SECRET");
     close();
   }));
 
@@ -102,17 +102,22 @@ const olderVersion = changeHello(({ versions }) => ({ versions: { ...versions, l
 const otherFeatures = changeHello(() => ({ features: ["invented"] }));
 
 const changes: Readonly<Record<string, Change>> = {
-  "the versions of the client": { sender: "client", message: 0, change: olderVersion, code: "WRONG_KEY" },
-  "the versions of the node": { sender: "node", message: 0, change: olderVersion, code: "WRONG_KEY" },
-  "the features of the client": { sender: "client", message: 0, change: otherFeatures, code: "WRONG_KEY" },
-  "the features of the node": { sender: "node", message: 0, change: otherFeatures, code: "WRONG_KEY" },
-  "the client's offer is left out": { sender: "client", message: 0, change: withoutAuthentication, code: "WRONG_KEY" },
-  "the node's answer is left out": { sender: "node", message: 0, change: withoutAuthentication, code: "WRONG_KEY" },
+  "the versions of the client": { sender: "client", message: 0, change: olderVersion, code: "WRONG_SECRET" },
+  "the versions of the node": { sender: "node", message: 0, change: olderVersion, code: "WRONG_SECRET" },
+  "the features of the client": { sender: "client", message: 0, change: otherFeatures, code: "WRONG_SECRET" },
+  "the features of the node": { sender: "node", message: 0, change: otherFeatures, code: "WRONG_SECRET" },
+  "the client's offer is left out": {
+    sender: "client",
+    message: 0,
+    change: withoutAuthentication,
+    code: "WRONG_SECRET",
+  },
+  "the node's answer is left out": { sender: "node", message: 0, change: withoutAuthentication, code: "WRONG_SECRET" },
   "the proof is empty": {
     sender: "client",
     message: 1,
     change: () => [linkFrame(LinkKind.proof)],
-    code: "KEY_REQUIRED",
+    code: "SECRET_REQUIRED",
   },
   "the proof is sent twice": { sender: "client", message: 1, change: (proof) => [proof, proof], code: "NO_LEADER" },
   "the hello is sent again as the proof": {
@@ -165,7 +170,7 @@ async function intercept(target: string, { sender, message, change }: Pick<Chang
 const INSECURE: Partial<JoinOptions> = { insecure: true };
 
 test.slow("a handshake fails if any of its messages was changed, left out, repeated or reordered", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1", INSECURE);
     const target = cluster.peers["n1"] ?? "";
     const attempts = Object.entries(changes).map(async ([name, change]) => {
@@ -178,7 +183,7 @@ test.slow("a handshake fails if any of its messages was changed, left out, repea
     // Without a change, the same attacker is not noticed, because `insecure` allows plain text.
     const same = { sender: "client", message: 0, change: (hello: Uint8Array) => [hello] } as const;
     const { listener, recorded, url } = await intercept(target, same);
-    const through = await connect({ nodes: [url], key: CLIENT_KEY });
+    const through = await connect({ nodes: [url], secret: CLIENT_SECRET });
     await through.put("a", "1");
 
     const replay = connectRaw(network, target, MAX_MESSAGE_BYTES);
@@ -186,24 +191,24 @@ test.slow("a handshake fails if any of its messages was changed, left out, repea
     replay.socket.send(recorded[0] ?? new Uint8Array(0));
     await replay.events.when("the node's hello", ({ type }) => type === "message");
     replay.socket.send(recorded[1] ?? new Uint8Array(0));
-    assert.is((await closed(replay)).code, CloseCode.wrongKey, "a recorded handshake is rejected");
+    assert.is((await closed(replay)).code, CloseCode.wrongSecret, "a recorded handshake is rejected");
     await through.close();
     await listener.close();
   }),
 );
 
 const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
-  "a client or node with a key does not use a connection that the holder of another certificate of the same authority decrypts":
+  "a client or node with a secret does not use a connection that the holder of another certificate of the same authority decrypts":
     async () => {
       const create = createAuthority("company");
       const { cert = "", key = "", ca = "" } = create("attacker");
-      await withKeyedCluster(1, async (cluster) => {
+      await withSecureCluster(1, async (cluster) => {
         await cluster.start("n1", { tls: create("n1") });
         const server = tls.createServer({ cert: readFileSync(cert), key: readFileSync(key) });
         const { port, close } = await relay(server, "secureConnection", portOf(cluster));
-        const options = { key: CLIENT_KEY, tls: { ca } };
-        assert.is(await codeThrough(`wss://127.0.0.1:${port}`, options), "WRONG_KEY");
-        assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { ...options, key: KEY }), "WRONG_KEY");
+        const options = { secret: CLIENT_SECRET, tls: { ca } };
+        assert.is(await codeThrough(`wss://127.0.0.1:${port}`, options), "WRONG_SECRET");
+        assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { ...options, secret: SECRET }), "WRONG_SECRET");
         close();
       });
     },
@@ -216,7 +221,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
       socket.on("error", () => {}).once("data", () => connections++);
     });
     const port = await listenOn(server.unref());
-    assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { key: "token-of-ann", tls: { ca } }), "NO_LEADER");
+    assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { secret: "token-of-ann", tls: { ca } }), "NO_LEADER");
     assert.is(connections, 0);
   },
 
@@ -231,7 +236,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
         peers: { n1: `wss://127.0.0.1:${port}/conclave` },
         dataDir: folder,
         server,
-        keys: [],
+        secrets: [],
       };
       assert.is(await codeOf(join({ ...options, tls: { ...files, requestCertificates: true } })), "INVALID_ARGUMENT");
     },

@@ -8,40 +8,40 @@ import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { findPageDenial } from "../../../src/platform/security/page-access.ts";
 import type { Right } from "../../../src/platform/security/rights.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: rights of pages");
 
-async function statusWith(keys: readonly string[], required: Right, authorization?: string): Promise<number> {
-  const admission = admit(createSecurity({ keys }), IN_PROCESS);
+async function statusWith(secrets: readonly string[], required: Right, authorization?: string): Promise<number> {
+  const admission = admit(createSecurity({ secret: secrets }), IN_PROCESS);
   if (admission.type !== "admitted") throw new Error(admission.reason);
   return (await findPageDenial(admission.verifier, required, authorization))?.status ?? 200;
 }
 
 const statusFor = (required: Right, authorization?: string): Promise<number> =>
-  statusWith([KEY], required, authorization);
+  statusWith([SECRET], required, authorization);
 
-test("a page requires a key of the cluster, as bearer token, with the right of the page", async () => {
-  const reader = keyFor({ right: "read" });
+test("a page requires a secret of the cluster, as bearer token, with the right of the page", async () => {
+  const reader = secretFor({ right: "read" });
   assert.is(await statusFor("read", `Bearer ${reader}`), 200);
-  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", allow: { metrics: [""] } })}`), 200);
-  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", allow: { keys: [""] } })}`), 403);
-  assert.is(await statusFor("admin", `Bearer ${keyFor({ right: "admin" })}`), 200);
-  assert.is(await statusFor("admin", `Bearer ${keyFor({ right: "admin", allow: { metrics: [""] } })}`), 403);
+  assert.is(await statusFor("read", `Bearer ${secretFor({ right: "read", allow: { metrics: [""] } })}`), 200);
+  assert.is(await statusFor("read", `Bearer ${secretFor({ right: "read", allow: { keys: [""] } })}`), 403);
+  assert.is(await statusFor("admin", `Bearer ${secretFor({ right: "admin" })}`), 200);
+  assert.is(await statusFor("admin", `Bearer ${secretFor({ right: "admin", allow: { metrics: [""] } })}`), 403);
   assert.is(await statusFor("write", `Bearer ${reader}`), 403);
   assert.is(await statusFor("read"), 401);
   assert.is(await statusFor("read", `Basic ${reader}`), 401);
   assert.is(await statusFor("read", `Bearer ${reader.slice(0, -9)}`), 401);
-  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", expiresAt: 1 })}`), 401);
+  assert.is(await statusFor("read", `Bearer ${secretFor({ right: "read", expiresAt: 1 })}`), 401);
 });
 
-test("a page without a right needs no key", async () => {
+test("a page without a right needs no secret", async () => {
   assert.is(await statusFor("none"), 200);
   assert.is(await statusFor("none", "Bearer invalid"), 200);
 });
 
-test("everyone may read all pages of a cluster without keys", async () => {
+test("everyone may read all pages of a cluster without secrets", async () => {
   assert.is(await statusWith([], "read"), 200);
 });
 
@@ -53,11 +53,11 @@ async function statusOf(url: string, headers: Record<string, string> = {}): Prom
   return response?.statusCode;
 }
 
-test("/metrics of a node with a key requires a key that can read, over TLS", () =>
-  withKeyedCluster(1, async (cluster) => {
+test("/metrics of a node with a secret requires a secret that can read, over TLS", () =>
+  withSecureCluster(1, async (cluster) => {
     await (await cluster.start("n1")).client.put("k", "1");
     const address = new URL(cluster.peers["n1"] ?? "").host;
-    const authorization = `Bearer ${keyFor({ right: "read" })}`;
+    const authorization = `Bearer ${secretFor({ right: "read" })}`;
     assert.is(await statusOf(`https://${address}/metrics`, { authorization }), 200);
     assert.is(await statusOf(`https://${address}/metrics`), 401);
     assert.is(await statusOf(`https://${address}/metrics`, { authorization: "Bearer other" }), 401);

@@ -1,14 +1,14 @@
-/** Only proof makes an error final: a client with the right key outlasts whatever answers in place of its node. */
+/** Only proof makes an error final: a client with the right secret outlasts whatever answers in place of its node. */
 
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import * as assert from "uvu/assert";
-import { type Client, type ClusterNode, connect, createKey, defineActor, join } from "../../../src/index.ts";
-import { deriveKey, parseKey } from "../../../src/platform/security/key.ts";
+import { type Client, type ClusterNode, connect, createSecret, defineActor, join } from "../../../src/index.ts";
+import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { CERTIFICATE } from "../../support/certificate.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { codeOf, Events } from "../../support/network.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -38,7 +38,7 @@ for (const [name, fault] of Object.entries(FAULTS)) {
     const { port } = server.address() as AddressInfo;
     // The client takes the second address for that of another host, so it does not fall back to plain text.
     for (const host of ["127.0.0.1", "[::ffff:7f00:1]"]) {
-      await using client = await connect({ nodes: [`ws://${host}:${port}`], key: KEY });
+      await using client = await connect({ nodes: [`ws://${host}:${port}`], secret: SECRET });
       await new Promise((resolve) => client.on("link-failed", resolve));
       assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "NO_LEADER", host);
     }
@@ -46,27 +46,34 @@ for (const [name, fault] of Object.entries(FAULTS)) {
   });
 }
 
-test("a client that was away while the key of the cluster was replaced connects with its next token", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
-    let issuer = KEY;
-    const client = await connect({ key: async () => deriveKey(parseKey(issuer), { allow: "all", right: "write" }) });
-    issuer = createKey();
-    await start("n1", { keys: [issuer] });
+test("a client that was away while the secret of the cluster was replaced connects with its next token", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    let issuer = SECRET;
+    const client = await connect({
+      accessToken: async () => deriveSecret(parseSecret(issuer), { allow: "all", right: "write" }),
+    });
+    issuer = createSecret();
+    await start("n1", { secret: issuer });
     await client.put("a", "1", { timeoutMs: 20_000 });
   }));
 
 test("a client whose first token is the error text of a server fetches the next one", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");
     let fetches = 0;
-    const client = await connect({ key: async () => (++fetches === 1 ? "Bad Gateway" : keyFor({ right: "write" })) });
+    const client = await connect({
+      accessToken: async () => (++fetches === 1 ? "Bad Gateway" : secretFor({ right: "write" })),
+    });
     await client.put("a", "1", { timeoutMs: 20_000 });
   }));
 
 test("a call fails with NO_LEADER if a proxy answers with its own self-signed certificate", async () => {
   const server = createTlsServer(CERTIFICATE, answer("503 Service Unavailable"));
   await once(server.listen(0, "127.0.0.1").unref(), "listening");
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`], key: KEY });
+  await using client = await connect({
+    nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`],
+    secret: SECRET,
+  });
   await new Promise((resolve) => client.on("link-failed", resolve));
   assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "NO_LEADER");
   server.close();
@@ -77,7 +84,8 @@ const room = defineActor({ name: "room", state: () => ({}), methods: { enter: ()
 const PEERS = { a: "ws://127.0.0.1:7001" };
 const OUTAGE_MS = 30_000;
 
-const start = (keys: readonly string[]): Promise<ClusterNode> => join({ id: "a", peers: PEERS, dataDir: "/a", keys });
+const start = (secrets: readonly string[]): Promise<ClusterNode> =>
+  join({ id: "a", peers: PEERS, dataDir: "/a", secret: secrets });
 
 /** Starts loops. Each reports its name whenever it works, and its error if it ends. */
 function startLoops(client: Client): Events<string> {
@@ -106,64 +114,64 @@ async function assertWorking(loops: Events<string>, { client }: ClusterNode): Pr
   assert.not.match(loops.all.join(), "ended");
 }
 
-for (const [name, keys] of [
-  ["another key", [createKey()]],
-  ["no key", []],
+for (const [name, secrets] of [
+  ["another secret", [createSecret()]],
+  ["no secret", []],
 ] as const) {
   test.virtual(`loops continue after the node was started with ${name} by mistake`, async () => {
-    const first = await start([KEY]);
-    await using client = await connect({ nodes: [PEERS.a], key: KEY });
+    const first = await start([SECRET]);
+    await using client = await connect({ nodes: [PEERS.a], secret: SECRET });
     await client.put("a", "1");
     await first.close();
-    const mistaken = await start(keys);
+    const mistaken = await start(secrets);
     const loops = startLoops(client);
     await sleep(OUTAGE_MS);
-    assert.is(await codeOf(client.get("a")), "WRONG_KEY");
+    assert.is(await codeOf(client.get("a")), "WRONG_SECRET");
     await mistaken.close();
-    await using node = await start([KEY]);
+    await using node = await start([SECRET]);
     await assertWorking(loops, node);
   });
 }
 
 test.virtual("loops continue after the server of tokens has answered with errors, or with expired tokens", async () => {
-  await using node = await start([KEY]);
+  await using node = await start([SECRET]);
   let token = "502 Bad Gateway";
-  await using client = await connect({ nodes: [PEERS.a], key: async () => token });
+  await using client = await connect({ nodes: [PEERS.a], accessToken: async () => token });
   const loops = startLoops(client);
   await sleep(OUTAGE_MS);
-  token = keyFor({ right: "write", expiresAt: 1 });
+  token = secretFor({ right: "write", expiresAt: 1 });
   await sleep(OUTAGE_MS);
-  assert.is(await codeOf(client.get("a")), "KEY_EXPIRED");
-  token = keyFor({ right: "write" });
+  assert.is(await codeOf(client.get("a")), "SECRET_EXPIRED");
+  token = secretFor({ right: "write" });
   await assertWorking(loops, node);
 });
 
-test.virtual("loops end with the reason if their key was never accepted, or was revoked", async () => {
-  await using node = await start([KEY]);
-  for (const [key, code] of [
-    [createKey(), "WRONG_KEY"],
-    ["none", "KEY_REQUIRED"],
+test.virtual("loops end with the reason if their secret was never accepted, or was revoked", async () => {
+  await using node = await start([SECRET]);
+  for (const [secret, code] of [
+    [createSecret(), "WRONG_SECRET"],
+    ["none", "SECRET_REQUIRED"],
   ] as const) {
-    await using client = await connect({ nodes: [PEERS.a], key });
+    await using client = await connect({ nodes: [PEERS.a], secret });
     assert.is(await codeOf(client.runSingleton("mailer", () => {})), code);
     for (const options of [{}, { fromRevision: 1 }]) assert.is(await codeOf(client.watch("a", options).next()), code);
     assert.is(await codeOf(client.actor(room, "a").enter()), code);
   }
-  await using client = await connect({ nodes: [PEERS.a], key: keyFor({ right: "write", id: "shop" }) });
+  await using client = await connect({ nodes: [PEERS.a], secret: secretFor({ right: "write", id: "shop" }) });
   await client.put("a", "1");
   const ended = [client.queue("mails").take(), client.watch("b").next()].map(codeOf);
   await client.put("a", "2");
-  await node.client.cluster.revokeKey("shop");
-  assert.equal(await Promise.all(ended), ["KEY_EXPIRED", "KEY_EXPIRED"]);
+  await node.client.cluster.revokeSecret("shop");
+  assert.equal(await Promise.all(ended), ["SECRET_EXPIRED", "SECRET_EXPIRED"]);
 });
 
 test.virtual(
   "a subscription that the next token does not allow pauses with a warning, until one allows it",
   async () => {
-    await using node = await start([KEY]);
+    await using node = await start([SECRET]);
     let topics = ["news"];
-    const key = async () => node.client.accessToken({ subject: "ann", allow: { topics }, expiresInMs: 1_000 });
-    await using client = await connect({ nodes: [PEERS.a], key });
+    const secret = async () => node.client.accessToken({ subject: "ann", allow: { topics }, expiresInMs: 1_000 });
+    await using client = await connect({ nodes: [PEERS.a], accessToken: secret });
     await client.subscribe("news", () => {});
     const warnings: string[] = [];
     const onWarning = ({ message }: Error): void => void warnings.push(message);

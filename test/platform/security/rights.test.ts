@@ -52,7 +52,7 @@ test("a list of names allows the verbs read and write, and no others", () => {
   );
 });
 
-test("a limited key allows nothing of a machine that has the name of a property of all objects", () => {
+test("a limited secret allows nothing of a machine that has the name of a property of all objects", () => {
   const { allow = {} } = checkGrant(limited(JSON.parse('{"keys": ["a/"], "__proto__": [""]}')));
   assert.ok(isAllowed([allow], { name: "a/1" }));
   for (const machine of ["constructor", "toString", "__proto__"]) {
@@ -73,7 +73,7 @@ test("a grant without `allow` has no right, and a limited one is not an administ
   assert.is(identityOf([{ right: "admin" }]).right, "none");
 });
 
-test("the holder of a limited key gets no other account or name by deriving keys from it", () => {
+test("the holder of a limited secret gets no other account or name by deriving keys from it", () => {
   const issuer = limited("all", { id: "web" });
   const derived = limited({ keys: [""] }, { id: "chosen" });
   const namesOf = (...grants: Grant[]) => [identityOf(grants).caller, identityOf(grants).account];
@@ -82,7 +82,7 @@ test("the holder of a limited key gets no other account or name by deriving keys
   assert.equal(namesOf(issuer), [null, null]);
 });
 
-test("a subject can be named once, and only by a key that allows it", () => {
+test("a subject can be named once, and only by a secret that allows it", () => {
   const isValid = (...grants: Grant[]): boolean => findForgedSubject(grants) === null;
   const ann = limited({ keys: [""] }, { subject: "user/ann" });
   assert.ok(isValid(limited("all"), ann, ann, limited({})));

@@ -1,11 +1,11 @@
-/** Clients with a valid key that use the session of another client. */
+/** Clients with a valid secret that use the session of another client. */
 
 import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
 import { decodeOutcomes, encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
-import { keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { codeOf } from "../../support/network.ts";
+import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: sessions");
@@ -29,10 +29,10 @@ const outcomeOf = (answer: NodeAnswer): string | undefined =>
   answer.type === "outcomes" ? decodeOutcomes(answer.outcomes)[0]?.type : answer.type;
 
 test("a client can't use, skip or read anything of the session of another client", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
     await client.put("a", "0");
-    const [owner, thief] = [1, 2].map(() => cluster.ref(cluster.system(keyFor({ right: "write" })), "n1"));
+    const [owner, thief] = [1, 2].map(() => cluster.ref(cluster.system(secretFor({ right: "write" })), "n1"));
     if (owner === undefined || thief === undefined) throw new Error("unreachable");
     const secret = "only the owner knows this";
     const opened = await owner.ask({ type: "open-session", secret }, ASK);

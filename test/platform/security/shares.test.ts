@@ -5,8 +5,15 @@ import { encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import { type Client, type DEFAULT_LIMITS, defineMachine, type JoinOptions } from "../../../src/index.ts";
 import { Shares } from "../../../src/platform/security/shares.ts";
 import { Account } from "../../../src/transport/mailbox/accounts.ts";
-import { KEY, type KeyedCluster, keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { eventually, ManualClock } from "../../support/network.ts";
+import {
+  outcomeOf,
+  SECRET,
+  type SecureCluster,
+  secretFor,
+  tokenFor,
+  withSecureCluster,
+} from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -29,7 +36,7 @@ const notes = defineMachine({
   },
 });
 
-interface Scene extends KeyedCluster {
+interface Scene extends SecureCluster {
   readonly server: Client;
   readonly eve: Client;
   readonly ann: Client;
@@ -38,13 +45,13 @@ interface Scene extends KeyedCluster {
 const withUsers =
   (body: (scene: Scene) => Promise<void>, limits: Partial<typeof DEFAULT_LIMITS> = {}) =>
   (): Promise<void> =>
-    withKeyedCluster(1, async (cluster) => {
+    withSecureCluster(1, async (cluster) => {
       const nodes = Object.entries(cluster.peers).map(([id, url]) => ({ id, url }));
       const config = { cluster: "conclave", nodes, limits, quotaBytes: 8 * MiB };
       const options = { config, peers: undefined, machines: [notes] };
       const { client: server } = await cluster.start("n1", options as unknown as Partial<JoinOptions>);
       await server.machine(notes).clear();
-      const [eve, ann] = [await cluster.connect({ key: EVE }), await cluster.connect({ key: ANN })];
+      const [eve, ann] = [await cluster.connect({ secret: EVE }), await cluster.connect({ secret: ANN })];
       await body({ ...cluster, server, eve, ann });
     });
 
@@ -56,7 +63,7 @@ async function exhaust(call: (i: number) => Promise<unknown>): Promise<readonly 
   }
 }
 
-test("accounts that take all they can leave room for a new one, and a quarter for unlimited keys", () => {
+test("accounts that take all they can leave room for a new one, and a quarter for unlimited secrets", () => {
   const shares = new Shares();
   for (let i = 0; i < 1_000; i++) {
     if (i < 40) assert.ok(shares.roomOf(`${i}`, 10_000) > 0, `account ${i}`);
@@ -109,10 +116,10 @@ for (const [name, { add, clear }] of Object.entries(STORES)) {
 }
 
 test.virtual(
-  "a user with a full share can't store more with a key that it derives",
+  "a user with a full share can't store more with a secret that it derives",
   withUsers(async ({ eve, connect }) => {
     await exhaust((i) => eve.put(`${i}`, TEXT));
-    const derived = await connect({ key: eve.accessToken({ id: "other", allow: ALLOW, expiresInMs: 60_000 }) });
+    const derived = await connect({ accessToken: eve.accessToken({ id: "other", allow: ALLOW, expiresInMs: 60_000 }) });
     assert.is(await outcomeOf(derived.put("more", TEXT)), "QUOTA_EXCEEDED");
     await derived.delete("0");
     await derived.put("more", TEXT);
@@ -123,25 +130,25 @@ test.virtual(
   "a user can't take the connections of others, and no client those of administrators",
   withUsers(
     async ({ system, ref }) => {
-      const connectWith = (key: string) => ref(system(key), "n1").ask({ type: "members" }, ASK);
+      const connectWith = (secret: string) => ref(system(secret), "n1").ask({ type: "members" }, ASK);
       assert.equal(await exhaust(() => connectWith(EVE)), [3, "UNREACHABLE"]);
       await connectWith(ANN);
-      const [count] = await exhaust(() => connectWith(keyFor({ right: "write" })));
+      const [count] = await exhaust(() => connectWith(secretFor({ right: "write" })));
       assert.ok(count > 20 && count < 35, `${count} connections`);
-      await Promise.all([connectWith(keyFor({ right: "admin" })), connectWith(KEY)]);
+      await Promise.all([connectWith(secretFor({ right: "admin" })), connectWith(SECRET)]);
     },
     { maxConnections: 40 },
   ),
 );
 
 test.virtual(
-  "a user can't take the sessions of others, and revoking its key frees them",
+  "a user can't take the sessions of others, and revoking its secret frees them",
   withUsers(
     async ({ server, ann, system, ref, nodes }) => {
       const node = ref(system(EVE), "n1");
       assert.equal(await exhaust(() => node.ask({ type: "open-session", secret: "" }, ASK)), [9, "BUSY"]);
       await ann.put("a", "1");
-      await server.cluster.revokeKey("eve");
+      await server.cluster.revokeSecret("eve");
       assert.is(nodes.get("n1")?.status().sessions, 2);
     },
     { maxSessions: 100 },
@@ -162,8 +169,8 @@ test.virtual(
   withUsers(
     async ({ system, ref }) => {
       const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 1, limit: 1 });
-      const poll = (key: string, count: number): Promise<string>[] => {
-        const node = ref(system(key), "n1");
+      const poll = (secret: string, count: number): Promise<string>[] => {
+        const node = ref(system(secret), "n1");
         return Array.from({ length: count }, (_, id) =>
           outcomeOf(node.ask({ type: "poll", id, waitMs: 1_000, query }, ASK)),
         );
@@ -186,19 +193,19 @@ test.virtual(
       Array.from({ length: 9_000 }, (_, i) => outcomeOf(eve.subscribe(`${i}`, () => {}))),
     );
     assert.ok(outcomes.includes("BUSY") && outcomes.includes("done"));
-    assert.is(await outcomeOf((await connect({ key: EVE })).subscribe("more", () => {})), "BUSY");
+    assert.is(await outcomeOf((await connect({ secret: EVE })).subscribe("more", () => {})), "BUSY");
     await ann.subscribe("news", () => {});
   }),
 );
 
 test.virtual(
-  "revoking a key releases its locks and leased keys at once, and those of no other key",
+  "revoking a secret releases its locks and leased keys at once, and those of no other secret",
   withUsers(async ({ server, eve, ann, connect }) => {
     const options = { ttlMs: 86_400_000 };
-    const derived = await connect({ key: eve.accessToken({ allow: ALLOW, expiresInMs: 60_000 }) });
+    const derived = await connect({ accessToken: eve.accessToken({ allow: ALLOW, expiresInMs: 60_000 }) });
     const held = await Promise.all([eve.lock("a", options), derived.lock("b", options), ann.lock("c", options)]);
     await eve.put("leased", "1", { lease: await eve.lease(options) });
-    await server.cluster.revokeKey("eve");
+    await server.cluster.revokeSecret("eve");
     const free = await Promise.all(["a", "b", "c"].map(async (name) => (await server.tryLock(name)) !== null));
     assert.equal([free, await server.get("leased")], [[true, true, false], null]);
     await eventually("the signals", () => held[0].signal.aborted && held[1].signal.aborted);
@@ -222,10 +229,10 @@ test.virtual(
 );
 
 test.virtual(
-  "clients with one key that send more than its share come in turn, and keep their leases",
+  "clients with one secret that send more than its share come in turn, and keep their leases",
   withUsers(async ({ eve, connect }) => {
     const lease = await eve.lease({ ttlMs: 1_000 });
-    const clients = await Promise.all(Array.from({ length: 40 }, () => connect({ key: EVE })));
+    const clients = await Promise.all(Array.from({ length: 40 }, () => connect({ secret: EVE })));
     const message = new Uint8Array(MiB / 2);
     const sent = clients.map(async (client) => {
       for (let i = 0; i < 3; i++) await client.publish("a", message, { timeoutMs: 15_000 });
@@ -238,7 +245,7 @@ test.virtual(
 test.virtual(
   "a user pays for each receiver of its messages",
   withUsers(async ({ eve, ann, connect }) => {
-    for (let i = 0; i < 100; i++) await (await connect({ key: ANN })).subscribe("all", () => {});
+    for (let i = 0; i < 100; i++) await (await connect({ secret: ANN })).subscribe("all", () => {});
     const countIn = async (topic: string, client: Client): Promise<number> => {
       let count = 0;
       const message = new Uint8Array(100_000);

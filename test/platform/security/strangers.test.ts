@@ -1,4 +1,4 @@
-/** Processes without a key that open connections, and then send nothing or almost nothing. */
+/** Processes without a secret that open connections, and then send nothing or almost nothing. */
 
 // Needs its own process: it measures the memory.
 
@@ -9,9 +9,9 @@ import type { NodeEvent } from "../../../src/index.ts";
 import { network } from "../../../src/platform/runtime/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { closed, connect as connectRaw, eventually, runtime, serve } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: strangers");
@@ -20,7 +20,7 @@ const SLOW = "a connection that sends its request too slowly is closed, also if 
 if (runtime === "bun") test.skip(SLOW, "the HTTP server of Bun has no such limit");
 else {
   test(SLOW, async () => {
-    const security = createSecurity({ keys: [KEY] });
+    const security = createSecurity({ secret: SECRET });
     const server = await serve({ upgradeTimeoutMs: 300, ...(security === undefined ? {} : { security }) });
     const socket = tls.connect({ port: server.listener.port, host: "127.0.0.1", rejectUnauthorized: false });
     socket.write("GET / HTTP/1.1\r\nX: ");
@@ -37,8 +37,8 @@ else {
   });
 }
 
-test("processes without a key can't fill the log of a node", () =>
-  withKeyedCluster(1, async ({ start, peers }) => {
+test("processes without a secret can't fill the log of a node", () =>
+  withSecureCluster(1, async ({ start, peers }) => {
     const events: NodeEvent[] = [];
     await start("n1", { insecure: true, onEvent: (event) => void events.push(event) });
     for (let i = 0; i < 200; i++) {
@@ -80,9 +80,9 @@ function flood(ports: readonly number[], count: number): () => void {
 test.slow(
   "a cluster serves its clients, and members reconnect, while thousands of connections stay silent",
   () =>
-    withKeyedCluster(3, async ({ start, connect, nodes, peers }) => {
+    withSecureCluster(3, async ({ start, connect, nodes, peers }) => {
       const [first] = await Promise.all(Object.keys(peers).map((id) => start(id)));
-      const client = await connect({ key: keyFor({ right: "write" }), timeoutMs: 60_000 });
+      const client = await connect({ secret: secretFor({ right: "write" }), timeoutMs: 60_000 });
       await client.put("a", "0");
       const before = process.memoryUsage().rss;
       const stop = flood(
@@ -94,7 +94,7 @@ test.slow(
         await nodes.get("n3")?.close();
         await start("n3");
         await eventually("the link to the restarted node", () => first?.status().links["n3"] === true);
-        const other = await connect({ key: keyFor({ right: "read" }), timeoutMs: 60_000 });
+        const other = await connect({ secret: secretFor({ right: "read" }), timeoutMs: 60_000 });
         assert.is((await other.get("a"))?.value, "299");
         const grownMiB = (process.memoryUsage().rss - before) / 2 ** 20;
         assert.ok(grownMiB < 500, `the process has grown by ${grownMiB.toFixed()} MiB`);

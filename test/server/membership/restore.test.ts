@@ -14,8 +14,8 @@ import {
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { KEY, keyFor } from "../../support/keyed-cluster.ts";
 import { codeOf, eventually } from "../../support/network.ts";
+import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { type Hosts, peersOf, urlOf, withHosts } from "../hosts.ts";
@@ -221,13 +221,13 @@ test(
 test(
   "a key that was revoked before the backup stays revoked on all nodes",
   withHosts(async (hosts) => {
-    await hosts.found(["a"], { peers: peersOf("a"), keys: [KEY] });
+    await hosts.found(["a"], { peers: peersOf("a"), secret: [SECRET] });
     const { client } = hosts.node("a");
-    await client.cluster.revokeKey("shop");
-    await restore(hosts, await backUp(client), ["a", "b"], { keys: [KEY] });
+    await client.cluster.revokeSecret("shop");
+    await restore(hosts, await backUp(client), ["a", "b"], { secret: [SECRET] });
     for (const id of ["a", "b"]) {
-      await using shop = await connect({ nodes: [urlOf(id)], key: keyFor({ right: "read", id: "shop" }) });
-      assert.is(await codeOf(shop.get("k", { consistency: "stale" })), "KEY_EXPIRED");
+      await using shop = await connect({ nodes: [urlOf(id)], secret: secretFor({ right: "read", id: "shop" }) });
+      assert.is(await codeOf(shop.get("k", { consistency: "stale" })), "SECRET_EXPIRED");
     }
   }),
 );

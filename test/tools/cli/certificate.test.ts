@@ -5,18 +5,19 @@ import { connect } from "node:tls";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import * as assert from "uvu/assert";
-import { createKey } from "../../../src/index.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { createSecret } from "../../../src/index.ts";
 import { runtime } from "../../support/network.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("conclave certificate");
 
 const MAIN = fileURLToPath(new URL("../../../src/tools/cli/main.ts", import.meta.url));
 
-async function certificateOf(key: string): Promise<string> {
+async function certificateOf(secret: string): Promise<string> {
   const args = [...(runtime === "deno" ? ["run", "--allow-all"] : []), MAIN, "certificate"];
-  return (await promisify(execFile)(process.execPath, args, { env: { ...process.env, CONCLAVE_KEY: key } })).stdout;
+  return (await promisify(execFile)(process.execPath, args, { env: { ...process.env, CONCLAVE_SECRET: secret } }))
+    .stdout;
 }
 
 const isVerified = (url: string, ca: string): Promise<boolean> =>
@@ -30,30 +31,30 @@ const isVerified = (url: string, ca: string): Promise<boolean> =>
     socket.on("error", () => resolve(false));
   });
 
-test("the certificate of a key verifies nodes that start later, and no others", async () => {
-  const next = createKey();
+test("the certificate of a secret verifies nodes that start later, and no others", async () => {
+  const next = createSecret();
   const [own = "", derived = "", both = ""] = await Promise.all(
-    [KEY, keyFor({ right: "read" }), `${KEY},${next},none`].map(certificateOf),
+    [SECRET, secretFor({ right: "read" }), `${SECRET},${next},none`].map(certificateOf),
   );
   assert.not.match(own, "PRIVATE");
-  for (const [keys, expected] of [
-    [[KEY], [true, true, true]],
+  for (const [secrets, expected] of [
+    [[SECRET], [true, true, true]],
     [
-      [next, KEY],
+      [next, SECRET],
       [true, true, true],
     ],
     [[next], [false, false, true]],
   ] as const) {
-    await withKeyedCluster(1, async (cluster) => {
-      await cluster.start("n1", { keys });
+    await withSecureCluster(1, async (cluster) => {
+      await cluster.start("n1", { secret: secrets });
       const url = cluster.peers["n1"] ?? "";
       assert.equal(await Promise.all([own, derived, both].map((ca) => isVerified(url, ca))), expected);
     });
   }
 });
 
-test("without a key, the command fails and names the variable", async () => {
-  assert.match(await certificateOf("none").catch(({ stderr }) => stderr), "Set CONCLAVE_KEY");
+test("without a secret, the command fails and names the variable", async () => {
+  assert.match(await certificateOf("none").catch(({ stderr }) => stderr), "Set CONCLAVE_SECRET");
 });
 
 test.run();

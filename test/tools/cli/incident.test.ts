@@ -21,8 +21,8 @@ import type { RecordedMessage, TimedRecord } from "../../../src/transport/protoc
 import { createContext } from "../../server/context.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "../../server/in-process.ts";
 import { recording, START_MS, timed } from "../../server/ui/recordings.ts";
-import { keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { Events } from "../../support/network.ts";
+import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("cli: incident");
@@ -193,10 +193,10 @@ test("votes show how much clocks differ more exactly than slow requests for the 
 });
 
 test("a process whose key lacks the right of an administrator can't record a cluster", () =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
     for (const right of ["read", "write", "admin"] as const) {
-      const environment = { ...realEnvironment, security: createSecurity({ keys: [keyFor({ right })] }) };
+      const environment = { ...realEnvironment, security: createSecurity({ secret: [secretFor({ right })] }) };
       const options = { environment, cluster: "conclave", path: path.join(cluster.folder, right) };
       const { changes, stop } = record(cluster.folder, Object.values(cluster.peers), options);
       const [change] = await changes.first(1);

@@ -9,10 +9,10 @@ import { get } from "node:https";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { createKey } from "../../../src/index.ts";
+import { createSecret } from "../../../src/index.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { PROJECT, Running, scriptCommand } from "../../end-to-end/cluster.ts";
-import { withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("cli: init");
@@ -135,7 +135,7 @@ test.slow(
     const config = find(objects, "ConfigMap").data["cluster.config.json"] ?? "";
     writeFileSync(path.join(app, "cluster.config.json"), withLocalUrls(config));
 
-    const variables: Record<string, string> = { CONCLAVE_KEY: createKey(), NO_COLOR: "1" };
+    const variables: Record<string, string> = { CONCLAVE_SECRET: createSecret(), NO_COLOR: "1" };
     const start = ({ containers: [{ args }] }: Pod, name: string): Running => {
       const words = args.map((word) => withLocalUrls(word.replace("$(POD_NAME)", name)));
       const inFolder = words.map((word) => word.replace("/data", path.join(app, "data")));
@@ -178,7 +178,7 @@ test.slow(
 );
 
 test.slow("the health check of the compose file succeeds only while the node is ready", () =>
-  withKeyedCluster(1, async ({ start, peers }) => {
+  withSecureCluster(1, async ({ start, peers }) => {
     const [line = ""] = /^ *require\("https"\).*\n.*1\)\)$/m.exec(textOf("compose.yaml")) ?? [];
     const program = line.replace("7101", new URL(peers["n1"] ?? "").port);
     const check = (): Promise<{ readonly code: number | null }> => new Running("node", ["--eval", program]).exited;
@@ -200,14 +200,14 @@ function startUnit(file: string, values: Readonly<Record<string, string>>, cwd: 
 }
 
 test.slow(
-  "the systemd units run a node with the key from its credentials, save a backup, and force a cluster",
+  "the systemd units run a node with the secret from its credentials, save a backup, and force a cluster",
   async () => {
     const cwd = path.join(folder, "systemd");
     mkdirSync(cwd);
     const [port] = await freePorts(1);
     const nodes = [{ id: "n1", url: `ws://127.0.0.1:${port}`, host: "0.0.0.0" }];
     writeFileSync(path.join(cwd, "cluster.config.json"), JSON.stringify({ cluster: "store", nodes }));
-    writeFileSync(path.join(cwd, "conclave.key"), `${createKey()}\n`);
+    writeFileSync(path.join(cwd, "conclave.secret"), `${createSecret()}\n`);
     const node = startUnit("conclave@.service", { i: "n1", d: cwd, S: cwd }, cwd);
     try {
       await node.text(/leader of term/);
@@ -264,7 +264,7 @@ withTool(
 function missingIn(actual: unknown, expected: unknown, at = ""): string[] {
   if (typeof expected !== "object" || expected === null) return actual === expected ? [] : [at];
   const values = Object(actual);
-  return Object.entries(expected).flatMap(([key, value]) => missingIn(values[key], value, `${at}/${key}`));
+  return Object.entries(expected).flatMap(([secret, value]) => missingIn(values[secret], value, `${at}/${secret}`));
 }
 
 const compose = [["docker", "compose"], ["docker-compose"]].find(
@@ -272,7 +272,7 @@ const compose = [["docker", "compose"], ["docker-compose"]].find(
 );
 withTool(compose !== undefined, "docker compose", "Docker Compose accepts the compose file", () => {
   const [command = "", ...words] = compose ?? [];
-  const env = { ...process.env, CONCLAVE_KEY: "secret" };
+  const env = { ...process.env, CONCLAVE_SECRET: "secret" };
   const args = [...words, "--file", path.join(folder, "compose.yaml"), "config", "--format", "json"];
   const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env });
   assert.is(status, 0, stderr);

@@ -136,8 +136,8 @@ withPage("a web site that gives its own name the address of this computer reads 
   }
 });
 
-withPage("with a key from a data directory or a database, the address has a secret", async (_, { client }) => {
-  const page = await serveLivePage({ client, urls: [], supervisor: null, hasStoredKey: true });
+withPage("with a secret from a data directory or a database, the address has a password", async (_, { client }) => {
+  const page = await serveLivePage({ client, urls: [], supervisor: null, hasStoredSecret: true });
   try {
     assert.is((await fetch(`${new URL(page.url).origin}/ui/data`)).status, 404);
     assert.is((await fetch(`${page.url}/data`)).status, 200);
@@ -176,7 +176,7 @@ withPage(
   3,
 );
 
-test("a limited key reads only the names that each of its grants allows", () => {
+test("a limited secret reads only the names that each of its grants allows", () => {
   const prefixes = (prefix: string, ...allowed: readonly NonNullable<Grant["allow"]>[]): readonly string[] => {
     const grants = allowed.map((allow) => ({ right: "read" as const, allow }));
     return readablePrefixes(identityOf(grants), "keys", prefix);

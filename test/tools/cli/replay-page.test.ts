@@ -1,7 +1,7 @@
 import { request } from "node:http";
 import * as process from "node:process";
 import * as assert from "uvu/assert";
-import { createKey } from "../../../src/platform/security/key.ts";
+import { createSecret } from "../../../src/platform/security/secret.ts";
 import { serveReplay } from "../../../src/tools/cli/replay-page.ts";
 import { RecordedRun } from "../../../src/tools/cli/simulate/recorded-run.ts";
 import { simulate } from "../../../src/tools/simulation/index.ts";
@@ -61,14 +61,14 @@ test("a web site that has the name of this computer cannot read a replay", async
 });
 
 test("the address has a secret if the process has a key, so that other users of the computer cannot use it", async () => {
-  process.env["CONCLAVE_KEY"] = createKey();
+  process.env["CONCLAVE_SECRET"] = createSecret();
   try {
     const { url, close } = await serveReplay(new Map());
     assert.is((await fetch(url)).status, 200);
     assert.is((await fetch(new URL("/ui", url))).status, 404);
     await close();
   } finally {
-    delete process.env["CONCLAVE_KEY"];
+    delete process.env["CONCLAVE_SECRET"];
   }
 });
 

@@ -1,7 +1,7 @@
 /** `testCluster` starts clusters in memory that survive failures, as real ones do. */
 
 import * as assert from "uvu/assert";
-import { createKey, defineMachine } from "../../../src/index.ts";
+import { createSecret, defineMachine } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -48,13 +48,13 @@ test("a killed node starts again with the machines that were deployed last", asy
   assert.is(await Promise.race([node.stopped, "running"]), "running");
 });
 
-test("a test cluster ignores the key in CONCLAVE_KEY", async () => {
-  process.env["CONCLAVE_KEY"] = createKey();
+test("a test cluster ignores the key in CONCLAVE_SECRET", async () => {
+  process.env["CONCLAVE_SECRET"] = createSecret();
   try {
     await using cluster = await testCluster({ nodes: 1 });
     await cluster.client.put("a", "1");
   } finally {
-    delete process.env["CONCLAVE_KEY"];
+    delete process.env["CONCLAVE_SECRET"];
   }
 });
 

@@ -60,7 +60,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   recording: fc.record({ type: literal("recording"), after: count }),
   "record-backup": fc.record({ type: literal("record-backup") }),
   "suspend-machine": fc.record({ type: literal("suspend-machine"), name, isSuspended: fc.boolean() }),
-  "revoke-key": fc.record({ type: literal("revoke-key"), id: name }),
+  "revoke-secret": fc.record({ type: literal("revoke-secret"), id: name }),
   recognized: fc.record({ type: literal("recognized") }),
   unrecognized: fc.record({ type: literal("unrecognized") }),
   join: fc.record({

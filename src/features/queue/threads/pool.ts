@@ -39,7 +39,8 @@ class JobThread {
         if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
       },
       call: async (fencingToken, method, options, result) => {
-        if (this.#job?.fencingToken !== fencingToken) throw new ConclaveError("LOST", "The job has ended with its function.");
+        if (this.#job?.fencingToken !== fencingToken)
+          throw new ConclaveError("LOST", "The job has ended with its function.");
         this.#hasEndedJob ||= method !== "extend";
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
         await this.#job[method](all as MoveToDelayedOptions);

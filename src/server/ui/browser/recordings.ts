@@ -45,7 +45,7 @@ export class Recordings {
   /** The URL of the same node in the list of members. */
   #ownUrl: string | null = null;
   #answeredMs = 0;
-  #isKeyRequired = false;
+  #isSecretRequired = false;
   /** The end of a recording that is only replayed; null if the cluster is running. */
   endMs: number | null = null;
 
@@ -70,7 +70,7 @@ export class Recordings {
   }
 
   connection(nowMs: number): Connection {
-    if (this.#isKeyRequired) return "key-required";
+    if (this.#isSecretRequired) return "key-required";
     if (this.#answeredMs === 0) return "connecting";
     if (this.endMs !== null) return "connected";
     return nowMs - this.#answeredMs > CONNECTION_LOST_MS ? "lost" : "connected";
@@ -119,8 +119,8 @@ export class Recordings {
     const sentMs = Date.now();
     const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS), cache: "no-store" });
     const receivedMs = Date.now();
-    this.#isKeyRequired = response.status === 401 || response.status === 426;
-    if (this.#isKeyRequired) return null;
+    this.#isSecretRequired = response.status === 401 || response.status === 426;
+    if (this.#isSecretRequired) return null;
     // A proxy answers for a node that does not.
     if (!response.ok) throw new Error(`status ${response.status}`);
     const recording = (await response.json()) as Recording;

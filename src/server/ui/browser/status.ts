@@ -42,8 +42,8 @@ const drawNewest = ({ verdict, when, agoMs }: Newest): TemplateResult =>
 export const DATA_ONLY: Verdict = {
   level: "warn",
   title: "This page shows only data.",
-  details: 'Its key does not have the right "admin", which the nodes, their log and the members require.',
-  advice: { text: "To see those, set CONCLAVE_KEY to the output of", command: "npx conclave key --admin" },
+  details: 'Its secret does not have the right "admin", which the nodes, their log and the members require.',
+  advice: { text: "To see those, set CONCLAVE_SECRET to the output of", command: "npx conclave secret --admin" },
 };
 
 /** Returns the verdict while the page cannot see the cluster, or null if it can. */
@@ -53,12 +53,12 @@ export function connectionVerdict(connection: Connection, answeredMs: number): V
       return null;
     case "connecting":
       return { level: "warn", title: "Connecting …", details: "The first node has not answered yet.", advice: null };
-    case "key-required":
+    case "secret-required":
       return {
         level: "warn",
-        title: "This cluster has a key.",
-        details: "This address does not show it without the key. A page on your own host can.",
-        advice: { text: "Set CONCLAVE_KEY, and open the page with", command: "npx conclave ui" },
+        title: "This cluster has a secret.",
+        details: "This address does not show it without the secret. A page on your own host can.",
+        advice: { text: "Set CONCLAVE_SECRET, and open the page with", command: "npx conclave ui" },
       };
     case "lost":
       return {

@@ -69,7 +69,7 @@ const status: ConsoleCommand = {
       ]),
     );
     const failed = reports.flatMap((report) => ("error" in report && !isPaused(report.id ?? "") ? [report] : []));
-    // The error of this call has the reason for each node, and tells a wrong key from nodes that are down.
+    // The error of this call has the reason for each node, and tells a wrong secret from nodes that are down.
     if (failed.length === reports.length) await client.cluster.members({ signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
     for (const { id, url, error } of failed) print(colours.red(onOneLine(`${id ?? url}: ${error.message}`)));
     return reports.map((report) =>
@@ -234,13 +234,13 @@ const compare: ConsoleCommand = {
   },
 };
 
-const revokeKey: ConsoleCommand = {
-  name: "revoke-key",
-  usage: "revoke-key ID",
-  help: "reject a client's key from now on; logs show the ids of keys",
+const revokeSecret: ConsoleCommand = {
+  name: "revoke-secret",
+  usage: "revoke-secret ID",
+  help: "reject a client's secret from now on; logs show the ids of secrets",
   words: [1, 1],
   run: async ({ words: [id = ""] }, { client, signal, print }) => {
-    await client.cluster.revokeKey(id, { signal });
+    await client.cluster.revokeSecret(id, { signal });
     print("ok");
     return { id };
   },
@@ -269,6 +269,6 @@ export const CLUSTER_COMMANDS: readonly ConsoleCommand[] = [
   ...MEMBERSHIP_COMMANDS,
   transferLeader,
   compare,
-  revokeKey,
+  revokeSecret,
   backup,
 ];

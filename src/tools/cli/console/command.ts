@@ -31,7 +31,7 @@ export interface Arguments {
 /** The client and the terminal for a command. */
 export interface ConsoleContext {
   readonly client: Client;
-  /** The rights of its key. Default: all. */
+  /** The rights of its secret. Default: all. */
   readonly identity?: Identity;
   readonly clock: Clock;
   /** For the files that commands read and write. */

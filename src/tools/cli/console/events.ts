@@ -78,7 +78,7 @@ const STEP_DOWN_REASONS = {
 const ADMIN_REQUESTS = {
   change: "membership change",
   transfer: "leadership transfer",
-  "revoke-key": "revocation of a key",
+  "revoke-secret": "revocation of a secret",
   "suspend-machine": "suspension or resumption of a machine",
   "take-snapshot": "backup",
   "start-cluster": "start of a new cluster",
@@ -139,7 +139,7 @@ function describe(event: ProcessEvent): LogMessage {
     case "admin-request":
       return info(`${event.peer} at ${event.remoteAddress ?? "this host"} requests: ${ADMIN_REQUESTS[event.request]}`);
     case "plain-text-accepted":
-      return warn(`accepting connections in plain text${event.hasKey ? "" : ", and without a key"}`);
+      return warn(`accepting connections in plain text${event.hasSecret ? "" : ", and without a secret"}`);
     case "mailbox-full":
       return warn(`mailbox of actor "${event.actor}" is full, rejected messages: ${event.rejected}`);
     case "handler-failed":

@@ -1,16 +1,16 @@
-/** The rights of the key of this process, as far as it can know them: the nodes decide. */
+/** The rights of the secret of this process, as far as it can know them: the nodes decide. */
 
 import { identityOf, parseGrant } from "../../../platform/security/grant.ts";
-import { parseKey } from "../../../platform/security/key.ts";
-import { readOwnKey } from "../../../platform/security/key-variables.ts";
 import { type Identity, isPrefix, patternsOf } from "../../../platform/security/rights.ts";
+import { parseSecret } from "../../../platform/security/secret.ts";
+import { readOwnSecret } from "../../../platform/security/secret-variables.ts";
 
 export function ownIdentity(): Identity {
-  const key = readOwnKey();
-  return identityOf(key === undefined ? [] : parseKey(key).grants.map(parseGrant));
+  const secret = readOwnSecret();
+  return identityOf(secret === undefined ? [] : parseSecret(secret).grants.map(parseGrant));
 }
 
-/** Returns the prefixes of all names that start with `prefix` and that a key may list. They do not overlap. */
+/** Returns the prefixes of all names that start with `prefix` and that a secret may list. They do not overlap. */
 export function readablePrefixes(
   { grants }: Identity,
   machine: string,

@@ -119,7 +119,7 @@ export async function readPrefixes<Item>(
   limit: number,
   read: (prefix: string, limit: number) => Promise<Page<Item>>,
 ): Promise<Page<Item>> {
-  if (prefixes.length === 0) throw new ConclaveError("FORBIDDEN", "The key does not allow to list them.");
+  if (prefixes.length === 0) throw new ConclaveError("FORBIDDEN", "The secret does not allow to list them.");
   const items: Item[] = [];
   for (const [i, prefix] of prefixes.entries()) {
     const page = await read(prefix, limit - items.length);
@@ -133,12 +133,12 @@ export async function readPrefixes<Item>(
 export interface Names<Item> {
   /** The name of the machine, and of the command. */
   readonly machine: string;
-  /** The key needs one of them. */
+  /** The secret needs one of them. */
   readonly verbs: readonly string[];
   read(prefix: string, page: { readonly after: string; readonly limit: number }): Promise<Page<Item>>;
 }
 
-/** Reads one page of the names that the key may list. */
+/** Reads one page of the names that the secret may list. */
 export async function readNames<Item extends { readonly name: string }>(
   args: Arguments,
   { identity = UNRESTRICTED }: ConsoleContext,

@@ -1,5 +1,5 @@
 # A cluster of three nodes on one host, and backups. It needs Docker Compose 2.23 or later.
-# CONCLAVE_KEY in the file .env is the key of the cluster. Keep that file out of version control.
+# CONCLAVE_SECRET in the file .env is the secret of the cluster. Keep that file out of version control.
 # The volume "backups" is on the same host, and `docker compose down --volumes` deletes it: copy the backups elsewhere.
 #
 # To save a backup now, and to list all:
@@ -33,7 +33,7 @@ configs:
 x-conclave: &conclave
   build: .
   environment:
-    CONCLAVE_KEY: ${CONCLAVE_KEY:?Create a key with "npx conclave key"}
+    CONCLAVE_SECRET: ${CONCLAVE_SECRET:?Create a secret with "npx conclave secret"}
   configs: [{ source: cluster, target: /app/cluster.config.json }]
   restart: unless-stopped
   cap_drop: [ALL]

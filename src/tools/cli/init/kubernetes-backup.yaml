@@ -38,9 +38,9 @@ spec:
               image: shop # The same image as in kubernetes.yaml.
               args: [backup, --to, /data, --keep, "28"]
               env:
-                - name: CONCLAVE_KEY
+                - name: CONCLAVE_SECRET
                   valueFrom:
-                    secretKeyRef: { name: shop, key: key }
+                    secretKeyRef: { name: shop, key: secret }
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -1,5 +1,5 @@
-# A cluster of three nodes. The Secret "shop" has the key of the cluster:
-#   npx conclave key | kubectl create secret generic shop --from-file=key=/dev/stdin
+# A cluster of three nodes. The Secret "shop" has the secret of the cluster:
+#   npx conclave secret | kubectl create secret generic shop --from-file=secret=/dev/stdin
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -74,9 +74,9 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
-            - name: CONCLAVE_KEY
+            - name: CONCLAVE_SECRET
               valueFrom:
-                secretKeyRef: { name: shop, key: key }
+                secretKeyRef: { name: shop, key: secret }
           ports: [{ name: conclave, containerPort: 7101 }]
           # Loading the data at the start may take minutes. Nothing listens before.
           startupProbe:

@@ -3,7 +3,7 @@
 import { standardRandom } from "../../../platform/runtime/clock.ts";
 import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
 import { network } from "../../../platform/runtime/network.ts";
-import { readKeys } from "../../../platform/security/key-variables.ts";
+import { readSecrets } from "../../../platform/security/secret-variables.ts";
 import { getPage } from "../../../server/ui/page.ts";
 import { getUiHeaders } from "../../../transport/mailbox/pages.ts";
 import type { RecordedMember } from "../../../transport/protocol/recording.ts";
@@ -19,18 +19,18 @@ export interface LocalServer {
 }
 
 /**
- * Serves the page. If this process has a key, the address contains a secret: other users of this computer could use the key otherwise.
+ * Serves the page. If this process has a secret, the address contains a password: other users of this computer could use the secret otherwise.
  *
  * @param port 0 for a free one
  * @param pages what the live page requests, by path
- * @param hasStoredKey the process has a key from a data directory or a database
+ * @param hasStoredSecret the process has a secret from a data directory or a database
  */
 export async function servePage(
   port: number,
   pages: Readonly<Record<string, Omit<Page, "right">>>,
-  hasStoredKey = false,
+  hasStoredSecret = false,
 ): Promise<LocalServer> {
-  const start = readKeys().length === 0 && !hasStoredKey ? "" : `/${standardRandom.id()}`;
+  const start = readSecrets().length === 0 && !hasStoredSecret ? "" : `/${standardRandom.id()}`;
   const local = Object.entries({ "/ui": { answer: getDocument }, ...pages }).map(([path, page]) => [
     start + path,
     onlyLocal(page),

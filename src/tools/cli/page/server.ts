@@ -1,4 +1,4 @@
-/** The live page with the data of a running cluster, and with actions. It uses the key of this process. */
+/** The live page with the data of a running cluster, and with actions. It uses the secret of this process. */
 
 import * as v from "valibot";
 import type { Client } from "../../../client.ts";
@@ -23,14 +23,14 @@ interface LivePageOptions {
   readonly urls: readonly string[];
   /** Default: a free port. */
   readonly port?: number;
-  /** The client has the key from a data directory or a database. */
-  readonly hasStoredKey?: boolean;
+  /** The client has the secret from a data directory or a database. */
+  readonly hasStoredSecret?: boolean;
   /** Controls the processes of the nodes; null if another process has started them. */
   readonly supervisor: Supervisor | null;
 }
 
 export function serveLivePage(options: LivePageOptions): Promise<LocalServer> {
-  const { client, urls, port = 0, hasStoredKey, supervisor } = options;
+  const { client, urls, port = 0, hasStoredSecret, supervisor } = options;
   const identity = ownIdentity();
   const readRecording = recordingReader(client, urls);
   const { clock, disk } = realEnvironment;
@@ -74,7 +74,7 @@ export function serveLivePage(options: LivePageOptions): Promise<LocalServer> {
       }),
     },
   };
-  return servePage(port, pages, hasStoredKey);
+  return servePage(port, pages, hasStoredSecret);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` unless the command only reads */

@@ -42,7 +42,7 @@ export const CLOCK_OFFSET_OPTION = new Option(
 
 /**
  * Reads the configuration of the cluster: from the given file, from the default one if it exists, or from the invitation in
- * CONCLAVE_KEY.
+ * CONCLAVE_SECRET.
  *
  * @throws ConclaveError `CONFIG_INVALID`
  */
@@ -105,8 +105,8 @@ interface Connection {
   readonly client: Client;
   /** Null if `--url` names the cluster. */
   readonly config: Config | null;
-  /** The client has the key from a data directory or a database. */
-  readonly hasStoredKey?: boolean;
+  /** The client has the secret from a data directory or a database. */
+  readonly hasStoredSecret?: boolean;
 }
 
 /**
@@ -116,7 +116,7 @@ interface Connection {
  */
 export async function connectByOptions(values: ClusterValues): Promise<Connection> {
   const { postgres, schema } = values;
-  const stored = { config: sharedConfigOf({}), hasStoredKey: true };
+  const stored = { config: sharedConfigOf({}), hasStoredSecret: true };
   if (postgres !== undefined) {
     return { client: await connectToPostgres(postgres, schema), ...stored };
   }

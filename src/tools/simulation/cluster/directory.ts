@@ -7,7 +7,7 @@ import { DIRECTORY_ACTOR, directoryProtocol } from "../../../transport/protocol/
 import type { LeaderView } from "../../../transport/protocol/leader.ts";
 import { Process } from "../engine/process.ts";
 import { createActorSystem, startClientProcess } from "./external-clients.ts";
-import { createNodeSecurity } from "./keys.ts";
+import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, DIRECTORY, getUrl, PORT } from "./settings.ts";
 
 export interface SimulatedDirectoryOptions extends Pick<DirectoryOptions, "onEvent"> {
@@ -38,10 +38,10 @@ export class SimulatedDirectory {
   start(): void {
     if (!this.exists || this.#process?.isAlive === true) return;
     if (this.#process === null) this.#subscribe();
-    const { scheduler, network, prng, report, hasKeys, limits } = this.#context;
+    const { scheduler, network, prng, report, hasSecrets, limits } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {
       name: DIRECTORY,
-      security: hasKeys ? createNodeSecurity() : undefined,
+      security: hasSecrets ? createNodeSecurity() : undefined,
     });
     this.#process = process;
     startDirectory({

@@ -5,7 +5,7 @@ import { Client } from "../../../features/client.ts";
 import { ActorSystem } from "../../../transport/mailbox/index.ts";
 import { type ClockRates, INACCURATE_CLOCKS, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
-import { CLIENT_SECURITY } from "./keys.ts";
+import { CLIENT_SECURITY } from "./secrets.ts";
 import { CLUSTER, type ClusterContext } from "./settings.ts";
 
 /** A client on a host of its own, or that of a node. */
@@ -65,13 +65,17 @@ export class ExternalClients {
   }
 }
 
-/** Starts a process outside of the cluster, with the key of the clients if there are keys. */
+/** Starts a process outside of the cluster, with the secret of the clients if there are secrets. */
 export const startClientProcess = (
-  { scheduler, network, prng, hasKeys }: ClusterContext,
+  { scheduler, network, prng, hasSecrets }: ClusterContext,
   name: string,
   clockRates = INACCURATE_CLOCKS,
 ): Process =>
-  new Process(scheduler, network, prng.fork(), { name, clockRates, security: hasKeys ? CLIENT_SECURITY : undefined });
+  new Process(scheduler, network, prng.fork(), {
+    name,
+    clockRates,
+    security: hasSecrets ? CLIENT_SECURITY : undefined,
+  });
 
 /** Creates an actor system in a process outside of the cluster. Reports failures of its actors. */
 export const createActorSystem = ({ name, environment }: Process, report: ReportViolation): ActorSystem =>

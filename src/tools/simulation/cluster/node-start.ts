@@ -14,7 +14,7 @@ import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
 import type { GetActors, SimulatedClient } from "./external-clients.ts";
 import { getSyncMs, type Host } from "./host.ts";
-import { createNodeSecurity } from "./keys.ts";
+import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
 /**
@@ -65,10 +65,10 @@ export class NodeStarter {
 
   start(host: Host, machine: StateMachine, isOldVersion: boolean): void {
     const { id } = host;
-    const { scheduler, network, prng, hasKeys, clockRates } = this.#context;
+    const { scheduler, network, prng, hasSecrets, clockRates } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {
       name: id,
-      security: hasKeys ? createNodeSecurity() : undefined,
+      security: hasSecrets ? createNodeSecurity() : undefined,
       clockRates,
       memoryDisk: host.disk,
       disk: host.durableLog.observe(host.disk),
@@ -123,7 +123,7 @@ export class NodeStarter {
 
   getJoinOptions(host: Host, process: Process): JoinOptions {
     const { id, isJoining } = host;
-    const { directories, timing, maxClockDrift, hasKeys, hasDefaults } = this.#context;
+    const { directories, timing, maxClockDrift, hasSecrets, hasDefaults } = this.#context;
     const peers = this.#peers;
     const config = {
       cluster: CLUSTER,
@@ -139,8 +139,8 @@ export class NodeStarter {
       joinUrls: isJoining ? this.#options.getJoinUrls(id) : [],
       dataDir: "/",
       environment: process.environment,
-      // Without the option, the keys of the real process would count.
-      ...(hasKeys ? {} : { keys: ["none"], insecure: true }),
+      // Without the option, the secrets of the real process would count.
+      ...(hasSecrets ? {} : { secret: "none", insecure: true }),
       onEvent: (event) => {
         if (process.isAlive) this.#handleEvent(host, event);
       },

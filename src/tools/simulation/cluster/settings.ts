@@ -32,8 +32,8 @@ export interface ClusterSettings {
   readonly maxClockDrift: number | null;
   /** The rates of the clocks of the nodes. */
   readonly clockRates: ClockRates;
-  /** The processes prove who they are with keys. */
-  readonly hasKeys: boolean;
+  /** The processes prove who they are with secrets. */
+  readonly hasSecrets: boolean;
   /** The URL of the directory, if there is one. */
   readonly directories: readonly string[];
   /** Most workers use the client that `join` returns, in the process of a node. */
@@ -65,8 +65,8 @@ const OTHER_CLOCKS = { maxClockDrift: null, clockRates: INACCURATE_CLOCKS };
 /** The probability of accurate clocks, which reveal calls that exceed their timeout by little. */
 const ACCURATE_CLOCKS_CHANCE = 0.35;
 const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
-/** Keys take time, and make no difference to Raft. */
-const KEYS_CHANCE = 0.25;
+/** Secrets take time, and make no difference to Raft. */
+const SECRETS_CHANCE = 0.25;
 const DIRECTORY_CHANCE = 0.5;
 const WORKERS_ON_NODES_CHANCE = 0.5;
 /** From a snapshot every few dozen entries to one every few hundred. */
@@ -104,7 +104,7 @@ export function pickSettings(prng: Prng): ClusterSettings {
     limits: getSmallLimits(prng.pick(MAX_LOG_BYTES)),
     maxClockDrift: clocks.maxClockDrift,
     clockRates: prng.chance(ACCURATE_CLOCKS_CHANCE) ? ACCURATE_CLOCKS : clocks.clockRates,
-    hasKeys: prng.chance(KEYS_CHANCE),
+    hasSecrets: prng.chance(SECRETS_CHANCE),
     directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
     hasWorkersOnNodes: prng.chance(WORKERS_ON_NODES_CHANCE),
   };

@@ -14,7 +14,7 @@ import { observeReplica, type ReplicaObserver } from "../checkers/observed-machi
 import { Process } from "../engine/process.ts";
 import type { Invariant } from "../invariants.ts";
 import type { Host } from "./host.ts";
-import { createNodeSecurity } from "./keys.ts";
+import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
 const FAULTS = {
@@ -86,7 +86,7 @@ export class WrongDisks {
   }
 
   #run(kind: WrongDiskFault, host: Host, memoryDisk: MemoryDisk, schedule: Schedule): void {
-    const { scheduler, network, prng, hasKeys, limits, report } = this.#context;
+    const { scheduler, network, prng, hasSecrets, limits, report } = this.#context;
     const { code, invariant } = FAULTS[kind];
     const { id } = host;
     const name = kind === "cloned-disk" ? `${id}-copy` : id;
@@ -94,7 +94,7 @@ export class WrongDisks {
       host.isSwitchedOff = true;
       this.#options.kill(id);
     }
-    const security = hasKeys ? createNodeSecurity() : undefined;
+    const security = hasSecrets ? createNodeSecurity() : undefined;
     const process = new Process(scheduler, network, prng.fork(), {
       name,
       memoryDisk,

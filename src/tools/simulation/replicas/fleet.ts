@@ -17,7 +17,7 @@ import { getVirtualClock, Process } from "../engine/process.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
 import type { ReportViolation } from "../invariants.ts";
 
-export const OPTIONS = { discover: `app.internal:${PORT}`, keys: ["none"], insecure: true } as const;
+export const OPTIONS = { discover: `app.internal:${PORT}`, secret: "none", insecure: true } as const;
 
 /** So few that new replicas get the addresses of old ones. */
 const ADDRESSES = Array.from({ length: 24 }, (_, i) => `10.0.0.${i + 1}`);

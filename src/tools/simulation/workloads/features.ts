@@ -142,7 +142,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     machine: () => featureContext.log.observe(createProgram(createStore(), getMachines())),
     oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), getMachines())),
     work: usesKeyValue ? keyValue.work : work,
-    needsKeys: workloads.some((workload) => workload.needsKeys),
+    needsSecrets: workloads.some((workload) => workload.needsSecrets),
     quotaOf: (node) => workloads[0]?.quotaOf?.(node),
     probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],

@@ -362,8 +362,8 @@ test("status shows every node, also an unreachable one with the reason", async (
 
 test("status fails with the reason of the client if no node answers", async () => {
   const stub = new Stub([REPORTS[1]]);
-  stub.cluster.members = () => Promise.reject(new ConclaveError("KEY_REQUIRED", "Set CONCLAVE_KEY."));
-  assert.match(String(await start("status", null, stub).result.catch(String)), "Set CONCLAVE_KEY.");
+  stub.cluster.members = () => Promise.reject(new ConclaveError("SECRET_REQUIRED", "Set CONCLAVE_SECRET."));
+  assert.match(String(await start("status", null, stub).result.catch(String)), "Set CONCLAVE_SECRET.");
 });
 
 test("status shows a diverged or disputed state", async () => {

@@ -1,14 +1,14 @@
-/** Runs commands of the prompt against a cluster with a key. */
+/** Runs commands of the prompt against a cluster with a secret. */
 
 import { stripVTControlCharacters } from "node:util";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
 import { identityOf, parseGrant } from "../../../../src/platform/security/grant.ts";
-import { parseKey } from "../../../../src/platform/security/key.ts";
+import { parseSecret } from "../../../../src/platform/security/secret.ts";
 import { complete } from "../../../../src/tools/cli/console/completion.ts";
 import { CLIENT_COMMANDS, jsonText, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
-import { KEY, withKeyedCluster } from "../../../support/keyed-cluster.ts";
+import { SECRET, withSecureCluster } from "../../../support/secure-cluster.ts";
 
 export interface Prompt {
   readonly client: Client;
@@ -24,14 +24,14 @@ export const ESCAPES = "\u001b]0;x\u0007\u009b2J\r\n\u202e";
 export const ESCAPED = "\\x1b]0;x\\x07\\x9b2J\\x0d\\n\\u202e";
 const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}`, "g");
 
-type Connect = (options?: ConnectOptions & { readonly key?: string }) => Promise<Prompt>;
+type Connect = (options?: ConnectOptions & { readonly secret?: string }) => Promise<Prompt>;
 
 export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<void>): Promise<void> =>
-  withKeyedCluster(1, async (cluster) => {
+  withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
-    const connect: Connect = async ({ key = KEY, ...options } = {}) => {
-      const client = await cluster.connect({ key, ...options });
-      const identity = identityOf(parseKey(key).grants.map(parseGrant));
+    const connect: Connect = async ({ secret = SECRET, ...options } = {}) => {
+      const client = await cluster.connect({ secret, ...options });
+      const identity = identityOf(parseSecret(secret).grants.map(parseGrant));
       const { signal } = new AbortController();
       const context = { client, identity, clock: standardClock, disk: new MemoryDisk(), nodes: [], signal, print() {} };
       return {

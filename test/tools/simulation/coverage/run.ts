@@ -110,9 +110,10 @@ async function simulateRound(round: number): Promise<boolean> {
   ];
   let seed = round * SEEDS_PER_ROUND;
   for (const run of runs) {
-    const needsKeys = run.features?.includes("clients") === true;
+    const needsSecrets = run.features?.includes("clients") === true;
     // Leaves out the seeds with a slow timing, in which few things happen.
-    const isSuitable = ({ hasKeys, timeScale }: ClusterSettings): boolean => timeScale === 1 && (hasKeys || !needsKeys);
+    const isSuitable = ({ hasSecrets, timeScale }: ClusterSettings): boolean =>
+      timeScale === 1 && (hasSecrets || !needsSecrets);
     do seed++;
     while (!isSuitable(pickSettings(new Prng(seed).fork())));
     const options = { ...run, seed, events: EVENTS };

@@ -1,4 +1,4 @@
-/** Mutants of the rights and the shares of limited keys. */
+/** Mutants of the rights and the shares of limited secrets. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -53,7 +53,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "derived-key-widens",
-    rule: "A derived key allows no more than the keys from which it is derived.",
+    rule: "A derived secret allows no more than the keys from which it is derived.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
     edits: [
@@ -71,7 +71,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "platform/security/key-authenticator.ts",
+        file: "platform/security/secret-authenticator.ts",
         find: "const forged = findForgedSubject(grants);",
         replace: "const forged = null;",
       },
@@ -96,8 +96,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "revoked-key-keeps-leases",
-    rule: "Revoking a key ends its leases.",
+    name: "revoked-secret-keeps-leases",
+    rule: "Revoking a secret ends its leases.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
@@ -148,7 +148,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "limited-call-runs-again",
-    rule: "All attempts of a caller with a limited key have one lane, so that its call takes effect once.",
+    rule: "All attempts of a caller with a limited secret have one lane, so that its call takes effect once.",
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
@@ -162,7 +162,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "chain-of-user-trusted",
-    rule: "A caller with a limited key can't pose as an actor, which may call private methods.",
+    rule: "A caller with a limited secret can't pose as an actor, which may call private methods.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
@@ -209,7 +209,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "internal-error-sent",
-    rule: "A caller with a limited key gets no internal error texts.",
+    rule: "A caller with a limited secret gets no internal error texts.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [
@@ -267,7 +267,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       {
         file: "machine/replica-snapshot.ts",
         find: "newSession(0, reader.shortText(), readPrincipal(reader))",
-        replace: "newSession(0, reader.shortText(), { ...readPrincipal(reader), account: null, keyIds: [] })",
+        replace: "newSession(0, reader.shortText(), { ...readPrincipal(reader), account: null, secretIds: [] })",
       },
     ],
   },

@@ -249,7 +249,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "machine/typed/draft-set.ts", find: "if (isCleared) base.clear();", replace: "" }],
   },
   {
-    name: "revoked-key-stays-connected",
+    name: "revoked-secret-stays-connected",
     rule: "The connections of a key are closed when it is revoked.",
     profile: "calm",
     features: ["clients"],
@@ -257,7 +257,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/mailbox/links.ts",
-        find: "if (isAffected(link)) link.close(CloseCode.keyExpired, REVOKED);",
+        find: "if (isAffected(link)) link.close(CloseCode.secretExpired, REVOKED);",
         replace: ";",
       },
     ],

@@ -175,7 +175,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "user-reads-job-of-another",
-    rule: "A limited key reads only the jobs that it has added or owns.",
+    rule: "A limited secret reads only the jobs that it has added or owns.",
     profile: "calm",
     features: ["adversary"],
     caughtBy: ["access-limited"],

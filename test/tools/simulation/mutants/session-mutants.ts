@@ -43,7 +43,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "reset-taken-for-wrong-key",
+    name: "reset-taken-for-wrong-secret",
     rule: "A connection that breaks says nothing about the key of a client, and does not end its loops.",
     profile: "faulty",
     features: ["key-value"],
@@ -52,9 +52,9 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
       {
         file: "client/no-leader.ts",
         find: "failure?.code === REJECTION_CODES[code]",
-        replace: 'failure?.code === (code === "WRONG_KEY" ? 1006 : REJECTION_CODES[code])',
+        replace: 'failure?.code === (code === "WRONG_SECRET" ? 1006 : REJECTION_CODES[code])',
       },
-      { file: "client/no-leader.ts", find: '(code === "KEY_EXPIRED" || !key.wasAccepted)', replace: "true" },
+      { file: "client/no-leader.ts", find: '(code === "SECRET_EXPIRED" || !secret.wasAccepted)', replace: "true" },
     ],
   },
   {

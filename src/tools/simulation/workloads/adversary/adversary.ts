@@ -4,9 +4,9 @@ import { ByteWriter } from "../../../../platform/codec/bytes.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../../platform/errors.ts";
 import type { Network } from "../../../../platform/runtime/environment.ts";
-import { parseKey, secretOf } from "../../../../platform/security/key.ts";
-import { KeyAuthenticator } from "../../../../platform/security/key-authenticator.ts";
 import type { Grant, Principal } from "../../../../platform/security/rights.ts";
+import { deriveBytes, parseSecret } from "../../../../platform/security/secret.ts";
+import { SecretAuthenticator } from "../../../../platform/security/secret-authenticator.ts";
 import { ActorSystem, type Protocol } from "../../../../transport/mailbox/index.ts";
 import {
   commandsIn,
@@ -60,10 +60,10 @@ export class Adversary {
   constructor(options: AdversaryOptions) {
     const { worker, report, token, grant } = options;
     const { environment } = worker.process;
-    const given = parseKey(token);
+    const given = parseSecret(token);
     const text = JSON.stringify(grant);
-    const key = { ...given, grants: [...given.grants, text], secret: secretOf(given.parent, [text]) };
-    const security = { authenticator: new KeyAuthenticator({ keys: [key] }) };
+    const key = { ...given, grants: [...given.grants, text], secret: deriveBytes(given.parent, [text]) };
+    const security = { authenticator: new SecretAuthenticator({ secrets: [key] }) };
     this.#options = options;
     this.#system = new ActorSystem({
       environment: { ...environment, security, network: findingSecrets(environment.network, report) },

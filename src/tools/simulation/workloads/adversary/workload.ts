@@ -66,7 +66,7 @@ export const createAdversaryWorkload: CreateFeatureWorkload = (context) => new A
 
 class AdversaryWorkload implements FeatureWorkload {
   readonly machines = [vault];
-  readonly needsKeys = true;
+  readonly needsSecrets = true;
   readonly #context: FeatureContext;
   readonly #checker: ScopeChecker;
   readonly #user: User;
@@ -107,7 +107,7 @@ class AdversaryWorkload implements FeatureWorkload {
 
   /** A new adversary does what its key allows, and takes all that it can. Then every call of the others has to succeed. */
   async finish(worker: Worker): Promise<void> {
-    await worker.client.cluster.revokeKey(this.#grant.id);
+    await worker.client.cluster.revokeSecret(this.#grant.id);
     this.#grant = { id: "last", subject: ADVERSARY };
     this.#ensureHost(worker);
     const adversary = this.#createAdversary(worker);
@@ -177,7 +177,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const { prng } = worker;
     const knowledge = prng.chance(0.5) ? await this.#learn(worker) : null;
     const pickUrl = (): string | undefined => (prng.chance(0.3) ? getUrl(prng.pick(worker.nodes)) : undefined);
-    const forged = { caller: prng.pick(VICTIMS), account: null, keyIds: [] };
+    const forged = { caller: prng.pick(VICTIMS), account: null, secretIds: [] };
     const lease = `lease-${prng.below(3)}`;
     const attacks = [
       () => adversary.submit(createCommand(prng, lease), prng.chance(0.1) ? forged : undefined),
@@ -245,7 +245,7 @@ class AdversaryWorkload implements FeatureWorkload {
       if (JSON.stringify(await client.machine(locks).inspect({ name })).includes(PROCESS_NAME)) {
         this.#context.report("access-limited", `the users of the lock "${name}" can read the process of its holder`);
       }
-      await Promise.all([client.cluster.revokeKey(id), worker.sleep(prng.skewed(0, 10)).then(acquire)]);
+      await Promise.all([client.cluster.revokeSecret(id), worker.sleep(prng.skewed(0, 10)).then(acquire)]);
       const { holders } = await client.machine(locks).inspect({ name });
       if (holders.length > 0)
         this.#context.report("access-limited", `the key "${id}" holds a lock after it was revoked`);

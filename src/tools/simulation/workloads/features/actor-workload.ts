@@ -26,7 +26,7 @@ import { OrderChecker } from "./actor-order.ts";
 import { WALLET_NAMES, Wallets } from "./actor-wallets.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
-import { connectWith, hasKeys } from "./tokens.ts";
+import { connectWith, hasSecrets } from "./tokens.ts";
 
 const MAX_DURATION_MS = 200;
 const SLOW_SHARE = 0.05;
@@ -81,7 +81,7 @@ interface Member {
   readonly actors: Actors;
   readonly isHost: boolean;
   readonly host: HazardHost;
-  /** The client through which `actors` calls: that of the worker, or one with a limited key. */
+  /** The client through which `actors` calls: that of the worker, or one with a limited secret. */
   readonly client: Worker["client"];
 }
 
@@ -210,7 +210,7 @@ class ActorWorkload implements FeatureWorkload {
 
   #join(worker: Worker, isHost: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
     const { prng, process } = worker;
-    const isLimited = !isHost && hasKeys(worker) && prng.chance(LIMITED_SHARE);
+    const isLimited = !isHost && hasSecrets(worker) && prng.chance(LIMITED_SHARE);
     const client = isLimited
       ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } })
       : worker.client;

@@ -1,10 +1,10 @@
-/** Programs that connect, hold a lock and close their client. Their key, if any, is limited, and then revoked. */
+/** Programs that connect, hold a lock and close their client. Their secret, if any, is limited, and then revoked. */
 
 import type { Client } from "../../../../client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
-import { connectWith, hasKeys } from "./tokens.ts";
+import { connectWith, hasSecrets } from "./tokens.ts";
 
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
@@ -21,23 +21,23 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
       tryLock: () => own.tryLock("other"),
       publish: () => own.publish("other", null),
       instances: () => own.instances(id),
-      revokeKey: () => own.cluster.revokeKey("other"),
+      revokeSecret: () => own.cluster.revokeSecret("other"),
     };
     const [name, call] = prng.pick(Object.entries<() => Promise<unknown>>(calls));
     try {
       await call();
-      report("access-limited", `${name} succeeds with a key that does not allow it`);
+      report("access-limited", `${name} succeeds with a secret that does not allow it`);
     } catch (error) {
       if (!hasCode(error, "FORBIDDEN")) throw error;
     }
   };
 
   const checkRevocation = async ({ client }: Worker, own: Client, id: string): Promise<void> => {
-    await client.cluster.revokeKey(id);
+    await client.cluster.revokeSecret(id);
     await own.put(id, "after the revocation").catch(() => {});
-    if ((await client.delete(id)).existed) report("access-limited", `the key ${id} writes after it was revoked`);
+    if ((await client.delete(id)).existed) report("access-limited", `the secret ${id} writes after it was revoked`);
     await client.put(id, "");
-    if (await own.get(id).catch(() => null)) report("access-limited", `the key ${id} reads after it was revoked`);
+    if (await own.get(id).catch(() => null)) report("access-limited", `the secret ${id} reads after it was revoked`);
     await client.delete(id);
   };
 
@@ -66,10 +66,10 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
       const id = `program ${++created}/`;
       const own = connectWith(worker, { id, allow: { keys: [id], locks: [id], topics: [id] } }, TIMEOUT_MS);
       try {
-        const hasKey = hasKeys(worker);
+        const hasSecret = hasSecrets(worker);
         await own.delete(id);
-        if (hasKey) await checkForbidden(worker, own, id);
-        await (hasKey && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
+        if (hasSecret) await checkForbidden(worker, own, id);
+        await (hasSecret && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
       } finally {
         await own.close();
       }

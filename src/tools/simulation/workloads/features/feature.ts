@@ -16,8 +16,8 @@ export interface FeatureWorkload {
   readonly machines?: readonly AnyMachine[];
   /** Like `machines`, for each start of a node. */
   createMachines?(): readonly AnyMachine[];
-  /** As `Workload.needsKeys`. */
-  readonly needsKeys?: boolean;
+  /** As `Workload.needsSecrets`. */
+  readonly needsSecrets?: boolean;
   /** As `Workload.quotaOf`. */
   quotaOf?(node: string): number;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */

@@ -4,7 +4,7 @@ import { bootstrap, join } from "../../../../join/index.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import { ActorSystem } from "../../../../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../../../transport/protocol/directory.ts";
-import { createNodeSecurity } from "../../cluster/keys.ts";
+import { createNodeSecurity } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";

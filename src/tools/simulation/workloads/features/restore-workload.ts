@@ -11,7 +11,7 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Environment, Network } from "../../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../../../server/index.ts";
-import { createClientSecurity, createNodeSecurity } from "../../cluster/keys.ts";
+import { createClientSecurity, createNodeSecurity } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";

@@ -1,27 +1,27 @@
-/** Clients with limited keys, in the process of a worker. */
+/** Clients with limited secrets, in the process of a worker. */
 
 import { Client } from "../../../../features/client.ts";
 import type { AccessTokenOptions } from "../../../../features/options.ts";
-import { createClientSecurity } from "../../cluster/keys.ts";
+import { createClientSecurity } from "../../cluster/secrets.ts";
 import { CLUSTER, getUrl } from "../../cluster/settings.ts";
 import type { Worker } from "../../workload.ts";
 
-/** Keys expire by the real clock, which is years ahead of the virtual one. */
-const KEY_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
+/** Secrets expire by the real clock, which is years ahead of the virtual one. */
+const SECRET_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
 const TIMEOUT_MS = 3_000;
 
 /** The default id is random, so a run with it could not be repeated. */
 export type SimulatedGrant = Omit<AccessTokenOptions, "expiresInMs"> & { readonly id: string };
 
-export const hasKeys = ({ process }: Worker): boolean => process.environment.security !== undefined;
+export const hasSecrets = ({ process }: Worker): boolean => process.environment.security !== undefined;
 
 export const createToken = ({ client }: Pick<Worker, "client">, grant: SimulatedGrant): string =>
-  client.accessToken({ ...grant, expiresInMs: KEY_LIFE_MS });
+  client.accessToken({ ...grant, expiresInMs: SECRET_LIFE_MS });
 
-/** Returns a new client. If the run has keys, it has a token with the grant. */
+/** Returns a new client. If the run has secrets, it has a token with the grant. */
 export function connectWith(worker: Worker, grant: SimulatedGrant, timeoutMs = TIMEOUT_MS): Client {
   const { client, process } = worker;
   const nodes = [...new Set([client.leader?.url ?? [], worker.nodes.map((id) => getUrl(id))].flat())];
-  const security = hasKeys(worker) ? createClientSecurity(createToken(worker, grant)) : undefined;
+  const security = hasSecrets(worker) ? createClientSecurity(createToken(worker, grant)) : undefined;
   return new Client({ nodes, cluster: CLUSTER, timeoutMs }, { ...process.environment, security });
 }

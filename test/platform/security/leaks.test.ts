@@ -1,21 +1,21 @@
-/** The key of a cluster, and the secrets that are derived from it, appear in nothing that a node reports or stores. */
+/** The secret of a cluster, and the secrets that are derived from it, appear in nothing that a node reports or stores. */
 
 import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { inspect } from "node:util";
 import * as assert from "uvu/assert";
-import { createKey } from "../../../src/index.ts";
+import { createSecret } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
-import { parseKey } from "../../../src/platform/security/key.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { parseSecret } from "../../../src/platform/security/secret.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: secrets");
 
 /** The forms in which a secret could be printed or stored. */
-const formsOf = (key: string): readonly string[] => [
-  key.replace(/^conclave-[a-z]+-/, ""),
-  ...[parseKey(key).secret, parseKey(key).parent].flatMap((secret) => [
+const formsOf = (secret: string): readonly string[] => [
+  secret.replace(/^conclave-[a-z]+-/, ""),
+  ...[parseSecret(secret).bytes, parseSecret(secret).parent].flatMap((secret) => [
     ...(["hex", "base64", "base64url", "latin1"] as const).map((encoding) => Buffer.from(secret).toString(encoding)),
     // As `inspect` prints arrays and Buffers.
     secret.join(", "),
@@ -23,29 +23,34 @@ const formsOf = (key: string): readonly string[] => [
   ]),
 ];
 
-test("events, errors, reports, snapshots and files contain no key and no secret of one", () =>
-  withKeyedCluster(2, async ({ start, connect, system, ref, folder }) => {
+test("events, errors, reports, snapshots and files contain no secret and no secret of one", () =>
+  withSecureCluster(2, async ({ start, connect, system, ref, folder }) => {
     const seen: string[] = [];
     const see = (value: unknown): void => void seen.push(inspect(value, { depth: 10, showHidden: true }));
     const nodes = await Promise.all(["n1", "n2"].map((id) => start(id, { onEvent: see })));
-    const keys = (["read", "write", "admin"] as const).map((right) => keyFor({ right, subject: right }));
-    const [reader = "", , admin = ""] = keys;
-    const invalid = [createKey(), KEY.slice(0, -1), reader.slice(0, -5), keyFor({ right: "read", expiresAt: 1 })];
+    const secrets = (["read", "write", "admin"] as const).map((right) => secretFor({ right, subject: right }));
+    const [reader = "", , admin = ""] = secrets;
+    const invalid = [
+      createSecret(),
+      SECRET.slice(0, -1),
+      reader.slice(0, -5),
+      secretFor({ right: "read", expiresAt: 1 }),
+    ];
     const options = { timeoutMs: 60_000 };
     await nodes[0]?.client.put("a", "1", options);
-    /** A rejected key is reported at the deadline of a call, if all nodes have answered by then. */
-    const tryKey = async (key: string, timeoutMs: number): Promise<void> => {
+    /** A rejected secret is reported at the deadline of a call, if all nodes have answered by then. */
+    const trySecret = async (secret: string, timeoutMs: number): Promise<void> => {
       try {
-        const client = await connect({ key, timeoutMs });
+        const client = await connect({ secret, timeoutMs });
         see(client);
         see(await client.cluster.status());
         await client.put("a", "1");
       } catch (error) {
         see(error);
-        if (hasCode(error, "NO_LEADER", "TIMEOUT", "UNKNOWN_OUTCOME")) await tryKey(key, 2 * timeoutMs);
+        if (hasCode(error, "NO_LEADER", "TIMEOUT", "UNKNOWN_OUTCOME")) await trySecret(secret, 2 * timeoutMs);
       }
     };
-    await Promise.all([...keys, ...invalid].map((key) => tryKey(key, 1_000)));
+    await Promise.all([...secrets, ...invalid].map((secret) => trySecret(secret, 1_000)));
     const node = ref(system(admin), "n1");
     const snapshot = await node.ask({ type: "take-snapshot" }, options);
     const index = snapshot.type === "snapshot" ? snapshot.index : 0;
@@ -57,9 +62,10 @@ test("events, errors, reports, snapshots and files contain no key and no secret 
       if (entry.isFile()) seen.push(readFileSync(path.join(entry.parentPath, entry.name), "latin1"));
     }
     const all = seen.join("\n").replaceAll(/\s+/g, " ");
-    for (const code of ["FORBIDDEN", "WRONG_KEY", "KEY_EXPIRED", "KEY_INVALID"]) assert.ok(all.includes(code), code);
-    for (const key of [KEY, ...keys])
-      for (const form of formsOf(key)) assert.not(all.includes(form.replaceAll(/\s+/g, " ")));
+    for (const code of ["FORBIDDEN", "WRONG_SECRET", "SECRET_EXPIRED", "SECRET_INVALID"])
+      assert.ok(all.includes(code), code);
+    for (const secret of [SECRET, ...secrets])
+      for (const form of formsOf(secret)) assert.not(all.includes(form.replaceAll(/\s+/g, " ")));
   }));
 
 test.run();

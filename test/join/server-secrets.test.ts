@@ -1,4 +1,4 @@
-/** Clusters with keys whose nodes share the HTTP servers of their programs. */
+/** Clusters with secrets whose nodes share the HTTP servers of their programs. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import * as http from "node:http";
@@ -7,16 +7,16 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
-import { type ClusterNode, connect, createKey, type JoinOptions, join } from "../../src/index.ts";
+import { type ClusterNode, connect, createSecret, type JoinOptions, join } from "../../src/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
-import { codeAfterRejection } from "../support/keyed-cluster.ts";
 import { eventually, runtime } from "../support/network.ts";
+import { codeAfterRejection } from "../support/secure-cluster.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("embed: servers and keys");
+const test = suite("embed: servers and secrets");
 
-const KEY = createKey();
+const SECRET = createSecret();
 
 /** Runs a test with two nodes that share servers, and the URLs of the nodes. */
 async function withServers(
@@ -34,7 +34,7 @@ async function withServers(
   try {
     for (const [i, server] of servers.entries()) {
       await new Promise<void>((resolve) => void server.listen(ports[i], resolve));
-      nodes.push(await join({ id: `n${i + 1}`, peers, dataDir, server, keys: [KEY], ...options }));
+      nodes.push(await join({ id: `n${i + 1}`, peers, dataDir, server, secret: SECRET, ...options }));
     }
     await eventually("a leader", () => nodes.some(({ isLeader }) => isLeader));
     await body(nodes, urls);
@@ -45,7 +45,7 @@ async function withServers(
   }
 }
 
-const HTTPS = "nodes with keys can share HTTPS servers whose certificates are not from the cluster";
+const HTTPS = "nodes with secrets can share HTTPS servers whose certificates are not from the cluster";
 if (runtime === "bun" || tls.setDefaultCACertificates === undefined)
   test.skip(HTTPS, "this runtime can't trust the certificate of the test");
 else {
@@ -58,7 +58,7 @@ else {
         {},
         async ([node], urls) => {
           await node?.client.put("a", "1", { timeoutMs: 60_000 });
-          await using client = await connect({ nodes: urls, key: KEY, timeoutMs: 60_000 });
+          await using client = await connect({ nodes: urls, secret: SECRET, timeoutMs: 60_000 });
           assert.is((await client.get("a"))?.value, "1");
         },
       );
@@ -68,16 +68,16 @@ else {
   });
 }
 
-test("nodes with keys can share HTTP servers if `insecure` allows plain text, and clients still need a key", () =>
+test("nodes with secrets can share HTTP servers if `insecure` allows plain text, and clients still need a secret", () =>
   withServers(
     () => http.createServer(),
     { insecure: true },
     async ([node], urls) => {
       await node?.client.put("a", "1", { timeoutMs: 60_000 });
-      await using client = await connect({ nodes: urls, key: KEY, insecure: true, timeoutMs: 60_000 });
+      await using client = await connect({ nodes: urls, secret: SECRET, insecure: true, timeoutMs: 60_000 });
       assert.is((await client.get("a"))?.value, "1");
       await using other = await connect({ nodes: urls });
-      assert.is(await codeAfterRejection(other), "KEY_REQUIRED");
+      assert.is(await codeAfterRejection(other), "SECRET_REQUIRED");
     },
   ));
 

@@ -1,4 +1,4 @@
-/** A cluster with keys in the process of the test, with real sockets and TLS, and processes that attack it. */
+/** A cluster with secrets in the process of the test, with real sockets and TLS, and processes that attack it. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
@@ -8,7 +8,7 @@ import {
   type ClusterNode,
   type ConnectOptions,
   connect,
-  createKey,
+  createSecret,
   type Grant,
   type JoinOptions,
   join,
@@ -19,7 +19,7 @@ import type { ErrorCode } from "../../src/platform/errors.ts";
 import type { Network, Socket } from "../../src/platform/runtime/environment.ts";
 import { network } from "../../src/platform/runtime/network.ts";
 import { createSecurity } from "../../src/platform/security/create-security.ts";
-import { deriveKey, parseKey } from "../../src/platform/security/key.ts";
+import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
 import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
 import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
@@ -31,21 +31,21 @@ import { afterTest } from "./suite.ts";
 import { Kind } from "./systems.ts";
 import { choosePorts, virtualHost } from "./virtual-time.ts";
 
-export const KEY = createKey();
-/** Returns a key for a program: without `allow`, it is not limited. */
-export const keyFor = (grant: Grant): string => deriveKey(parseKey(KEY), { allow: "all", ...grant });
+export const SECRET = createSecret();
+/** Returns a secret for a program: without `allow`, it is not limited. */
+export const secretFor = (grant: Grant): string => deriveSecret(parseSecret(SECRET), { allow: "all", ...grant });
 
-export interface KeyedCluster {
+export interface SecureCluster {
   /** The data directories of all nodes are in it. */
   readonly folder: string;
   readonly peers: Readonly<Record<string, string>>;
   readonly nodes: Map<string, ClusterNode>;
   start(id: string, options?: Partial<JoinOptions>): Promise<ClusterNode>;
   connect(options: ConnectOptions): Promise<Client>;
-  /** An actor system with a key, which can send any message, and state anything in its hello. */
-  system(key: string, options?: Partial<SystemOptions>): ActorSystem;
+  /** An actor system with a secret, which can send any message, and state anything in its hello. */
+  system(secret: string, options?: Partial<SystemOptions>): ActorSystem;
   /** Opens a link to a node, over which the test can send any bytes. */
-  open(key: string, id: string, hello?: Partial<Hello>): Promise<OpenedLink>;
+  open(secret: string, id: string, hello?: Partial<Hello>): Promise<OpenedLink>;
   /** A node, for messages of such a system. */
   ref(system: ActorSystem, id: string): ActorRef<NodeMessage, NodeAnswer>;
 }
@@ -62,8 +62,8 @@ export function ask(actor: string, message: Uint8Array, correlation: number): Ui
   return frameOf({ kind: Kind.ask, correlation, body: writer.raw(message).finish() });
 }
 
-/** Makes the handshake of a client that has a key. */
-export async function openLink(url: string, key: string, hello: Partial<Hello> = {}): Promise<OpenedLink> {
+/** Makes the handshake of a client that has a secret. */
+export async function openLink(url: string, secret: string, hello: Partial<Hello> = {}): Promise<OpenedLink> {
   const end = linkEnd("client", { limits: DEFAULT_LINK_LIMITS, hello: { cluster: "conclave", ...hello } });
   const sockets: Socket[] = [];
   const dialing: Network = {
@@ -74,7 +74,7 @@ export async function openLink(url: string, key: string, hello: Partial<Hello> =
       return socket;
     },
   };
-  Link.dial({ ...end.owner, security: createSecurity({ keys: [key] }) }, dialing, url);
+  Link.dial({ ...end.owner, security: createSecurity({ secret }) }, dialing, url);
   await opened(end);
   const [socket] = sockets;
   if (socket === undefined) throw new Error("there is no connection");
@@ -82,18 +82,18 @@ export async function openLink(url: string, key: string, hello: Partial<Hello> =
 }
 
 /** Runs a test with a cluster whose nodes the test starts. */
-export async function withKeyedCluster(count: number, body: (cluster: KeyedCluster) => Promise<void>): Promise<void> {
-  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-keys-"));
+export async function withSecureCluster(count: number, body: (cluster: SecureCluster) => Promise<void>): Promise<void> {
+  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-secrets-"));
   const ports = await choosePorts(count);
   const peers = Object.fromEntries(ports.map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
   const nodes = new Map<string, ClusterNode>();
   const others: { close(): Promise<void> }[] = [];
-  const cluster: KeyedCluster = {
+  const cluster: SecureCluster = {
     folder,
     peers,
     nodes,
     start: async (id, options = {}) => {
-      const node = await join({ id, peers, dataDir: folder, keys: [KEY], ...options });
+      const node = await join({ id, peers, dataDir: folder, secret: SECRET, ...options });
       nodes.set(id, node);
       return node;
     },
@@ -102,13 +102,13 @@ export async function withKeyedCluster(count: number, body: (cluster: KeyedClust
       others.push(client);
       return client;
     },
-    system: (key, options = {}) => {
-      const environment = { ...realEnvironment, security: createSecurity({ keys: [key] }) };
+    system: (secret, options = {}) => {
+      const environment = { ...realEnvironment, security: createSecurity({ secret }) };
       const system = new ActorSystem({ environment, cluster: "conclave", name: "client", ...options });
       others.push(system);
       return system;
     },
-    open: (key, id, hello) => openLink(peers[id] ?? "", key, hello),
+    open: (secret, id, hello) => openLink(peers[id] ?? "", secret, hello),
     ref: (system, id) => system.ref(`${peers[id]}/${NODE_ACTOR}`, nodeProtocol),
   };
   // Also in slow tests, because the nodes and their clients share the clock.
@@ -134,7 +134,7 @@ export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
 
 /** Returns the token of a user. Its id is the subject. */
 export const tokenFor = (subject: string, allow: NonNullable<Grant["allow"]>): string =>
-  keyFor({ right: "write", subject, id: subject, allow });
+  secretFor({ right: "write", subject, id: subject, allow });
 
 /** Returns "done", or the code with which a call fails. */
 export const outcomeOf = (call: Promise<unknown>): Promise<string> =>

@@ -1,23 +1,23 @@
-/** Clusters with keys: who may connect, and what each key allows. Real sockets and TLS. */
+/** Clusters with secrets: who may connect, and what each secret allows. Real sockets and TLS. */
 
 import * as assert from "uvu/assert";
 import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { ScheduledJob } from "../../src/features/schedule/client.ts";
-import { type Client, createKey, type NodeEvent } from "../../src/index.ts";
-import { deriveKey, parseKey } from "../../src/platform/security/key.ts";
-import { codeAfterRejection, KEY, keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
+import { type Client, createSecret, type NodeEvent } from "../../src/index.ts";
+import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { codeOf } from "../support/network.ts";
+import { codeAfterRejection, SECRET, secretFor, withSecureCluster } from "../support/secure-cluster.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("embed: keys");
+const test = suite("embed: secrets");
 
-test("a read key can read and watch, and not change anything", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("a read secret can read and watch, and not change anything", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     await admin.put("a", "1");
-    const reader = await connect({ key: keyFor({ right: "read" }) });
+    const reader = await connect({ secret: secretFor({ right: "read" }) });
     assert.is((await reader.get("a"))?.value, "1");
     const attempts: Record<string, () => Promise<unknown>> = {
       put: () => reader.put("a", "2"),
@@ -33,11 +33,11 @@ test("a read key can read and watch, and not change anything", () =>
     assert.is((await admin.get("a"))?.value, "1");
   }));
 
-test("a key that is limited to a prefix can use only the keys and changes below it", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("a secret that is limited to a prefix can use only the secrets and changes below it", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     await admin.put("b/secret", "1");
-    const limited = await connect({ key: keyFor({ right: "write", allow: { keys: ["a/"] } }) });
+    const limited = await connect({ secret: secretFor({ right: "write", allow: { keys: ["a/"] } }) });
     await limited.put("a/1", "1");
     assert.equal(
       (await limited.list("a/")).entries.map(({ key }) => key),
@@ -46,7 +46,7 @@ test("a key that is limited to a prefix can use only the keys and changes below 
     const watch = limited.watch("a/");
     const change = watch.next();
     await limited.put("a/1", "2");
-    assert.is((await change).value?.key, "a/1");
+    assert.is((await change).value?.secret, "a/1");
     await watch.return?.();
     const attempts: Record<string, () => Promise<unknown>> = {
       get: () => limited.get("b/secret"),
@@ -54,7 +54,7 @@ test("a key that is limited to a prefix can use only the keys and changes below 
       "list of a shorter prefix": () => limited.list("a"),
       put: () => limited.put("b/secret", "2"),
       watch: () => limited.watch("")[Symbol.asyncIterator]().next(),
-      "transaction that compares another key": () =>
+      "transaction that compares another secret": () =>
         limited.transaction({ if: [{ key: "b/secret", value: "1" }], then: [{ put: "a/1", value: "2" }] }),
       lock: () => limited.lock("a/l"),
       queue: () => limited.queue("a/q").push("job"),
@@ -107,8 +107,8 @@ const recipesWith = (client: Client, name: string): Readonly<Record<string, () =
     await using _registration = await client.register(name, { address: "ws://here" });
     assert.is((await client.instances(name)).length, 1);
   },
-  keyv: () => keyvStore(client, { space: name }).set("key", "value"),
-  "rate window": () => new RateLimitStore(client, { prefix: name }).increment("key"),
+  keyv: () => keyvStore(client, { space: name }).set("secret", "value"),
+  "rate window": () => new RateLimitStore(client, { prefix: name }).increment("secret"),
   counter: () => client.counter(name).add(),
   settings: () => client.settings<{ theme: string }>(name).set("theme", "dark"),
   "changes of locks": () =>
@@ -118,11 +118,11 @@ const recipesWith = (client: Client, name: string): Readonly<Record<string, () =
       .next(),
 });
 
-test("a key that is limited to a prefix can use the recipes only with names below it", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("a secret that is limited to a prefix can use the recipes only with names below it", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     for (const use of Object.values(recipesWith(admin, "b/1"))) await use();
-    const limited = await connect({ key: keyFor({ right: "write", allow: ALLOWED_RECIPES }) });
+    const limited = await connect({ secret: secretFor({ right: "write", allow: ALLOWED_RECIPES }) });
     for (const [recipe, use] of Object.entries(recipesWith(limited, "a/1"))) {
       assert.is(await use().then(() => "done", codeOfError), "done", recipe);
     }
@@ -133,8 +133,8 @@ test("a key that is limited to a prefix can use the recipes only with names belo
     assert.is(await codeOf(changes.next()), "FORBIDDEN", "changes of all locks");
   }));
 
-test("a key that may use all of one key space can use nothing of the others", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("a secret that may use all of one secret space can use nothing of the others", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");
     const features = {
       keys: ["lease", "counter"],
@@ -144,7 +144,10 @@ test("a key that may use all of one key space can use nothing of the others", ()
       services: ["registry"],
     };
     for (const [space, allowed] of Object.entries(features)) {
-      const uses = recipesWith(await connect({ key: keyFor({ right: "write", allow: { [space]: [""] } }) }), space);
+      const uses = recipesWith(
+        await connect({ secret: secretFor({ right: "write", allow: { [space]: [""] } }) }),
+        space,
+      );
       for (const feature of Object.values(features).flat()) {
         const code = await uses[feature]?.().then(() => "done", codeOfError);
         assert.is(code, allowed.includes(feature) ? "done" : "FORBIDDEN", `${feature} with ${space}`);
@@ -152,111 +155,117 @@ test("a key that may use all of one key space can use nothing of the others", ()
     }
   }));
 
-test("of several commands that are sent together, only those fail that the key does not allow", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("of several commands that are sent together, only those fail that the secret does not allow", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");
-    const limited = await connect({ key: keyFor({ right: "write", allow: { keys: ["a/"] } }) });
+    const limited = await connect({ secret: secretFor({ right: "write", allow: { keys: ["a/"] } }) });
     await limited.put("a/0", "0");
-    const keys = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
-    const codes = await Promise.all(keys.map((key) => limited.put(key, "1").then(() => "done", codeOfError)));
+    const secrets = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
+    const codes = await Promise.all(secrets.map((secret) => limited.put(secret, "1").then(() => "done", codeOfError)));
     assert.equal(codes, ["done", "done", "FORBIDDEN", "done", "FORBIDDEN", "done"]);
-    const reads = await Promise.all(keys.map((key) => limited.get(key).then(() => "done", codeOfError)));
+    const reads = await Promise.all(secrets.map((secret) => limited.get(secret).then(() => "done", codeOfError)));
     assert.equal(reads, codes);
   }));
 
-test("a client without a key, or with another one, learns why it can't connect", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("a client without a secret, or with another one, learns why it can't connect", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");
-    for (const [key, expected] of [
-      [undefined, "KEY_REQUIRED"],
-      [createKey(), "WRONG_KEY"],
-      [keyFor({ right: "read", expiresAt: 1 }), "KEY_EXPIRED"],
+    for (const [secret, expected] of [
+      [undefined, "SECRET_REQUIRED"],
+      [createSecret(), "WRONG_SECRET"],
+      [secretFor({ right: "read", expiresAt: 1 }), "SECRET_EXPIRED"],
     ] as const) {
-      const client = await connect(key === undefined ? {} : { key });
+      const client = await connect(secret === undefined ? {} : { secret });
       assert.is(await codeAfterRejection(client), expected);
     }
   }));
 
 test("a client whose token expires connects again with a new one, and no call fails", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     let tokens = 0;
-    const key = async (): Promise<string> => {
+    const secret = async (): Promise<string> => {
       tokens++;
       return admin.accessToken({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 200 });
     };
-    const client = await connect({ key });
+    const client = await connect({ accessToken: secret });
     for (let i = 0; tokens < 4; i++) await client.put("a", `${i}`);
   }));
 
-test("a client that fetches tokens stays connected while the key of the cluster is replaced, also with long tokens", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
-    const next = createKey();
+test("a client that fetches tokens stays connected while the secret of the cluster is replaced, also with long tokens", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const next = createSecret();
     const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
-    let issuer = KEY;
-    const key = async (): Promise<string> => deriveKey(parseKey(issuer), { right: "write", allow: { keys: names } });
+    let issuer = SECRET;
+    const secret = async (): Promise<string> =>
+      deriveSecret(parseSecret(issuer), { right: "write", allow: { secrets: names } });
     let node = await start("n1");
-    const client = await connect({ key, timeoutMs: 60_000 });
+    const client = await connect({ accessToken: secret, timeoutMs: 60_000 });
     await client.put(names[0] ?? "", "1");
-    for (const keys of [[KEY, next], [next, KEY], [next]]) {
+    for (const secrets of [[SECRET, next], [next, SECRET], [next]]) {
       await node.close();
-      issuer = keys[0] ?? "";
-      node = await start("n1", { keys });
+      issuer = secrets[0] ?? "";
+      node = await start("n1", { secret: secrets });
       await client.put(names[0] ?? "", "2");
     }
-    assert.throws(() => deriveKey(parseKey(KEY), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }));
+    assert.throws(() =>
+      deriveSecret(parseSecret(SECRET), { right: "read", allow: { secrets: [...names, "x".repeat(9_000)] } }),
+    );
   }));
 
-test("a revoked key is rejected by all nodes, at once and after they were restarted", () =>
-  withKeyedCluster(2, async ({ start, connect }) => {
+test("a revoked secret is rejected by all nodes, at once and after they were restarted", () =>
+  withSecureCluster(2, async ({ start, connect }) => {
     const [first] = await Promise.all(["n1", "n2"].map((id) => start(id)));
-    const options = { key: keyFor({ right: "write", id: "shop" }) };
-    const [client, other] = [await connect(options), await connect({ key: keyFor({ right: "write", id: "other" }) })];
+    const options = { secret: secretFor({ right: "write", id: "shop" }) };
+    const [client, other] = [
+      await connect(options),
+      await connect({ secret: secretFor({ right: "write", id: "other" }) }),
+    ];
     await Promise.all([client.put("a", "1"), other.put("b", "1")]);
-    await first?.client.cluster.revokeKey("shop", { timeoutMs: 60_000 });
-    assert.is(await codeAfterRejection(client), "KEY_EXPIRED");
+    await first?.client.cluster.revokeSecret("shop", { timeoutMs: 60_000 });
+    assert.is(await codeAfterRejection(client), "SECRET_EXPIRED");
     await first?.close();
     await start("n1");
-    assert.is(await codeAfterRejection(await connect(options)), "KEY_EXPIRED");
+    assert.is(await codeAfterRejection(await connect(options)), "SECRET_EXPIRED");
     await other.put("b", "2");
   }));
 
-test("the log names the keys that were denied something, and those that have asked for administrative actions", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
+test("the log names the secrets that were denied something, and those that have asked for administrative actions", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
     const events: NodeEvent[] = [];
     await start("n1", { onEvent: (event) => void events.push(event) });
-    const reader = await connect({ key: keyFor({ right: "read", subject: "reports" }) });
-    const admin = await connect({ key: keyFor({ right: "admin", subject: "ann" }) });
+    const reader = await connect({ secret: secretFor({ right: "read", subject: "reports" }) });
+    const admin = await connect({ secret: secretFor({ right: "admin", subject: "ann" }) });
     await codeOf(reader.put("a", "1"));
-    await admin.cluster.revokeKey("lost");
+    await admin.cluster.revokeSecret("lost");
     const found = events.filter(({ type }) => type === "access-denied" || type === "admin-request");
     const from = { remoteAddress: "127.0.0.1" };
-    const reason = 'This requires the right "write", and the key has "read".';
+    const reason = 'This requires the right "write", and the secret has "read".';
     assert.equal(found, [
-      { type: "access-denied", actor: "node", peer: "client:reports", key: "reports", ...from, reason, count: 1 },
-      { type: "admin-request", request: "revoke-key", peer: "client:ann", key: "ann", ...from },
+      { type: "access-denied", actor: "node", peer: "client:reports", secret: "reports", ...from, reason, count: 1 },
+      { type: "admin-request", request: "revoke-secret", peer: "client:ann", secret: "ann", ...from },
     ]);
   }));
 
-test("a process that other hosts can reach does not start without a key", () =>
-  withKeyedCluster(1, async ({ start }) => {
-    assert.is(await codeOf(start("n1", { keys: [], host: "0.0.0.0" })), "KEY_REQUIRED");
-    await start("n1", { keys: [], host: "0.0.0.0", insecure: true });
+test("a process that other hosts can reach does not start without a secret", () =>
+  withSecureCluster(1, async ({ start }) => {
+    assert.is(await codeOf(start("n1", { secret: [], host: "0.0.0.0" })), "SECRET_REQUIRED");
+    await start("n1", { secret: [], host: "0.0.0.0", insecure: true });
   }));
 
 const codeOfError = (error: { code?: string }): string => error.code ?? `${error}`;
 
 const LONG = { timeoutMs: 60_000 };
 
-/** Restarts all nodes one after the other, once for each list of keys, while a client writes all the time. */
+/** Restarts all nodes one after the other, once for each list of secrets, while a client writes all the time. */
 async function rotate(stages: readonly (readonly string[])[]): Promise<void> {
-  await withKeyedCluster(3, async ({ start, nodes, connect, peers }) => {
+  await withSecureCluster(3, async ({ start, nodes, connect, peers }) => {
     const [first = [], ...later] = stages;
-    await Promise.all(Object.keys(peers).map((id) => start(id, { keys: first })));
-    // Clients get both keys before the first restart, and keep them.
-    const client = await connect({ timeoutMs: 60_000, key: (stages[1] ?? []).join(",") });
+    await Promise.all(Object.keys(peers).map((id) => start(id, { secret: first })));
+    // Clients get both secrets before the first restart, and keep them.
+    const client = await connect({ timeoutMs: 60_000, secret: (stages[1] ?? []).join(",") });
     await client.put("a", "1");
-    for (const keys of later) {
+    for (const secrets of later) {
       for (const id of Object.keys(peers)) {
         const others = [...nodes].filter(([other]) => other !== id);
         const write = Promise.all(
@@ -264,18 +273,22 @@ async function rotate(stages: readonly (readonly string[])[]): Promise<void> {
         );
         await nodes.get(id)?.close();
         await write;
-        await start(id, { keys });
+        await start(id, { secret: secrets });
         await Promise.all([...nodes.values()].map((node) => node.client.put("b", id, LONG)));
       }
     }
   });
 }
 
-test("the key of a cluster is replaced by two rolling restarts, and no call fails", () =>
-  rotate([[KEY], [createKey(), KEY]].flatMap((keys, i) => (i === 0 ? [keys] : [keys, keys.slice(0, 1)]))));
+test("the secret of a cluster is replaced by two rolling restarts, and no call fails", () =>
+  rotate(
+    [[SECRET], [createSecret(), SECRET]].flatMap((secrets, i) =>
+      i === 0 ? [secrets] : [secrets, secrets.slice(0, 1)],
+    ),
+  ));
 
-test.slow("a cluster gets its first key by two rolling restarts, and no call fails", () =>
-  rotate([["none"], [KEY, "none"], [KEY]]),
+test.slow("a cluster gets its first secret by two rolling restarts, and no call fails", () =>
+  rotate([["none"], [SECRET, "none"], [SECRET]]),
 );
 
 test.run();

@@ -1,4 +1,4 @@
-/** Processes with a key of their own that try to do more than it allows, with messages that no client of Conclave sends. */
+/** Processes with a secret of their own that try to do more than it allows, with messages that no client of Conclave sends. */
 
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
@@ -26,11 +26,11 @@ import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/no
 import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
-import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { codeOf } from "../../support/network.ts";
+import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("security: client keys");
+const test = suite("security: client secrets");
 
 const ASK = { timeoutMs: 60_000 };
 const RIGHTS = ["read", "write", "admin"] as const;
@@ -53,14 +53,14 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "take-repair-snapshot", agreedAt: 0 },
 ];
 
-test("a process with a client key can't act as a node, whatever it says in its hello", () =>
-  withKeyedCluster(2, async (cluster) => {
+test("a process with a client secret can't act as a node, whatever it says in its hello", () =>
+  withSecureCluster(2, async (cluster) => {
     const nodes = await Promise.all(["n1", "n2"].map((id) => cluster.start(id)));
     await nodes[0]?.client.put("a", "1");
     const url = cluster.peers["n2"] ?? "";
     for (const right of RIGHTS) {
       for (const hello of [{}, { name: "n2" }, { name: "n2", url }, { name: "n3", url: "ws://127.0.0.9:1" }]) {
-        const system = cluster.system(keyFor({ right }), hello);
+        const system = cluster.system(secretFor({ right }), hello);
         const node = cluster.ref(system, "n1");
         for (const message of MESSAGES_OF_NODES) {
           node.tell(message);
@@ -77,18 +77,18 @@ test("a process with a client key can't act as a node, whatever it says in its h
     assert.is((await nodes[0]?.client.cluster.members())?.length, 2);
   }));
 
-test("a node with the key of a client does not start, and says which key it needs", () =>
-  withKeyedCluster(1, async ({ start }) => {
-    const starting = start("n1", { keys: [keyFor({ right: "admin" })] });
+test("a node with the secret of a client does not start, and says which secret it needs", () =>
+  withSecureCluster(1, async ({ start }) => {
+    const starting = start("n1", { secret: [secretFor({ right: "admin" })] });
     assert.is(await codeOf(starting), "LISTEN_FAILED");
   }));
 
-test("a process with a client key can't register at a directory, or claim to be the leader", () =>
-  withKeyedCluster(1, async ({ system }) => {
+test("a process with a client secret can't register at a directory, or claim to be the leader", () =>
+  withSecureCluster(1, async ({ system }) => {
     const [port = 0] = await freePorts(1);
     const url = `ws://127.0.0.1:${port}`;
     const directory = await startDirectory({
-      environment: { ...realEnvironment, security: createSecurity({ keys: [KEY] }) },
+      environment: { ...realEnvironment, security: createSecurity({ secret: SECRET }) },
       ...{ cluster: "conclave", url, host: "127.0.0.1", port, members: [{ id: "n1", url: "ws://127.0.0.9:1" }] },
       ...{ allowedOrigins: [], limits: DEFAULT_LIMITS, onEvent: () => {} },
     });
@@ -102,7 +102,10 @@ test("a process with a client key can't register at a directory, or claim to be 
       { type: "resign", term: 1, id: "n1" },
     ];
     for (const right of RIGHTS) {
-      const ref = system(keyFor({ right }), { name: "n1", ...own }).ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol);
+      const ref = system(secretFor({ right }), { name: "n1", ...own }).ref(
+        `${url}/${DIRECTORY_ACTOR}`,
+        directoryProtocol,
+      );
       for (const message of messages) assert.is(await codeOf(ref.ask(message, ASK)), "FORBIDDEN", message.type);
       assert.equal(await ref.ask({ type: "list" }, ASK), { type: "members", members: [] });
       assert.equal(await ref.ask({ type: "subscribe" }, ASK), { type: "leader", view: { term: 0, leader: null } });
@@ -121,12 +124,12 @@ const outcomeOf = (answer: Promise<NodeAnswer>): Promise<string> =>
     (error) => error.code ?? `${error}`,
   );
 
-test("a process with a read key can't change anything with commands that it sends as queries", () =>
-  withKeyedCluster(1, async (cluster) => {
+test("a process with a read secret can't change anything with commands that it sends as queries", () =>
+  withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
     await client.put("a", "1");
     const lock = await client.lock("l");
-    const node = cluster.ref(cluster.system(keyFor({ right: "read" })), "n1");
+    const node = cluster.ref(cluster.system(secretFor({ right: "read" })), "n1");
     const batch = encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands: [PUT] });
     const release = target({ machine: "locks", name: "release", keys: [""] });
     const calls = [PUT, batch, release, target({ type: "bytes" }), target({ type: "changes" }), new Uint8Array(3)];
@@ -144,7 +147,7 @@ test("a process with a read key can't change anything with commands that it send
       { type: "take-snapshot" },
       { type: "read-snapshot", index: 1, offset: 0 },
       { type: "release-snapshot", index: 1 },
-      { type: "revoke-key", id: "x" },
+      { type: "revoke-secret", id: "x" },
     ];
     for (const message of forbidden) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
     assert.is((await client.get("a"))?.value, "1");
@@ -170,14 +173,14 @@ class Register implements StateMachine {
   }
 }
 
-const limited = (allow: Grant["allow"] = {}): string => keyFor({ right: "write", allow });
+const limited = (allow: Grant["allow"] = {}): string => secretFor({ right: "write", allow });
 
-test("a key that is limited to a prefix can't use a state machine of bytes, whatever keys it states", () =>
-  withKeyedCluster(1, async (cluster) => {
+test("a secret that is limited to a prefix can't use a state machine of bytes, whatever secrets it states", () =>
+  withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1", { machine: new Register() });
     await client.command(Uint8Array.of(7));
     const node = cluster.ref(cluster.system(limited({ keys: ["a/"], locks: [""] })), "n1");
-    for (const changes of [{ keys: ["a/"] }, { keys: [] }, { keys: ["a/"], machine: "locks" }]) {
+    for (const changes of [{ keys: ["a/"] }, { secrets: [] }, { keys: ["a/"], machine: "locks" }]) {
       const query = target({ type: "bytes", name: "", ...changes });
       const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
       const answer = await node.ask({ ...options, queries: encodeList([query]) }, ASK).catch(() => null);
@@ -195,8 +198,8 @@ test("the key-value store rejects a command whose rights were checked for anothe
   assert.not.equal([...store.snapshot()], empty);
 });
 
-test("a limited key can't request the changes of everything by a call without keys", () =>
-  withKeyedCluster(1, async (cluster) => {
+test("a limited secret can't request the changes of everything by a call without secrets", () =>
+  withSecureCluster(1, async (cluster) => {
     const notes = defineMachine({
       name: "notes",
       version: 1,
@@ -214,16 +217,16 @@ test("a limited key can't request the changes of everything by a call without ke
     assert.not(Buffer.from(result ?? []).includes("hidden"));
   }));
 
-test("an admin key that is limited to the key-value store can't read all machines by a backup", () =>
-  withKeyedCluster(1, async (cluster) => {
+test("an admin secret that is limited to the key-value store can't read all machines by a backup", () =>
+  withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
-    const node = cluster.ref(cluster.system(keyFor({ right: "admin", allow: { keys: [""] } })), "n1");
+    const node = cluster.ref(cluster.system(secretFor({ right: "admin", allow: { keys: [""] } })), "n1");
     const messages: NodeMessage[] = [{ type: "take-snapshot" }, { type: "read-snapshot", index: 1, offset: 0 }];
     for (const message of messages) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
   }));
 
-test("no machine can have the name that stands for the key-value store in the limits of keys", () => {
-  assert.throws(() => defineMachine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
+test("no machine can have the name that stands for the key-value store in the limits of secrets", () => {
+  assert.throws(() => defineMachine({ name: "secrets", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test.run();

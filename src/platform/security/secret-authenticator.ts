@@ -1,4 +1,4 @@
-/** Authentication with keys, on Node, Deno and Bun. Browsers have tokens instead (`token-authenticator.ts`). */
+/** Authentication with secrets, on Node, Deno and Bun. Browsers have tokens instead (`token-authenticator.ts`). */
 
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
@@ -6,21 +6,21 @@ import { ConclaveError, messageOf } from "../errors.ts";
 import { warnOnce } from "../runtime/warning.ts";
 import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
 import { checkGrant, findForgedSubject, identityOf, parseGrant } from "./grant.ts";
-import { isAccessKey, type Key, MAX_GRANTS, parseKey, secretOf } from "./key.ts";
 import type { Grant, Identity } from "./rights.ts";
+import { deriveBytes, isAccessSecret, MAX_GRANTS, parseSecret, type Secret } from "./secret.ts";
 import { REVOKED } from "./security.ts";
 
-export interface KeyAuthenticatorOptions {
+export interface SecretAuthenticatorOptions {
   /** The newest first: those after it are accepted while they are being replaced. */
-  readonly keys: readonly Key[];
-  /** Also connects to processes without a key. For the time in which a cluster gets its first key. */
-  readonly allowsNoKey?: boolean;
+  readonly secrets: readonly Secret[];
+  /** Also connects to processes without a secret. For the time in which a cluster gets its first secret. */
+  readonly allowsNoSecret?: boolean;
   /** The time of day. Default: that of the system. */
   readonly timeMs?: (() => number) | undefined;
   /** Checks a token that was not created by this cluster. Returns null if it is not valid. */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
-  /** The ids of derived keys that are no longer accepted. It may change. */
-  readonly revokedKeys?: ReadonlySet<string> | undefined;
+  /** The ids of derived secrets that are no longer accepted. It may change. */
+  readonly revokedSecrets?: ReadonlySet<string> | undefined;
 }
 
 /** All signatures have the same length. */
@@ -28,13 +28,13 @@ const SIGNATURE = { dsaEncoding: "ieee-p1363" } as const;
 
 const offerSchema = v.object({
   nonce: v.string(),
-  /** The ids of the cluster keys that the dialer accepts. */
-  keys: v.array(v.string()),
+  /** The ids of the cluster secrets that the dialer accepts. */
+  secrets: v.array(v.string()),
 });
 const answerSchema = v.object({ statement: v.string(), signature: v.string() });
 const statementSchema = v.object({
-  /** The cluster key with which the acceptor signs; null if the two sides have none in common. */
-  key: v.nullable(v.string()),
+  /** The cluster secret with which the acceptor signs; null if the two sides have none in common. */
+  secret: v.nullable(v.string()),
   nonce: v.string(),
   /** The certificate that the acceptor uses; null if another program encrypts its connections. */
   certificate: v.nullable(v.string()),
@@ -44,26 +44,26 @@ const proofSchema = v.union([
   v.object({ token: v.string() }),
 ]);
 
-export class KeyAuthenticator implements Authenticator, Verifier {
-  readonly #options: KeyAuthenticatorOptions;
+export class SecretAuthenticator implements Authenticator, Verifier {
+  readonly #options: SecretAuthenticatorOptions;
 
-  constructor(options: KeyAuthenticatorOptions) {
+  constructor(options: SecretAuthenticatorOptions) {
     this.#options = options;
   }
 
   offer(): Uint8Array {
-    const { keys } = this.#options;
-    return encode({ nonce: createNonce(), keys: keys.map(({ authority }) => authority.id) });
+    const { secrets } = this.#options;
+    return encode({ nonce: createNonce(), secrets: secrets.map(({ authority }) => authority.id) });
   }
 
   answer(offer: Uint8Array, exchange: Exchange): Uint8Array {
-    const { keys } = this.#options;
-    const offered = decode(offerSchema, offer)?.keys ?? [];
-    const authority = keys.map((key) => key.authority).find(({ id }) => offered.includes(id));
+    const { secrets } = this.#options;
+    const offered = decode(offerSchema, offer)?.secrets ?? [];
+    const authority = secrets.map((secret) => secret.authority).find(({ id }) => offered.includes(id));
     const privateKey = authority?.privateKey ?? null;
     const { certificate } = exchange;
-    const key = privateKey === null ? null : authority?.id;
-    const statement = JSON.stringify({ key, nonce: createNonce(), certificate });
+    const secret = privateKey === null ? null : authority?.id;
+    const statement = JSON.stringify({ secret, nonce: createNonce(), certificate });
     if (privateKey === null) return encode({ statement, signature: "" });
     const signature = sign("sha256", digestOf("acceptor", exchange, statement), { key: privateKey, ...SIGNATURE });
     return encode({ statement, signature: signature.toString("base64url") });
@@ -72,38 +72,38 @@ export class KeyAuthenticator implements Authenticator, Verifier {
   async prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array> {
     const signed = decode(answerSchema, answer);
     if (signed === null) {
-      if (this.#options.allowsNoKey) return new Uint8Array(0);
-      throw new ConclaveError("WRONG_KEY", "it has no key. Start it with the key of the cluster");
+      if (this.#options.allowsNoSecret) return new Uint8Array(0);
+      throw new ConclaveError("WRONG_SECRET", "it has no secret. Start it with the secret of the cluster");
     }
     const statement = decode(statementSchema, Buffer.from(signed.statement));
-    if (statement === null) throw new ConclaveError("WRONG_KEY", "its answer is not valid");
-    const { key: id, certificate } = statement;
-    const key = this.#options.keys.find(({ authority }) => authority.id === id);
-    if (key === undefined) throw new ConclaveError("WRONG_KEY", "it has the key of another cluster");
+    if (statement === null) throw new ConclaveError("WRONG_SECRET", "its answer is not valid");
+    const { secret: id, certificate } = statement;
+    const secret = this.#options.secrets.find(({ authority }) => authority.id === id);
+    if (secret === undefined) throw new ConclaveError("WRONG_SECRET", "it has the secret of another cluster");
     const signature = Buffer.from(signed.signature, "base64url");
     const digest = digestOf("acceptor", exchange, signed.statement);
-    if (!verify("sha256", digest, { key: key.authority.publicKey, ...SIGNATURE }, signature)) {
-      throw new ConclaveError("WRONG_KEY", "it can't prove that it is a node of the cluster");
+    if (!verify("sha256", digest, { key: secret.authority.publicKey, ...SIGNATURE }, signature)) {
+      throw new ConclaveError("WRONG_SECRET", "it can't prove that it is a node of the cluster");
     }
     if (certificate !== null && certificate !== exchange.certificate) {
-      throw new ConclaveError("WRONG_KEY", "another program decrypts the connection on the way to the node");
+      throw new ConclaveError("WRONG_SECRET", "another program decrypts the connection on the way to the node");
     }
-    return encode({ grants: key.grants, mac: macOf(key.secret, exchange, answer).toString("base64url") });
+    return encode({ grants: secret.grants, mac: macOf(secret.bytes, exchange, answer).toString("base64url") });
   }
 
   async identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity> {
     const { timeMs = Date.now } = this.#options;
-    if (proof.byteLength === 0) throw new ConclaveError("KEY_REQUIRED", "this cluster requires a key");
+    if (proof.byteLength === 0) throw new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");
     const proven = decode(proofSchema, proof);
-    if (proven === null) throw new ConclaveError("WRONG_KEY", "the proof of the key is not valid");
+    if (proven === null) throw new ConclaveError("WRONG_SECRET", "the proof of the secret is not valid");
     const grants =
       "token" in proven ? await this.#grantsOfToken(proven.token) : this.#provenGrants(proven, answer, exchange);
     for (const { id, expiresAt = Number.POSITIVE_INFINITY } of grants) {
-      if (expiresAt <= timeMs()) throw new ConclaveError("KEY_EXPIRED", "the key has expired");
-      if (id !== undefined && this.#options.revokedKeys?.has(id)) throw new ConclaveError("KEY_EXPIRED", REVOKED);
+      if (expiresAt <= timeMs()) throw new ConclaveError("SECRET_EXPIRED", "the secret has expired");
+      if (id !== undefined && this.#options.revokedSecrets?.has(id)) throw new ConclaveError("SECRET_EXPIRED", REVOKED);
     }
     const forged = findForgedSubject(grants);
-    if (forged !== null) throw new ConclaveError("WRONG_KEY", forged);
+    if (forged !== null) throw new ConclaveError("WRONG_SECRET", forged);
     return identityOf(grants);
   }
 
@@ -112,26 +112,26 @@ export class KeyAuthenticator implements Authenticator, Verifier {
     answer: Uint8Array,
     exchange: Exchange,
   ): readonly Grant[] {
-    const isProven = this.#options.keys.some(({ secret, parent }) =>
-      isSame(mac, macOf(grants.length === 0 ? secret : secretOf(parent, grants), exchange, answer)),
+    const isProven = this.#options.secrets.some(({ bytes, parent }) =>
+      isSame(mac, macOf(grants.length === 0 ? bytes : deriveBytes(parent, grants), exchange, answer)),
     );
-    if (!isProven) throw new ConclaveError("WRONG_KEY", "the key belongs to another cluster");
+    if (!isProven) throw new ConclaveError("WRONG_SECRET", "the secret belongs to another cluster");
     return grants.map(parseGrant);
   }
 
   async #grantsOfToken(token: string): Promise<readonly Grant[]> {
-    const { keys } = this.#options;
-    if (isAccessKey(token)) {
-      const key = tryParseKey(token);
-      const isOwn = keys.some(
-        ({ parent }) => key !== null && timingSafeEqual(key.secret, secretOf(parent, key.grants)),
+    const { secrets } = this.#options;
+    if (isAccessSecret(token)) {
+      const secret = tryParseSecret(token);
+      const isOwn = secrets.some(
+        ({ parent }) => secret !== null && timingSafeEqual(secret.bytes, deriveBytes(parent, secret.grants)),
       );
-      if (key !== null && isOwn) return key.grants.map(parseGrant);
+      if (secret !== null && isOwn) return secret.grants.map(parseGrant);
     } else {
       const grant = await this.#authenticate(token);
       if (grant !== null) return [grant];
     }
-    throw new ConclaveError("WRONG_KEY", "the token is not valid");
+    throw new ConclaveError("WRONG_SECRET", "the token is not valid");
   }
 
   /** The sender of the token does not get the text of an error of the program. */
@@ -147,9 +147,9 @@ export class KeyAuthenticator implements Authenticator, Verifier {
 }
 
 /** Returns null if the token is incomplete. */
-function tryParseKey(token: string): Key | null {
+function tryParseSecret(token: string): Secret | null {
   try {
-    return parseKey(token);
+    return parseSecret(token);
   } catch {
     return null;
   }
@@ -165,8 +165,8 @@ function digestOf(purpose: string, { dialerHello, acceptorHello }: Exchange, las
   return hash.digest();
 }
 
-const macOf = (secret: Uint8Array, exchange: Exchange, answer: Uint8Array): Buffer =>
-  createHmac("sha256", secret)
+const macOf = (bytes: Uint8Array, exchange: Exchange, answer: Uint8Array): Buffer =>
+  createHmac("sha256", bytes)
     .update(digestOf("dialer", exchange, answer))
     .digest();
 

@@ -1,0 +1,161 @@
+/**
+ * Secrets. The cluster's secret is 32 random bytes, which only nodes and directories have. Weaker secrets are derived from
+ * it, and from each other: each adds a grant that limits the one before. Nodes compute the bytes of a derived secret from its
+ * grants, so they store nothing.
+ *
+ *     bytes of the cluster   --HKDF-->  authority, a key pair: signs the handshakes and certificates of nodes
+ *                            --HKDF-->  proof of nodes
+ *                            --HKDF-->  s0,  s1 = HMAC(s0, first grant),  s2 = HMAC(s1, second grant), …
+ */
+
+import { createHash, createHmac, createPublicKey, hkdfSync, type KeyObject, randomBytes } from "node:crypto";
+import { ConclaveError, invalidArgument } from "../errors.ts";
+import { checkNoOptions } from "../options.ts";
+import { MAX_SECRET_LENGTH } from "./authenticator.ts";
+import { derivePrivateKey } from "./certificate.ts";
+import { findForgedSubject, parseGrant } from "./grant.ts";
+import type { Grant } from "./rights.ts";
+
+const SECRET_BYTES = 32;
+const CLUSTER_PREFIX = "conclave-secret-";
+const ACCESS_PREFIX = "conclave-access-";
+/** An invitation is the secret of a cluster with addresses, see `platform/config/invitation.ts`. */
+export const INVITATION_PREFIX = "conclave-invitation-";
+
+/** How often secrets can be derived from each other. */
+export const MAX_GRANTS = 8;
+
+/** The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not pose as one. */
+export interface Authority {
+  /** Identifies the secret of the cluster. Not a bytes. */
+  readonly id: string;
+  readonly publicKey: KeyObject;
+  readonly privateKey: KeyObject | null;
+}
+
+export interface Secret {
+  readonly authority: Authority;
+  /** The texts of its grants, in the order in which they were added. None for the secret of the cluster. */
+  readonly grants: readonly string[];
+  /** Proves that this process has the secret. */
+  readonly bytes: Uint8Array;
+  /** The bytes from which weaker secrets are derived. */
+  readonly parent: Uint8Array;
+}
+
+/**
+ * Returns a new secret for a cluster.
+ *
+ * @example
+ * ```ts
+ * import { createSecret } from "conclave";
+ *
+ * const secret = createSecret();
+ * console.log(secret.startsWith("conclave-")); // true
+ * ```
+ */
+export function createSecret(...rest: []): string {
+  checkNoOptions("createSecret", rest);
+  return CLUSTER_PREFIX + randomBytes(SECRET_BYTES).toString("base64url");
+}
+
+/** Whether a text is meant to be a secret of Conclave, and not a token of another issuer. It may be malformed. */
+export const hasSecretPrefix = (text: string): boolean =>
+  [CLUSTER_PREFIX, ACCESS_PREFIX, INVITATION_PREFIX].some((prefix) => text.includes(prefix));
+
+/** Whether this is a derived secret of some cluster, and not a token of another issuer. */
+export const isAccessSecret = (text: string): boolean => text.startsWith(ACCESS_PREFIX);
+
+/**
+ * @param source the option or variable that has the text, for errors
+ * @throws ConclaveError `SECRET_INVALID`, without the text of the secret
+ */
+export function parseSecret(text: string, source = "This"): Secret {
+  const secret = readSecret(text.trim());
+  if (typeof secret !== "string") return secret;
+  // It has no cause, because errors of `JSON.parse` quote the text.
+  throw new ConclaveError(
+    "SECRET_INVALID",
+    `${source} is not a valid secret. ${secret} "npx conclave secret" creates one.`,
+  );
+}
+
+/** Returns the secret, or why the text is none. */
+function readSecret(text: string): Secret | string {
+  if (text.startsWith(CLUSTER_PREFIX)) return parseClusterSecret(text.slice(CLUSTER_PREFIX.length));
+  if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text.slice(ACCESS_PREFIX.length));
+  if (text.startsWith(INVITATION_PREFIX)) return parseInvitation(text.slice(INVITATION_PREFIX.length));
+  if (/^["'`]/.test(text)) return "It is in quotes: remove them.";
+  return text === "" ? "It has a comma too many." : `A secret begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`;
+}
+
+function parseInvitation(text: string): Secret | string {
+  try {
+    return parseSecret(String(JSON.parse(Buffer.from(text, "base64url").toString()).secret));
+  } catch {
+    return "It is an invitation that is incomplete, or was changed.";
+  }
+}
+
+function parseClusterSecret(text: string): Secret | string {
+  const bytes = Buffer.from(text, "base64url");
+  if (bytes.byteLength !== SECRET_BYTES || bytes.toString("base64url") !== text) {
+    return "It is incomplete, or has additional characters.";
+  }
+  const privateKey = derivePrivateKey(derive(bytes, "authority", 48));
+  const authority = { ...authorityOf(createPublicKey(privateKey)), privateKey };
+  return { authority, grants: [], bytes: derive(bytes, "node"), parent: derive(bytes, "access") };
+}
+
+/** An access secret as text: its grants, its bytes, and the public half of the authority. */
+interface AccessSecretText {
+  readonly authority: string;
+  readonly grants: readonly string[];
+  readonly bytes: string;
+}
+
+function parseAccessSecret(text: string): Secret | string {
+  try {
+    const json: AccessSecretText = JSON.parse(Buffer.from(text, "base64url").toString());
+    const publicKey = createPublicKey({ key: Buffer.from(json.authority, "base64url"), format: "der", type: "spki" });
+    const bytes = Buffer.from(json.bytes, "base64url");
+    json.grants.forEach(parseGrant);
+    if (json.grants.length === 0 || json.grants.length > MAX_GRANTS || bytes.byteLength !== SECRET_BYTES)
+      throw new RangeError("incomplete");
+    return { authority: authorityOf(publicKey), grants: json.grants, bytes, parent: bytes };
+  } catch {
+    return "It is incomplete, or was changed.";
+  }
+}
+
+/** Returns a secret that can do what the given one can, within the limits of the grant. */
+export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant): string {
+  if (grants.length === MAX_GRANTS) {
+    throw invalidArgument(`This secret was derived ${MAX_GRANTS} times, which is the maximum.`);
+  }
+  const id = grant.id ?? randomBytes(6).toString("base64url");
+  const text = JSON.stringify({ ...parseGrant(JSON.stringify(grant)), id });
+  const forged = findForgedSubject([...grants, text].map(parseGrant));
+  if (forged !== null) throw invalidArgument(`subject: ${forged}.`);
+  const json: AccessSecretText = {
+    authority: authority.publicKey.export({ format: "der", type: "spki" }).toString("base64url"),
+    grants: [...grants, text],
+    bytes: deriveBytes(parent, [text]).toString("base64url"),
+  };
+  const secret = ACCESS_PREFIX + Buffer.from(JSON.stringify(json)).toString("base64url");
+  if (secret.length <= MAX_SECRET_LENGTH) return secret;
+  const problem = `The secret would have ${secret.length} characters, of at most ${MAX_SECRET_LENGTH}`;
+  throw invalidArgument(`${problem}. Allow a common prefix instead of many names.`);
+}
+
+/** Returns the bytes of the secret that is derived with these grants. */
+export const deriveBytes = (parent: Uint8Array, grants: readonly string[]): Buffer =>
+  grants.reduce((bytes, grant) => createHmac("sha256", bytes).update(grant).digest(), Buffer.from(parent));
+
+function authorityOf(publicKey: KeyObject): Authority {
+  const hash = createHash("sha256").update(publicKey.export({ format: "der", type: "spki" }));
+  return { id: hash.digest("base64url").slice(0, 12), publicKey, privateKey: null };
+}
+
+const derive = (bytes: Uint8Array, purpose: string, length = SECRET_BYTES): Buffer =>
+  Buffer.from(hkdfSync("sha256", bytes, "conclave", purpose, length));

@@ -1,0 +1,32 @@
+/** The secrets of simulated clusters. There is no TLS: the network is simulated, too. */
+
+import { deriveSecret, parseSecret } from "../../../platform/security/secret.ts";
+import { SecretAuthenticator } from "../../../platform/security/secret-authenticator.ts";
+import type { Security } from "../../../platform/security/security.ts";
+
+/** Every run has the same secret, because a run must be repeatable. */
+const SECRET = parseSecret("conclave-secret-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
+
+/** Each process has its own list of revoked secrets. */
+export function createNodeSecurity(): Security {
+  const revokedSecrets = new Set<string>();
+  const authenticator = new SecretAuthenticator({ secrets: [SECRET], revokedSecrets });
+  return {
+    authenticator,
+    verifier: authenticator,
+    revokedSecrets,
+    deriveSecret: (grant) => deriveSecret(SECRET, grant),
+  };
+}
+
+export function createClientSecurity(text: string): Security {
+  const secret = parseSecret(text);
+  return {
+    authenticator: new SecretAuthenticator({ secrets: [secret] }),
+    deriveSecret: (grant) => deriveSecret(secret, grant),
+  };
+}
+
+export const CLIENT_SECURITY: Security = createClientSecurity(
+  deriveSecret(SECRET, { right: "admin", id: "clients", allow: "all" }),
+);
