@@ -65,18 +65,26 @@ export function createProject(name: string): string {
   return project;
 }
 
-const NPM_OPTIONS = ["--no-audit", "--no-fund", "--no-package-lock", "--prefer-offline", "--loglevel=error"];
+export const NPM_OPTIONS = ["--no-audit", "--no-fund", "--no-package-lock", "--prefer-offline", "--loglevel=error"];
 
 export const npmInstall = (project: string, packages: readonly string[]): Promise<string> =>
   run("npm", ["install", ...NPM_OPTIONS, ...packages], project);
 
-/** Copies the sources, so that the build does not disturb other tests. @returns the folder of the copy */
-function copyProject(): string {
-  const copy = path.join(rootFolder(), "copy");
+const SOURCES = ["scripts", "src", "package.json", "package-lock.json", "jsr.json", "tsconfig.json", ".gitignore"];
+
+/** Copies all that the package is made from. @returns the folder of the copy */
+export function copySources(folderName: string): string {
+  const copy = path.join(rootFolder(), folderName);
   mkdirSync(copy);
-  for (const name of ["LICENSE", "README.md", "jsr.json", "package.json", "scripts", "src", "tsconfig.json"]) {
+  for (const name of [...SOURCES, "LICENSE", "README.md"]) {
     cpSync(path.join(PROJECT, name), path.join(copy, name), { recursive: true });
   }
+  return copy;
+}
+
+/** Copies the project, so that the build does not disturb other tests. @returns the folder of the copy */
+function copyProject(): string {
+  const copy = copySources("copy");
   symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"));
   return copy;
 }
