@@ -138,16 +138,13 @@ if (SKIP_REASON !== null) {
   slow("programs for servers and for web pages pass the type checker with the types of the package", async () => {
     const { project } = await installed;
     await typeCheck(project, "server", TYPED_SERVER, { lib: ["es2023"], types: ["node"] });
+    const bundler = { module: "esnext", moduleResolution: "bundler" };
+    await typeCheck(project, "bundled-server", TYPED_SERVER, { lib: ["es2023"], types: ["node"], ...bundler });
     await typeCheck(project, "page", TYPED_PAGE, {
       lib: ["es2023", "dom", "dom.iterable", "dom.asynciterable"],
       types: [],
     });
-    await typeCheck(project, "bundled", TYPED_PAGE, {
-      lib: ["es2023", "dom"],
-      types: [],
-      module: "esnext",
-      moduleResolution: "bundler",
-    });
+    await typeCheck(project, "bundled", TYPED_PAGE, { lib: ["es2023", "dom"], types: [], ...bundler });
   });
 
   slow(

@@ -3,10 +3,13 @@
 import type sortedBTree from "sorted-btree";
 import { EmptyBTree } from "sorted-btree";
 
-export type Tree<Key, Value> = sortedBTree.default<Key, Value>;
+export type Tree<Key, Value> = InstanceType<typeof BTree<Key, Value>>;
+
+/** The type of a default export depends on `moduleResolution` in the project that reads these declarations. */
+type DefaultOf<Module> = Module extends { readonly default: infer Class } ? Class : Module;
 
 /** The default export of the package differs between runtimes. The class of its empty tree does not. */
-const BTree = EmptyBTree.constructor as typeof sortedBTree.default;
+const BTree = EmptyBTree.constructor as DefaultOf<typeof sortedBTree>;
 
 /** The package's own function first tests for other types, which takes longer than the comparison. */
 const compareKeys = <Key>(a: Key, b: Key): number => (a < b ? -1 : a === b ? 0 : 1);
