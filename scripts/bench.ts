@@ -1,2 +1,2 @@
-// Plain JavaScript, so that every Node can read it. run.mjs finds a Node that runs TypeScript.
-void import("./run.mjs");
+// Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
+require("./run.ts");

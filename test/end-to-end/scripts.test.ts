@@ -86,7 +86,7 @@ if (isNode) {
 
   test("on a Node that cannot run TypeScript, a script names the remedy", () => {
     const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
-    for (const file of ["client.ts", "run.mjs", "package.json"]) {
+    for (const file of ["client.ts", "run.ts", "package.json"]) {
       writeFileSync(path.join(folder, file), readFileSync(path.join(PROJECT, "scripts", file)));
     }
     const old = ["--no-experimental-strip-types", path.join(folder, "client.ts")];

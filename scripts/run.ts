@@ -1,14 +1,8 @@
-// @ts-check
 /**
  * Runs the program of a script in this folder. Node 22.18 and later, Deno and Bun run TypeScript; an older Node starts the
- * newer one that `npm ci` has installed in node_modules.
+ * newer one that `npm ci` has installed in node_modules. It reads this file as CommonJS, so the file can't have types,
+ * or statements that import.
  */
-
-import { spawn } from "node:child_process";
-import { existsSync } from "node:fs";
-import * as module from "node:module";
-import * as os from "node:os";
-import * as path from "node:path";
 
 /** The scripts that are commands of the command line under names of their own. */
 const COMMANDS = new Map([
@@ -20,22 +14,31 @@ const COMMANDS = new Map([
 ]);
 
 const [, script = "", ...args] = process.argv;
-const nodeModules = path.join(path.dirname(script), "..", "node_modules");
+const nodeModules = `${__dirname}/../node_modules`;
 const isWindows = process.platform === "win32";
 
 async function run() {
-  const name = path.basename(script, ".ts");
+  const { basename } = await import("node:path");
+  const { enableCompileCache, flushCompileCache } = await import("node:module");
+  // Compiling takes most of a script's start.
+  enableCompileCache?.(`${nodeModules}/.cache/conclave`);
+  const name = basename(script, ".ts");
   const command = COMMANDS.get(name);
-  if (name === "simulate") await import("./simulate.mts");
+  if (name === "simulate") await import("../test/tools/simulation/command.ts");
   else if (name === "bench") await import("./bench/command.ts");
   else if (command === undefined) await import("../src/tools/cli/main.ts");
   else {
     const { run } = await import("../src/tools/cli/command-line.ts");
     await run(command, args, `node scripts/${name}.ts`);
   }
+  flushCompileCache?.();
 }
 
-function runOnNewerNode() {
+async function runOnNewerNode() {
+  const { spawn } = await import("node:child_process");
+  const { existsSync } = await import("node:fs");
+  const os = await import("node:os");
+  const path = await import("node:path");
   // On Windows, `node_modules/.bin` has only scripts for shells.
   const node = path.join(nodeModules, "node", "bin", isWindows ? "node.exe" : "node");
   if (!existsSync(node)) {
@@ -49,7 +52,8 @@ function runOnNewerNode() {
   // Ctrl-C and the other events of a console on Windows reach the child as well, which decides when to end.
   for (const signal of isWindows ? ["SIGINT", "SIGBREAK", "SIGHUP"] : ["SIGINT"]) process.on(signal, () => {});
   if (!isWindows) {
-    for (const signal of /** @type {const} */ (["SIGTERM", "SIGHUP"])) process.on(signal, () => child.kill(signal));
+    process.on("SIGTERM", () => child.kill("SIGTERM"));
+    process.on("SIGHUP", () => child.kill("SIGHUP"));
   }
   child.once("error", (error) => {
     console.error(`Cannot run ${node}: ${error.message}`);
@@ -60,9 +64,4 @@ function runOnNewerNode() {
   });
 }
 
-if ("Deno" in globalThis || "Bun" in globalThis || process.features.typescript) {
-  // Compiling takes most of a script's start.
-  module.enableCompileCache?.(path.join(nodeModules, ".cache", "conclave"));
-  await run();
-  module.flushCompileCache?.();
-} else runOnNewerNode();
+void ("Deno" in globalThis || "Bun" in globalThis || process.features.typescript ? run() : runOnNewerNode());
