@@ -44,7 +44,7 @@ test.skipIf(NO_GIT).slow("Node 20 installs the package from a git URL, with its 
   await onNode20(project, "npm", "install", ...NPM_OPTIONS, `git+${pathToFileURL(repository)}`);
   writeFiles(project, { "main.js": PROGRAM });
   assert.is(await onNode20(project, "node", "main.js"), "hello\n");
-  assert.match(await onNode20(project, "npx", "--no-install", "conclave", "key", "--help"), "conclave key");
+  assert.match(await onNode20(project, "npx", "--no-install", "conclave", "secret", "--help"), "conclave secret");
   const types = ["--types", "node", "--typeRoots", path.join(PROJECT, "node_modules", "@types")];
   await run(binOf(PROJECT, "tsc"), ["--checkJs", "--noEmit", "--strict", ...types, "main.js"], project);
 
