@@ -145,10 +145,14 @@ function typeOf(value: unknown): string {
   return value instanceof Promise ? "Promise" : "object";
 }
 
-/** Returns a sentence with the name that was probably meant, or with all names. */
-export function suggestName(word: string, names: readonly string[]): string {
+/** Returns a sentence with the name that was probably meant. If none is similar, returns the advice. */
+export function suggestName(
+  word: string,
+  names: readonly string[],
+  advice = `The known names are ${names.join(", ")}.`,
+): string {
   const nearest = nearestName(word, names);
-  return nearest === null ? `The known names are ${names.join(", ")}.` : `Did you mean "${nearest}"?`;
+  return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
 
 /** Returns the name that was probably meant, or null if none is similar. A beginning is enough, and case is ignored. */
@@ -161,16 +165,19 @@ export function nearestName(word: string, names: readonly string[]): string | nu
   return nearest !== undefined && nearest.distance < word.length / 2 ? nearest.name : null;
 }
 
-/** The number of characters to insert, delete or replace (Levenshtein distance). */
+/** The number of characters to insert, delete, replace, or swap with their neighbour (Damerau-Levenshtein distance). */
 function editDistance(a: string, b: string): number {
+  let earlier: number[] = [];
   let row = Array.from({ length: b.length + 1 }, (_, i) => i);
   for (const [i, character] of [...a].entries()) {
     const next = [i + 1];
     for (let j = 1; j <= b.length; j++) {
       const replace = (row[j - 1] ?? 0) + (character === b[j - 1] ? 0 : 1);
-      next.push(Math.min(replace, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
+      const isSwap = i > 0 && character === b[j - 2] && a[i - 1] === b[j - 1];
+      const swap = isSwap ? (earlier[j - 2] ?? 0) + 1 : replace;
+      next.push(Math.min(replace, swap, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
     }
-    row = next;
+    [earlier, row] = [row, next];
   }
   return row.at(-1) ?? 0;
 }

@@ -148,7 +148,7 @@ function processCommands(supervisor: Supervisor): ConsoleCommand[] {
       'kill a process as a crash would; NODE can also be "leader" or "directory"',
       (name) => `killed ${name}; "restart ${name}" starts it again`,
     ),
-    processCommand("restart", "start a killed process again", (name) => `restarted ${name}`),
+    { ...processCommand("restart", "start a killed process again", (name) => `restarted ${name}`), aliases: ["start"] },
     processCommand(
       "pause",
       "stop a process for a while, as an overloaded computer would",

@@ -2,7 +2,7 @@
 
 import { translateRejections } from "../../../features/shared/rejections.ts";
 import { invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { nearestName } from "../../../platform/options.ts";
+import { suggestName } from "../../../platform/options.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
 import { type ConsoleCommand, type ConsoleContext, findCommand, parseArguments } from "./command.ts";
@@ -48,13 +48,13 @@ export async function runCommand(
   const command = findCommand(commands, name);
   if (command !== undefined) return translateRejections(command.run(parseArguments(command, args), context));
   if (name === "restore") throw invalidArgument(HOW_TO_RESTORE);
-  const nearest = nearestName(
+  const names = [...commands.map((known) => known.name), ...commands.flatMap((known) => known.aliases ?? [])];
+  const hint = suggestName(
     name,
-    commands.map((known) => known.name),
+    [...names, "help", "quit"].filter((known) => known !== name),
+    'Type "help" for a list.',
   );
-  throw invalidArgument(
-    `Unknown command "${name}". ${nearest === null ? 'Type "help" for a list.' : `Did you mean "${nearest}"?`}`,
-  );
+  throw invalidArgument(`Unknown command "${name}". ${hint}`);
 }
 
 const HELP_COLUMN = 28;

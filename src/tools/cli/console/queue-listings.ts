@@ -5,6 +5,7 @@ import type { JobCounts, QueueStatus } from "../../../features/queue/queries.ts"
 import type { JobInfo } from "../../../features/queue/reader.ts";
 import type { JobState } from "../../../features/queue/records.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
+import { suggestName } from "../../../platform/options.ts";
 import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
@@ -142,7 +143,8 @@ function jobTable(queue: string, state: JobState, jobs: readonly JobInfo<unknown
 function parseState(text: string): JobState {
   const state = STATES.find((one) => one === text);
   if (state !== undefined) return state;
-  throw invalidArgument(`STATE has to be one of ${STATES.join(", ")}, not "${text}". To find a job, use --find.`);
+  const hint = suggestName(text, STATES, "To find a job, use --find.");
+  throw invalidArgument(`STATE has to be one of ${STATES.join(", ")}, not "${text}". ${hint}`);
 }
 
 const list = listingCommand({

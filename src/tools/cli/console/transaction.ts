@@ -2,6 +2,7 @@
 
 import type { Comparison, OperationResult, TransactionOperation } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
+import { suggestName } from "../../../platform/options.ts";
 import { type ConsoleCommand, parseInteger } from "./command.ts";
 import { colours, jsonEntry, onOneLine, revisionText, valueText } from "./text.ts";
 
@@ -78,7 +79,7 @@ function takeOperations(words: string[]): TransactionOperation[] {
 
 /** Counts words rather than searching for separators: a value may be ";" or "else". */
 function takeOperation(words: string[]): TransactionOperation {
-  const [name, key, value] = words;
+  const [name = "", key, value] = words;
   const remove = (count: number): void => void words.splice(0, count);
   if (key === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
   if (name === "get" || name === "del") {
@@ -90,9 +91,11 @@ function takeOperation(words: string[]): TransactionOperation {
     remove(hasNumber ? 3 : 2);
     return { increment: key, by: hasNumber ? parseInteger(value, "BY") : 1 };
   }
-  if (value === undefined || (name !== "put" && name !== "append")) {
-    throw invalidArgument(`An operation is ${OPERATIONS}.`);
+  if (name !== "put" && name !== "append") {
+    const hint = suggestName(name, ["get", "put", "del", "incr", "append"], `An operation is ${OPERATIONS}.`);
+    throw invalidArgument(`Unknown operation "${name}". ${hint}`);
   }
+  if (value === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
   remove(3);
   return name === "put" ? { put: key, value } : { append: key, value };
 }
