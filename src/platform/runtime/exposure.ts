@@ -57,7 +57,8 @@ export function findExposure(host: string, hasTls: boolean, security: Security |
 }
 
 const SET_SECRET =
-  'Set CONCLAVE_SECRET on every node to the output of "npx conclave secret", or allow this with `insecure`.';
+  'Set CONCLAVE_SECRET on every node to the output of "npx --no-install conclave secret", ' +
+  "or allow this with `insecure`.";
 const REMOVE_NONE = 'Remove "none" from the secrets, or allow this with `insecure`.';
 
 const PLAIN_SERVER =

@@ -261,8 +261,8 @@ const NEEDS_OWN_PORT =
   "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
 
 const NEEDS_TLS =
-  'This node has an address with wss://, and no secret for TLS. Set CONCLAVE_SECRET to the output of "npx conclave secret", or pass ' +
-  "the HTTPS server of your program to `join` as `server`.";
+  "This node has an address with wss://, and no secret for TLS. Set CONCLAVE_SECRET to the output of " +
+  '"npx --no-install conclave secret", or pass the HTTPS server of your program to `join` as `server`.';
 
 const SERVER_IS_SHARED =
   "All workers of a cluster (node:cluster, pm2 in cluster mode) share the port of this server, so connections to this " +

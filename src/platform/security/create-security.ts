@@ -18,7 +18,7 @@ import type { Security } from "./security.ts";
 /** How a process proves who it is, and whom it accepts. An option that can't take effect is an error. */
 export interface SecurityOptions {
   /**
-   * The secret of the cluster, from `npx conclave secret`: it encrypts and authenticates all links. To replace it, restart every node
+   * The secret of the cluster, from `conclave secret`: it encrypts and authenticates all links. To replace it, restart every node
    * with `[old, new]`, then with `[new, old]`, and then with `[new]`. "none" stands for no secret, to add the first one, or to remove
    * the last.
    *
@@ -74,7 +74,7 @@ export function createSecurity(options: SecurityOptions, read = readSecretFile):
       const problem = `Without a secret, \`${authenticate === undefined ? "proxies" : "authenticate"}\` has no effect.`;
       throw new ConclaveError(
         "SECRET_REQUIRED",
-        `${problem} Set CONCLAVE_SECRET to the output of "npx conclave secret".`,
+        `${problem} Set CONCLAVE_SECRET to the output of "npx --no-install conclave secret".`,
       );
     }
     if (tls === undefined && !isInsecure) return undefined;

@@ -16,7 +16,7 @@ export const NO_SECRET = "none";
  */
 export function splitSecrets(text: string, source: string): string[] {
   if (text.trim() === "") {
-    const remedy = 'Set it to a secret from "npx conclave secret", or leave it out.';
+    const remedy = 'Set it to a secret from "npx --no-install conclave secret", or leave it out.';
     throw new ConclaveError("SECRET_INVALID", `${source} is empty. ${remedy}`);
   }
   const secrets = text.trim().split(/\s*,\s*|\s+/);

@@ -76,7 +76,7 @@ export function parseSecret(text: string, source = "This"): Secret {
   // It has no cause, because errors of `JSON.parse` quote the text.
   throw new ConclaveError(
     "SECRET_INVALID",
-    `${source} is not a valid secret. ${secret} "npx conclave secret" creates one.`,
+    `${source} is not a valid secret. ${secret} "npx --no-install conclave secret" creates one.`,
   );
 }
 

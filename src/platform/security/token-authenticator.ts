@@ -38,7 +38,7 @@ export const proofOfToken = (token: string): Uint8Array => new TextEncoder().enc
 
 /** Returns the token without white space around it. @throws ConclaveError `SECRET_INVALID`, without the token */
 export function checkToken(token: unknown): string {
-  const remedy = 'Use one from `client.accessToken` or "npx conclave secret --client".';
+  const remedy = 'Use one from `client.accessToken` or "npx --no-install conclave secret --client".';
   if (typeof token !== "string" || token.trim() === "") {
     throw new ConclaveError("SECRET_INVALID", `\`accessToken\` is empty, or not a text. ${remedy}`);
   }

@@ -19,7 +19,7 @@ export const define = (command: Command) =>
       `
 On the new host, set CONCLAVE_SECRET to it, and start the node with an id and the URL at which others reach it:
 
-  CONCLAVE_SECRET=... npx conclave node --id n4 --url ws://10.0.0.4:7101`,
+  CONCLAVE_SECRET=... npx --no-install conclave node --id n4 --url ws://10.0.0.4:7101`,
     );
 
 /** Members are stored without the default ports, which a configuration has to name. */

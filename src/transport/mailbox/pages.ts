@@ -61,7 +61,10 @@ const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
         getPage().then(
           (body) => ({ headers: getUiHeaders(body), body }),
           // The package on JSR has only sources.
-          () => ({ status: 404, body: 'This installation does not contain the page. "npx conclave ui" shows it.\n' }),
+          () => ({
+            status: 404,
+            body: 'This installation does not contain the page. "npx --no-install conclave ui" shows it.\n',
+          }),
         ),
     },
     "/ui/recording": {

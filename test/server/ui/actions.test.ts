@@ -57,7 +57,7 @@ for (const [name, action, moment, text] of consequences) {
 
 test("the page changes members only if a command serves it, and only in the present", () => {
   const access: Access = { isAdmin: true, processes: null };
-  assert.match(whyReadOnly(null, false) ?? "", /npx conclave ui/);
+  assert.match(whyReadOnly(null, false) ?? "", /npx --no-install conclave ui/);
   assert.match(whyReadOnly(access, true) ?? "", /past/);
   assert.is(whyReadOnly(access, false), null);
 });

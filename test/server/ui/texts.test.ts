@@ -37,7 +37,7 @@ test("the verdict names the leader, or what is wrong", () => {
 
 test("the verdict gives the command to type", () => {
   const { advice } = verdictOf(momentAt(clusterWithElection(), START_MS + 3_000));
-  assert.is(advice?.command, "npx conclave node --id n1 --data-dir <its folder>");
+  assert.is(advice?.command, "npx --no-install conclave node --id n1 --data-dir <its folder>");
 });
 
 test("a node that the browser cannot read is not down if other nodes have a link to it", () => {
@@ -81,7 +81,7 @@ test("if no leader is elected for seconds, the verdict says what to do", () => {
     first.add(recording(id, [empty], { members }), 0, START_MS + 9_000);
   }
   const { advice } = verdictOf(momentAt(first, START_MS + 9_000));
-  assert.is(advice?.command, "npx conclave node --id n3 --data-dir <its folder>");
+  assert.is(advice?.command, "npx --no-install conclave node --id n3 --data-dir <its folder>");
 });
 
 test("a node that runs without its data does not count until it has a copy", () => {

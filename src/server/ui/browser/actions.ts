@@ -20,7 +20,7 @@ export const LABELS: Readonly<Record<ActionType, string>> = {
 
 /** Returns why the page can't change the members, or null if it can. */
 export function whyReadOnly(access: Access | null, isPast: boolean): string | null {
-  if (access === null) return "To change the members, run: npx conclave ui";
+  if (access === null) return "To change the members, run: npx --no-install conclave ui";
   return isPast ? "This is the past. Changes are possible when the page is live." : null;
 }
 

@@ -50,7 +50,7 @@ export function drawMembers(history: History, moment: Moment, { changes, access,
   render(rows, element("member-rows"));
   const address = leader?.url ?? nodes[0]?.url ?? "ws://HOST:PORT";
   const [id, url, join] = [textIn("add-id", "NAME"), textIn("add-url", "ws://HOST:7101"), address].map(shellWord);
-  setText("add-command", `npx conclave node --id ${id} --url ${url} --join ${join}`);
+  setText("add-command", `npx --no-install conclave node --id ${id} --url ${url} --join ${join}`);
   const items = changes.map(({ atMs: changeMs, text, details }) => {
     return html`<li>${text} <span class="minor">${details}</span><time>${clock(changeMs)}</time></li>`;
   });

@@ -10,7 +10,7 @@ const TIMEOUT_MS = 2_000;
 const SILENCE_MS = 1_200;
 const CONNECTION_LOST_MS = 3_000;
 
-/** `key-required`: the cluster has a key, so that only `npx conclave ui` can show it. */
+/** `key-required`: the cluster has a key, so that only `conclave ui` can show it. */
 export type Connection = "connecting" | "connected" | "lost" | "key-required";
 
 interface Source {

@@ -43,7 +43,10 @@ export const DATA_ONLY: Verdict = {
   level: "warn",
   title: "This page shows only data.",
   details: 'Its secret does not have the right "admin", which the nodes, their log and the members require.',
-  advice: { text: "To see those, set CONCLAVE_SECRET to the output of", command: "npx conclave secret --admin" },
+  advice: {
+    text: "To see those, set CONCLAVE_SECRET to the output of",
+    command: "npx --no-install conclave secret --admin",
+  },
 };
 
 /** Returns the verdict while the page cannot see the cluster, or null if it can. */
@@ -58,14 +61,14 @@ export function connectionVerdict(connection: Connection, answeredMs: number): V
         level: "warn",
         title: "This cluster has a secret.",
         details: "This address does not show it without the secret. A page on your own host can.",
-        advice: { text: "Set CONCLAVE_SECRET, and open the page with", command: "npx conclave ui" },
+        advice: { text: "Set CONCLAVE_SECRET, and open the page with", command: "npx --no-install conclave ui" },
       };
     case "lost":
       return {
         level: "bad",
         title: "No node answers this page.",
         details: `The picture is from ${clock(answeredMs)}. The cluster may work, or not: it cannot be seen from here.`,
-        advice: { text: "See from another host whether it works", command: "npx conclave client status" },
+        advice: { text: "See from another host whether it works", command: "npx --no-install conclave client status" },
       };
   }
 }

@@ -43,7 +43,8 @@ const isEmpty = ({ commitIndex }: Moment, node: NodeView): boolean =>
   isUp(node) && node.state?.role === "joining" && commitIndex > 0;
 
 /** With another folder, the node would start without its data. The shell rejects the placeholder. */
-const startCommand = ({ id }: NodeView): string => `npx conclave node --id ${shellWord(id)} --data-dir <its folder>`;
+const startCommand = ({ id }: NodeView): string =>
+  `npx --no-install conclave node --id ${shellWord(id)} --data-dir <its folder>`;
 
 const lasting = (ms: number): string => (ms < 1_000 ? "since a moment ago" : `for ${duration(ms)}`);
 
@@ -89,7 +90,7 @@ function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: 
       const advice = { text: `Start ${missing.id}, on its host`, command: startCommand(missing) };
       return verdict("bad", title, "A new cluster elects its first leader once all of its nodes run.", advice);
     }
-    const advice = { text: "Check the network between the nodes", command: "npx conclave client status" };
+    const advice = { text: "Check the network between the nodes", command: "npx --no-install conclave client status" };
     return verdict("bad", title, "A majority runs, but its nodes do not reach each other.", advice);
   }
   const title =
@@ -111,7 +112,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
   const [diverged] = nodes.filter((node) => isUp(node) && node.state?.isDiverged === true);
   if (diverged !== undefined) {
     const details = `${leads} ${diverged.id} rejects requests until it is repaired, which it does by itself.`;
-    const advice = { text: "Compare the states of all nodes", command: "npx conclave client compare" };
+    const advice = { text: "Compare the states of all nodes", command: "npx --no-install conclave client compare" };
     return verdict("warn", `The state of ${diverged.id} differs from the others.`, details, advice);
   }
 
@@ -123,7 +124,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
     const details = `${leads} ${firstFull.id} has missed ${missed} entries. ${margin}`;
     const advice = {
       text: `Free space on ${firstFull.id}: it continues by itself`,
-      command: "npx conclave client status",
+      command: "npx --no-install conclave client status",
     };
     return verdict(writing.length < majority ? "bad" : "warn", title.replace("wait, but", "wait:"), details, advice);
   }
@@ -152,7 +153,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
     const title = `It works, but ${namesOf(isolated)} ${verb(isolated.length, "has", "have")} no contact with the leader.`;
     const details = `${leads} ${following.length} of ${voters.length} voters take part. ${margin}`;
     const text = `Check the network between ${firstIsolated.id} and ${leader.id}`;
-    return verdict("warn", title, details, { text, command: "npx conclave client status" });
+    return verdict("warn", title, details, { text, command: "npx --no-install conclave client status" });
   }
 
   const unknown = nodes.filter(({ contact }) => contact === "unknown");

@@ -1,4 +1,4 @@
-# An image with the packages of this project. `npx conclave init docker` has created this file. Run `npm install` first.
+# An image with the packages of this project. `conclave init docker` has created this file. Run `npm install` first.
 # If your program runs the node itself, copy its files as well, add them to Dockerfile.dockerignore, and start it with
 # an ENTRYPOINT such as ["node", "server.js"].
 FROM node:24.21.0-slim

@@ -33,7 +33,7 @@ configs:
 x-conclave: &conclave
   build: .
   environment:
-    CONCLAVE_SECRET: ${CONCLAVE_SECRET:?Create a secret with "npx conclave secret"}
+    CONCLAVE_SECRET: ${CONCLAVE_SECRET:?Create a secret with "npx --no-install conclave secret"}
   configs: [{ source: cluster, target: /app/cluster.config.json }]
   restart: unless-stopped
   cap_drop: [ALL]

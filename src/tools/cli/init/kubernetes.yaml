@@ -1,5 +1,5 @@
 # A cluster of three nodes. The Secret "shop" has the secret of the cluster:
-#   npx conclave secret | kubectl create secret generic shop --from-file=secret=/dev/stdin
+#   npx --no-install conclave secret | kubectl create secret generic shop --from-file=secret=/dev/stdin
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -9,7 +9,8 @@ groups:
         annotations:
           summary: "{{ with $labels.instance }}{{ . }} knows no leader{{ else }}No node answers{{ end }}"
           runbook: >-
-            Start nodes until a majority runs, and check that they can reach each other: `npx conclave client status` shows the connections.
+            Start nodes until a majority runs, and check that they can reach each other:
+            `npx --no-install conclave client status` shows the connections.
 
       - alert: ConclaveNodeDown
         expr: up{job="conclave"} == 0
@@ -19,7 +20,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           runbook: >-
             Start the node again with its data directory; if its host is lost for good, start a replacement and remove the old node with
-            `npx conclave client remove-node`.
+            `npx --no-install conclave client remove-node`.
 
       - alert: ConclaveManyLeaderChanges
         expr: increase(conclave_server_leader_changes_seen_total[15m]) > 3
@@ -40,7 +41,8 @@ groups:
         annotations:
           summary: "The leader {{ $labels.instance }} has entries that were not committed within a minute"
           runbook: >-
-            A majority has to store each write. `npx conclave client status` shows whose last index is behind: check the
+            A majority has to store each write.
+            `npx --no-install conclave client status` shows whose last index is behind: check the
             disks of these nodes, and their connections to the leader.
 
       - alert: ConclaveNodeLagging

@@ -14,7 +14,7 @@ export const TEMPLATES = fileOf(isBuilt ? "../cli/init" : "../init");
 export const COMMAND_LINE = fileOf(isBuilt ? "../cli/main.js" : "../../../../scripts/conclave.ts");
 
 /** The text that users type before the name of a command. */
-export const TYPED_COMMAND = isBuilt ? "npx conclave" : "node scripts/conclave.ts";
+export const TYPED_COMMAND = isBuilt ? "npx --no-install conclave" : "node scripts/conclave.ts";
 
 /**
  * The environment variable that marks a child process. Such a process leaves Ctrl-C to its parent, and stops when its

@@ -42,7 +42,7 @@ export type RunOptions = Pick<
 /**
  * Returns the command that repeats a run.
  *
- * @param program how the user has started the simulator, such as `npx conclave simulate`
+ * @param program how the user has started the simulator, such as `conclave simulate`
  */
 export function formatCommand(options: RunOptions, program: string): string {
   const { seed, profile = "adversarial", nodes, events, features, faultKinds, faults } = options;
