@@ -1,10 +1,7 @@
 /** `node scripts/bench.ts`: measures a cluster of real processes, and checks its results. */
 
-import { existsSync, statSync } from "node:fs";
-import { statfs, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import * as os from "node:os";
-import * as path from "node:path";
-import { invalidArgument } from "../../src/platform/errors.ts";
 import { toDiskError } from "../../src/storage/index.ts";
 import { errorText } from "../../src/tools/cli/console/index.ts";
 import { createCommand, exitCodeOf, fail, onStop } from "../../src/tools/cli/processes/command.ts";
@@ -14,7 +11,7 @@ import { checkCeiling } from "./ceiling.ts";
 import { Failure } from "./failure.ts";
 import { measureIdle, measureIdleClients } from "./idle.ts";
 import { measureFailover, measureTransfer } from "./leader-changes.ts";
-import { type BenchPlan, define, readPlan } from "./plan.ts";
+import { type BenchPlan, checkSave, define, readPlan, warnAboutMemoryDisk } from "./plan.ts";
 import { jsonOf, type Results } from "./results.ts";
 import { resultsText } from "./text.ts";
 import { measureGrowth, measureThroughput } from "./throughput.ts";
@@ -109,23 +106,6 @@ function runtimeName(): string {
     if (version !== undefined) return `${name} ${version}`;
   }
   return `node ${process.versions.node}`;
-}
-
-/** The type of a file system in memory (TMPFS_MAGIC). */
-const TMPFS = 0x0102_1994;
-
-async function warnAboutMemoryDisk(folder: string): Promise<void> {
-  if (process.platform !== "linux" || (await statfs(folder)).type !== TMPFS) return;
-  process.stderr.write(`${folder} is in memory, where writes are too fast. Use TMPDIR=DIR to select a disk.\n`);
-}
-
-/** Fails before the benchmark, not minutes later. @throws ConclaveError `INVALID_ARGUMENT` */
-function checkSave(file: string): void {
-  const folder = path.dirname(path.resolve(file));
-  if (!existsSync(folder)) throw invalidArgument(`--save: the folder ${folder} does not exist.`);
-  if (statSync(file, { throwIfNoEntry: false })?.isDirectory() === true) {
-    throw invalidArgument(`--save: ${file} is a folder. Name a file.`);
-  }
 }
 
 run(process.argv.slice(2)).catch(fail);

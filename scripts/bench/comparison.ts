@@ -3,70 +3,119 @@
 import { readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { table } from "../../src/tools/cli/console/index.ts";
+import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { failed } from "./failure.ts";
 import type { Figures } from "./job.ts";
 import { runCallers } from "./load/callers.ts";
-import { median } from "./samples.ts";
+import { seconds as duration } from "./plan.ts";
+import { rounded } from "./samples.ts";
+import { usageOf } from "./usage.ts";
 
-export interface SpeedOptions {
-  readonly rounds: number;
-  /** The duration of each measurement. Half of it passes before, to warm up. */
-  readonly seconds: number;
-  readonly onProgress: (text: string) => void;
-}
+/** Creates a command with the options of all comparisons of speed. */
+export const createComparison = (typed: string, { rounds }: { readonly rounds: number }) =>
+  createCommand(typed)
+    .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), rounds)
+    .option("--seconds <n>", "the duration of each measurement", duration({ canBeZero: false }), 1.5)
+    .option("--save <file>", "also write the results of all rounds to a file, as JSON");
 
-export type Call = (caller: number) => Promise<void>;
+export const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
 
-/** The call that each system makes, by the name of the system. */
-export type Calls = ReadonlyMap<string, Call>;
+/** @param client is the index of the client that this caller uses */
+export type Call = (caller: number, client: number) => Promise<void>;
 
-export interface SpeedResult {
-  readonly workload: string;
+/** Callers that each wait for a result before their next call, and share some clients. */
+export interface Load {
   readonly callers: number;
-  readonly system: string;
-  /** The medians of all rounds. */
-  readonly figures: Figures;
-  /** The slowest and the fastest round. */
-  readonly opsRange: readonly [number, number];
+  readonly clients: number;
 }
 
-const CALLERS = [1, 64];
+export const ONE_PROGRAM: readonly Load[] = [1, 64].map((callers) => ({ callers, clients: 1 }));
 
+export interface Contender {
+  readonly name: string;
+  readonly call: Call;
+  /** The processes of its servers, whose CPU time is measured. */
+  readonly pids?: readonly number[];
+}
+
+export interface Round extends Figures {
+  /** The CPU time of this process for each call, in microseconds. */
+  readonly client_us: number;
+  /** The same for all servers together. */
+  readonly servers_us: number;
+}
+
+export interface Measurement extends Load {
+  readonly work: string;
+  readonly system: string;
+  readonly rounds: Round[];
+}
+
+/** The systems take turns, and in every other round their order is reversed: none profits from a quiet moment. */
 export async function measureSpeed(
-  workloads: Readonly<Record<string, Calls>>,
-  { rounds, seconds, onProgress }: SpeedOptions,
-): Promise<SpeedResult[]> {
-  const measurements = Object.entries(workloads).flatMap(([workload, calls]) =>
-    CALLERS.flatMap((callers) =>
-      [...calls].map(([system, call]) => ({ workload, callers, system, call, results: [] as Figures[] })),
-    ),
-  );
+  work: string,
+  loads: readonly Load[],
+  contenders: readonly Contender[],
+  { rounds, seconds }: { readonly rounds: number; readonly seconds: number },
+): Promise<Measurement[]> {
+  const all = loads.flatMap((load) => contenders.map((contender) => ({ contender, ...load, rounds: [] as Round[] })));
+  for (const { contender, ...load } of all.slice(-contenders.length)) {
+    onProgress(`warming up: ${work}, ${contender.name}`);
+    await measureRound(contender, load, FIRST_WARM_UP * seconds);
+  }
   for (let round = 1; round <= rounds; round++) {
-    for (const { workload, callers, system, call, results } of measurements) {
-      onProgress(`round ${round} of ${rounds}: ${workload}, ${callers} callers, ${system}`);
-      const runFor = (durationMs: number): Promise<Figures> => {
-        const endMs = performance.now() + durationMs;
-        return runCallers({ connections: callers, outstanding: 1, call, shouldContinue: (nowMs) => nowMs < endMs });
-      };
-      await runFor(500 * seconds);
-      results.push(await runFor(1_000 * seconds));
+    for (const { contender, rounds: results, ...load } of round % 2 === 0 ? [...all].reverse() : all) {
+      onProgress(`round ${round} of ${rounds}: ${work}, ${load.callers} callers, ${contender.name}`);
+      await measureRound(contender, load, WARM_UP * seconds);
+      results.push(await measureRound(contender, load, seconds));
     }
   }
-  return measurements.map(({ results, call: _, ...measurement }) => {
-    const medianOf = (name: keyof Figures): number => median(results.map((figures) => figures[name]));
-    const ops = results.map((figures) => figures.ops);
-    return {
-      ...measurement,
-      figures: { ops: medianOf("ops"), p50_ms: medianOf("p50_ms"), p99_ms: medianOf("p99_ms") },
-      opsRange: [Math.min(...ops), Math.max(...ops)],
-    };
+  return all.map(({ contender, ...measured }) => ({ work, system: contender.name, ...measured }));
+}
+
+/** Multiples of the duration: once under the last load, while V8 compiles the code, and then before each measurement. */
+const FIRST_WARM_UP = 3;
+const WARM_UP = 0.2;
+/** A call that takes this long was lost. */
+export const TIMEOUT_MS = 60_000;
+
+async function measureRound(contender: Contender, { callers, clients }: Load, seconds: number): Promise<Round> {
+  const { name, call, pids = [] } = contender;
+  const serversMs = async (): Promise<number> => {
+    const usages = await Promise.all(pids.map(usageOf)).catch(() =>
+      Promise.reject(failed(`${name} has lost a server.`)),
+    );
+    return usages.reduce((sum, { cpuMs }) => sum + cpuMs, 0);
+  };
+  const [serversBeforeMs, clientBefore] = [await serversMs(), process.cpuUsage()];
+  const endMs = performance.now() + 1_000 * seconds;
+  let calls = 0;
+  const figures = await new Promise<Figures>((resolve, reject) => {
+    const onTimeout = (): void => reject(failed(`${name} has not answered a call for ${TIMEOUT_MS / 1_000} s.`));
+    const timer = setTimeout(onTimeout, 1_000 * seconds + TIMEOUT_MS);
+    runCallers({
+      connections: callers,
+      outstanding: 1,
+      call: (caller) => call(caller, caller % clients),
+      shouldContinue: (nowMs) => nowMs < endMs || calls === 0,
+      onResult: () => calls++,
+    })
+      .then(resolve, reject)
+      .finally(() => clearTimeout(timer));
   });
+  const { user, system } = process.cpuUsage(clientBefore);
+  const serversUs = 1_000 * ((await serversMs()) - serversBeforeMs);
+  return { ...figures, client_us: rounded((user + system) / calls, 2), servers_us: rounded(serversUs / calls, 2) };
 }
 
 /** The jobs for which callers wait. */
 export class PendingJobs {
   readonly #waiting = new Map<string, () => void>();
   #added = 0;
+
+  get added(): number {
+    return this.#added;
+  }
 
   /** Returns a call that adds a job, and waits until its id is passed to `onDone`. */
   callOf(addJob: (id: string) => Promise<unknown>): Call {
@@ -84,30 +133,17 @@ export class PendingJobs {
   };
 }
 
-export const grouped = (value: number): string => value.toLocaleString("en-US");
-
-export const speedText = (results: readonly SpeedResult[]): string =>
-  table([
-    ["", "callers", "system", "per second", "range", "p50 ms", "p99 ms"],
-    ...results.map(({ workload, callers, system, figures: { ops, p50_ms, p99_ms }, opsRange }) => [
-      workload,
-      `${callers}`,
-      system,
-      grouped(ops),
-      opsRange.map(grouped).join(" - "),
-      p50_ms.toFixed(2),
-      p99_ms.toFixed(2),
-    ]),
-  ]);
+export const grouped = (value: number, maximumFractionDigits = 0): string =>
+  value.toLocaleString("en-US", { maximumFractionDigits });
 
 /** Returns the version of an installed package. */
-function versionOf(name: string): string {
+export function versionOf(name: string): string {
   const file = path.join(import.meta.dirname, "..", "..", "node_modules", name, "package.json");
-  return `${name} ${JSON.parse(readFileSync(file, "utf8")).version}`;
+  return `${name} ${JSON.parse(readFileSync(file, "utf8")).version.replace(/^v/, "")}`;
 }
 
-/** Returns a line with the server, the versions of the packages and of Node, and the processors. */
-export function setupText(server: string, packages: readonly string[]): string {
+/** Returns a line with these versions, that of Node, and the processors. */
+export function setupText(versions: readonly string[]): string {
   const processors = `${os.availableParallelism()} x ${os.cpus()[0]?.model}`;
-  return [server, ...packages.map(versionOf), `node ${process.versions.node}`, processors].join(", ");
+  return [...versions, `node ${process.versions.node}`, processors].join(", ");
 }

@@ -1,5 +1,8 @@
 /** The options of `node scripts/bench.ts`. */
 
+import { existsSync, statSync } from "node:fs";
+import { statfs } from "node:fs/promises";
+import * as path from "node:path";
 import { type Command, InvalidArgumentError } from "commander";
 import { invalidArgument } from "../../src/platform/errors.ts";
 import { integer } from "../../src/tools/cli/processes/command.ts";
@@ -50,7 +53,7 @@ export const define = (command: Command) =>
     )
     .option("--only <list>", 'only these workloads or groups; "gets" is gets-latency, gets-callers and gets-pipelined')
     .option("--json", "print the results as one JSON object")
-    .option("--save <file>", "also write that object to a file; scripts/bench/print-chart.ts draws it")
+    .option("--save <file>", "also write that object to a file")
     .option(
       "--ceiling <file>",
       "a program that replicates and flushes data without consensus. It runs before and after the workloads " +
@@ -87,7 +90,7 @@ export function readPlan(values: BenchArguments): BenchPlan {
   };
 }
 
-const seconds =
+export const seconds =
   ({ canBeZero }: { readonly canBeZero: boolean }) =>
   (text: string): number => {
     const value = Number(text);
@@ -103,4 +106,21 @@ function readWorkloads(text: string | undefined): readonly string[] {
     return named;
   });
   return WORKLOADS.filter((name) => chosen.includes(name));
+}
+
+/** The type of a file system in memory (TMPFS_MAGIC). */
+const TMPFS = 0x0102_1994;
+
+export async function warnAboutMemoryDisk(folder: string): Promise<void> {
+  if (process.platform !== "linux" || (await statfs(folder)).type !== TMPFS) return;
+  process.stderr.write(`${folder} is in memory, where writes are too fast. Use TMPDIR=DIR to select a disk.\n`);
+}
+
+/** Fails before the benchmark, not minutes later. @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkSave(file: string): void {
+  const folder = path.dirname(path.resolve(file));
+  if (!existsSync(folder)) throw invalidArgument(`--save: the folder ${folder} does not exist.`);
+  if (statSync(file, { throwIfNoEntry: false })?.isDirectory() === true) {
+    throw invalidArgument(`--save: ${file} is a folder. Name a file.`);
+  }
 }

@@ -1,17 +1,25 @@
 /** `npm run bench:postgres`: compares jobs with pg-boss and graphile-worker, on one PostgreSQL. */
 
 import { setImmediate } from "node:timers/promises";
-import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
-import { type Call, measureSpeed, PendingJobs, setupText, speedText } from "./comparison.ts";
+import { fail } from "../../src/tools/cli/processes/command.ts";
+import {
+  type Contender,
+  createComparison,
+  measureSpeed,
+  ONE_PROGRAM,
+  PendingJobs,
+  setupText,
+  versionOf,
+} from "./comparison.ts";
 import { sleep } from "./leader-changes.ts";
+import { checkSave } from "./plan.ts";
 import { installPackages } from "./postgres/packages.ts";
 import { type JobQueue, QUEUES } from "./postgres/queues.ts";
 import { PostgresServer } from "./postgres-server.ts";
+import { report } from "./ratios.ts";
 
-const { rounds, seconds } = createCommand("npm run bench:postgres --")
+const options = createComparison("npm run bench:postgres --", { rounds: 3 })
   .description("Compares the jobs of Conclave with pg-boss and graphile-worker. It starts a PostgreSQL of its own.")
-  .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), 3)
-  .option("--seconds <n>", "the duration of each measurement", integer(1, 1_000), 2)
   .parse()
   .opts();
 
@@ -37,27 +45,28 @@ function inBatches(addJobs: (ids: readonly string[]) => Promise<unknown>): (id: 
 }
 
 async function main(): Promise<void> {
+  if (options.save !== undefined) checkSave(options.save);
   const packages = installPackages();
   const server = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
   const [row] = await server.sql<{ server_version: string }>("show server_version");
-  console.log(setupText(`PostgreSQL ${row?.server_version.split(" ")[0]}, ${packages}`, ["pg"]));
+  const setup = setupText([`PostgreSQL ${row?.server_version.split(" ")[0]}`, packages, versionOf("pg")]);
   const queues = new Map<string, JobQueue>();
-  const jobs = new Map<string, Call>();
+  const contenders: Contender[] = [];
   for (const [name, start] of Object.entries(QUEUES)) {
     const pending = new PendingJobs();
     const queue = await start(server, pending.onDone);
     queues.set(name, queue);
-    jobs.set(name, pending.callOf(queue.addJob));
-    if (queue.addJobs !== undefined) jobs.set(`${name}, added in batches`, pending.callOf(inBatches(queue.addJobs)));
+    contenders.push({ name, call: pending.callOf(queue.addJob) });
+    if (queue.addJobs === undefined) continue;
+    contenders.push({ name: `${name}, added in batches`, call: pending.callOf(inBatches(queue.addJobs)) });
   }
-  const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
-  const results = await measureSpeed({ jobs }, { rounds, seconds, onProgress });
+  const measurements = await measureSpeed("jobs", ONE_PROGRAM, contenders, options);
   for (const [name, queue] of queues) {
     await checkFinished(name, queue);
     await queue.close();
   }
   await server.close();
-  console.log(`\n${speedText(results)}`);
+  report(setup, measurements, options);
 }
 
 await main().catch(fail);

@@ -5,13 +5,13 @@
 
 import { Redis } from "ioredis";
 import * as assert from "uvu/assert";
+import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
 import { connect } from "../../src/adapters/etcd/index.ts";
 import { ExecutionError, type Lock, Redlock, ResourceLockedError, type Settings } from "../../src/adapters/redlock.ts";
 import { timeoutError, unknownOutcome } from "../../src/client/errors.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { EtcdCluster, NO_ETCD } from "./etcd/cluster.ts";
 
 const test = virtualSuite("adapters: redlock");
 

@@ -57,7 +57,7 @@ async function untilRunning(folder: string): Promise<string> {
 }
 
 test.slow(
-  "bench prints and saves the results of the chosen workloads, and print-chart draws them",
+  "bench prints and saves the results of the chosen workloads",
   async () => {
     const kept = mkdtempSync(path.join(os.tmpdir(), "conclave-results-test-"));
     const file = path.join(kept, "results.json");
@@ -76,10 +76,6 @@ test.slow(
           assert.equal(JSON.parse(readFileSync(file, "utf8")), results);
         },
       );
-      const [command, rest] = scriptCommand("bench/print-chart.ts");
-      const chart = new Running(command, [...rest, file]);
-      assert.equal(await chart.exited, { code: 0, signal: null }, chart.errors);
-      assert.match(chart.output, /^<svg .*gets-latency.*<\/svg>\n$/s);
     } finally {
       rmSync(kept, { recursive: true });
     }

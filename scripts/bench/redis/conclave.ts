@@ -1,6 +1,6 @@
 /** Conclave with three nodes, each a process with its data on disk. */
 
-import type { Client } from "../../../src/client.ts";
+import type { Client, Job } from "../../../src/client.ts";
 import { readConfig } from "../../../src/platform/config/index.ts";
 import { connectToCluster } from "../../../src/tools/cli/processes/cluster.ts";
 import { BenchCluster } from "../cluster.ts";
@@ -37,9 +37,8 @@ export async function startConclave(folder: string, onFailure: (error: Error) =>
   };
 }
 
-function clientOf(client: Client, worker: Client): SystemClient {
+export function clientOf(client: Client, worker: Client): SystemClient {
   const jobs = client.queue<string>(QUEUE);
-  let isClosed = false;
   return {
     async withLock(name, work) {
       await using lock = await client.lock(name, { ttlMs: LOCK_TTL_MS });
@@ -49,26 +48,18 @@ function clientOf(client: Client, worker: Client): SystemClient {
       await jobs.push(id);
     },
     async runJobs({ concurrency, run, onDone }) {
-      const runInTurn = async (): Promise<void> => {
-        while (!isClosed) {
-          try {
-            const job = await worker.queue<string>(QUEUE).take();
-            await run(job.data);
-            await job.ack();
-            onDone?.(job.data);
-          } catch {
-            // The job was lost, or the cluster did not answer in time. The queue gives the job to another worker.
-          }
-        }
+      const runJob = (job: Job<string>): Promise<void> => {
+        // The signal is aborted when the cluster has confirmed the end of the job. A lost job would run again.
+        if (onDone !== undefined) job.signal.addEventListener("abort", () => onDone(job.data));
+        return run(job.data);
       };
-      for (let i = 0; i < concurrency; i++) void runInTurn();
+      worker.queue<string>(QUEUE).work(runJob, { concurrency });
     },
     async countJobs() {
       const { waiting, delayed, active } = await jobs.getJobCounts();
       return waiting + delayed + active;
     },
     async close() {
-      isClosed = true;
       await Promise.all([client.close(), worker.close()]);
     },
   };

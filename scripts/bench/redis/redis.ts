@@ -1,6 +1,6 @@
 /** Redis servers as processes on this computer, with redlock and BullMQ as clients. */
 
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import * as path from "node:path";
@@ -9,8 +9,8 @@ import { Queue, Worker } from "bullmq";
 import { Redis, type RedisOptions } from "ioredis";
 // @ts-expect-error: The package has types, but its exports do not name them.
 import UntypedRedlock from "redlock";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { versionOf } from "../comparison.ts";
 import { sleep } from "../leader-changes.ts";
 import { type Failure, LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.ts";
 
@@ -18,23 +18,13 @@ interface Redlock {
   using(names: string[], ttlMs: number, work: (signal: AbortSignal) => Promise<void>): Promise<void>;
 }
 
+export const REDIS_CLIENTS = ["redlock", "bullmq", "ioredis"].map(versionOf).join(", ");
+
 const HOST = "127.0.0.1";
 const MASTER = "mymaster";
 const POLL_INTERVAL_MS = 200;
 /** The default of `RestartSec` in systemd. */
 const RESTART_DELAY_MS = 100;
-
-/** Returns the version of the installed server. @throws ConclaveError `INVALID_ARGUMENT` if there is none */
-export function redisVersion(): string {
-  const { stdout, error } = spawnSync("redis-server", ["--version"], { encoding: "utf8" });
-  if (error === undefined) return /v=(\S+)/.exec(stdout)?.[1] ?? "unknown";
-  const install =
-    '"apt install redis-server", "brew install redis" or "micromamba install -c conda-forge redis-server"';
-  throw new ConclaveError(
-    "INVALID_ARGUMENT",
-    `redis-server is not on the PATH. Install it, for example with ${install}.`,
-  );
-}
 
 /** Lines of a `redis.conf`. */
 type Settings = readonly string[];
@@ -60,6 +50,10 @@ class RedisProcess {
     mkdirSync(this.#folder, { recursive: true });
     const lines = [`port ${port}`, `bind ${HOST}`, `dir ${this.#folder}`, ...settings];
     writeFileSync(this.#file, `${lines.join("\n")}\n`);
+  }
+
+  get pid(): number {
+    return Number(this.#child?.pid);
   }
 
   get #file(): string {
@@ -106,12 +100,16 @@ export interface RedisOptionsOf {
 }
 
 /** Starts independent servers. redlock needs a majority of them. A killed one is restarted by `repair`, as systemd does. */
-export async function startServers(count: number, { name, folder, settings }: RedisOptionsOf): Promise<System> {
+export async function startServers(
+  count: number,
+  { name, folder, settings }: RedisOptionsOf,
+): Promise<System & { readonly pids: readonly number[] }> {
   const servers = (await freePorts(count)).map((port) => new RedisProcess(folder, port, settings));
   await Promise.all(servers.map((server) => server.start()));
   let failures = 0;
   return {
     name,
+    pids: servers.map(({ pid }) => pid),
     hasJobs: count === 1,
     connect: async () => clientOf(servers.map(({ port }) => ({ host: HOST, port }))),
     fail: async (failure) => servers[failures++ % count]?.fail(failure),

@@ -1,4 +1,4 @@
-/** The systems that `npm run bench:redis` compares: the same locks and jobs on Conclave, and on Redis with redlock and BullMQ. */
+/** The same locks and jobs on Conclave, and on Redis with redlock and BullMQ. */
 
 export interface HeldLock {
   /** Aborted when the lock was lost, as far as the library notices. */

@@ -1,13 +1,13 @@
 /** The client for etcd: users, certificates, other programs, and what etcd does not have. */
 
 import * as assert from "uvu/assert";
+import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect, type EtcdOptions } from "../../../src/adapters/etcd/index.ts";
 import { type Client, ConclaveError } from "../../../src/client.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { createAuthority, hasOpenSsl } from "../../support/authority.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { EtcdCluster, NO_ETCD } from "./cluster.ts";
 
 const test = suite("etcd: client");
 

@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { type Copied, type CopyOptions, copyState } from "../../../src/adapters/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
@@ -17,7 +18,6 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "../../end-to-end/cluster.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { EtcdCluster, NO_ETCD } from "./cluster.ts";
 
 const test = suite("etcd: copy");
 

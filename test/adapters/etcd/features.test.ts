@@ -1,6 +1,7 @@
 /** `runOnce`, cron jobs, Keyv and rate limits with what etcd lacks: repeated writes, exact times to live, and a clock. */
 
 import * as assert from "uvu/assert";
+import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
@@ -9,7 +10,6 @@ import { ScheduledJob } from "../../../src/features/schedule/client.ts";
 import { nextOf } from "../../features/clients.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { EtcdCluster, NO_ETCD } from "./cluster.ts";
 import { FaultyProxy, isWrite } from "./proxy.ts";
 
 const test = suite("etcd: features");

@@ -1,13 +1,13 @@
 /** Nothing that waits for etcd or holds something in it ends for good because of a failure that passes. */
 
 import * as assert from "uvu/assert";
+import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect, type EtcdClient, type LeaderContext } from "../../../src/adapters/etcd/index.ts";
 import { lockKey } from "../../../src/features/lock/client.ts";
 import { ScheduledJob } from "../../../src/features/schedule/client.ts";
 import { nextOf, whenAborted } from "../../features/clients.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { EtcdCluster, NO_ETCD } from "./cluster.ts";
 import { type Fault, FaultyProxy, isWrite } from "./proxy.ts";
 
 const test = suite("etcd: recovery");

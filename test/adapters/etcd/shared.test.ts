@@ -1,10 +1,10 @@
 /** The shared suite with a real etcd cluster of three members. */
 
+import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect } from "../../../src/adapters/etcd/index.ts";
 import type { Clients, Store } from "../../backends/feature.ts";
 import { addSharedTests, ETCD } from "../../backends/suite.ts";
 import { suite } from "../../support/suite.ts";
-import { EtcdCluster, NO_ETCD } from "./cluster.ts";
 
 const test = suite("backends: etcd");
 

@@ -74,8 +74,6 @@ for (const [script, args, message] of [
   ],
   ["bench.ts", ["--save", "/"], /^INVALID_ARGUMENT --save: \/ is a folder.*\n$/],
   ["bench.ts", ["--bogus"], /^INVALID_ARGUMENT .*--bogus.*--help.*\n$/],
-  ["bench/print-chart.ts", [], /^INVALID_ARGUMENT Missing required argument 'results'.*\n$/],
-  ["bench/print-chart.ts", ["/nowhere/results.json"], /^INVALID_ARGUMENT Cannot read \/nowhere\/results\.json: .*\n$/],
 ] as const) {
   test(`a script reports a mistake on one line, and exits with 1: ${script} ${args.join(" ")}`, () => {
     const [command, rest] = scriptCommand(script);

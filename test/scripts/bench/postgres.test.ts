@@ -9,10 +9,10 @@ const test = suite("scripts: bench/postgres.ts");
 
 test.slow("bench/postgres.ts prints the speed of each queue", () => {
   const [command, script] = scriptCommand("bench/postgres.ts");
-  const args = [...script, "--rounds", "1", "--seconds", "1"];
+  const args = [...script, "--rounds", "1", "--seconds", "0.3"];
   const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 200_000 });
   assert.is(status, 0, stderr);
-  assert.is(stdout.match(/^jobs +(1|64) +(Conclave|pg-boss|graphile-worker)\D+[1-9]/gm)?.length, 12, stdout);
+  assert.is(stdout.match(/^\| jobs +\| (1|64) +\| [^|]+\| [1-9]/gm)?.length, 12, stdout);
 });
 
 test.run();

@@ -82,17 +82,16 @@ const TIMEOUT_MS = 300_000;
 
 if (HAS_REDIS) {
   test.slow(
-    "bench/redis.ts prints the speed of each system, and what it loses when its primary is killed",
+    "bench/redis.ts prints what each system loses when its primary is killed",
     () => {
-      const args = ["--rounds", "1", "--seconds", "1", "--failures", "1", "--interval", "1"];
+      const args = ["--failures", "1", "--interval", "1"];
       const { status, stdout, stderr } = spawnSync(command, [...script, ...args], { encoding: "utf8" });
       assert.is(status, 0, stderr);
-      assert.match(stdout, /^jobs +64 +Conclave +[\d,]+ /m);
       assert.match(stdout, /^locks held by two processes at once +0 /m);
       assert.match(stdout, /^jobs lost +0 /m);
     },
     { timeoutMs: TIMEOUT_MS },
   );
-} else test.skip("bench/redis.ts prints the speed and the losses of each system", "this host has no redis-server");
+} else test.skip("bench/redis.ts prints the losses of each system", "this host has no redis-server");
 
 test.run();

@@ -1,14 +1,9 @@
-/** The results of a benchmark as text, JSON and a chart. */
+/** The results of a benchmark as text and JSON. */
 
-import { readFileSync } from "node:fs";
-import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { chartOf, svgOf } from "../../../scripts/bench/chart.ts";
 import { jsonOf, type Results } from "../../../scripts/bench/results.ts";
 import { resultsText } from "../../../scripts/bench/text.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
-import { PROJECT } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("bench: results");
@@ -108,58 +103,6 @@ test("the JSON has all workloads at the top level, with the field names of the c
   assert.is(json.failover.max_ms, 412);
   assert.not("throughput" in json);
   assert.not("idleClients" in json);
-});
-
-test("a chart has a panel for each unit, and shows the ceiling behind the results", () => {
-  const { title, panels } = chartOf(jsonOf(results));
-  assert.match(title, /^3 nodes, 64-byte values, node 24\.0\.0, .*, 2026-01-02$/);
-  assert.equal(
-    panels.map(({ bars }) => bars),
-    [
-      [
-        { label: "pipelined, 10 x 100", value: 50_000, secondary: 150_000 },
-        { label: "nodes-5, 10 x 100", value: 20_000, secondary: null },
-      ],
-      [{ label: "latency", value: 1.234, secondary: 12.34 }],
-      [{ label: "killed leader", value: 36.05, secondary: 412 }],
-      [{ label: "1,000,000 commands", value: 200_000, secondary: null }],
-    ],
-  );
-});
-
-test("the chart works on light and dark backgrounds, loads nothing, and escapes text", () => {
-  const svg = svgOf(chartOf(jsonOf(results)));
-  assert.match(svg, /^<svg xmlns="http:\/\/www\.w3\.org\/2000\/svg" /);
-  assert.match(svg, "prefers-color-scheme: dark");
-  assert.match(svg, "A &lt;fast&gt; &amp; small one");
-  assert.not.match(svg, /NaN|Infinity|undefined|href|url\(/);
-  const bars = [...svg.matchAll(/<rect class="bar" .*? width="([\d.]+)"/g)].map(([, width]) => Number(width));
-  assert.is(bars.length, 5);
-  const [pipelined = 0, nodes5 = 0] = bars;
-  assert.ok(Math.abs(pipelined / nodes5 - 2.5) < 0.01, "lengths are in proportion");
-});
-
-test("a chart can have a value of zero", () => {
-  const bars = [{ label: "none", value: 0, secondary: null }];
-  assert.match(svgOf({ title: "", panels: [{ title: "", bars, separator: "of" }] }), 'width="0"');
-});
-
-test("chart.svg in the documentation shows the results in results.json", () => {
-  const readSaved = (name: string): string => readFileSync(path.join(PROJECT, "scripts", "bench", name), "utf8");
-  assert.is(readSaved("chart.svg"), svgOf(chartOf(readSaved("results.json"))));
-});
-
-test("a chart rejects a file that does not contain results, with the reason", () => {
-  for (const [text, message] of [
-    ["no JSON", /Not a result of bench --json/],
-    ["{}", /machine|nodes/],
-    [jsonOf(results).replace('"nodes":3', '"nodes":"3"'), /: nodes: /],
-  ] as const) {
-    assert.throws(
-      () => chartOf(text),
-      (error: unknown) => hasCode(error, "INVALID_ARGUMENT") && message.test(error.message),
-    );
-  }
 });
 
 test.run();

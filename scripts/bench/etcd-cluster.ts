@@ -5,9 +5,9 @@ import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import type { TlsFiles } from "../../../src/index.ts";
-import { HttpClient } from "../../../src/platform/runtime/http.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import type { TlsFiles } from "../../src/index.ts";
+import { HttpClient } from "../../src/platform/runtime/http.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 
 /** Why tests with etcd are skipped, or null. */
 export const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? null : "this host has no etcd";
@@ -75,6 +75,10 @@ export class EtcdCluster {
 
   get urls(): string[] {
     return this.#members.map(({ url }) => url);
+  }
+
+  get pids(): number[] {
+    return this.#members.map((member) => Number(member.process.pid));
   }
 
   /** Returns the URL of the leader as soon as a majority knows one. */

@@ -1,0 +1,78 @@
+/** The results of a comparison, and their tables in Markdown. */
+
+import { writeFileSync } from "node:fs";
+import * as os from "node:os";
+import { grouped, type Measurement, type Round } from "./comparison.ts";
+import { median } from "./samples.ts";
+
+/** The content of the file that `--save` writes. */
+export interface Comparison {
+  /** The versions of all programs, and the processors. */
+  readonly setup: string;
+  readonly cores: number;
+  readonly seconds: number;
+  readonly measurements: readonly Measurement[];
+}
+
+/** Prints the tables, and saves the results if the options name a file. */
+export function report(
+  setup: string,
+  measurements: readonly Measurement[],
+  { seconds, save }: { readonly seconds: number; readonly save?: string },
+): void {
+  const comparison: Comparison = { setup, cores: os.availableParallelism(), seconds, measurements };
+  console.log(`${detailsText(comparison)}\n\n${ratiosText(comparison)}`);
+  const json = JSON.stringify(comparison, null, 2).replace(/\{[^{}]*\}/g, (round) => round.replace(/\s+/g, " "));
+  if (save !== undefined) writeFileSync(save, `${json}\n`);
+}
+
+const markdown = ([header = [], ...rows]: readonly (readonly string[])[]): string => {
+  const widths = header.map((_, i) => Math.max(3, ...[header, ...rows].map((row) => row[i]?.length ?? 0)));
+  return [header, widths.map((width) => "-".repeat(width)), ...rows]
+    .map((row) => `| ${row.map((cell, i) => cell.padEnd(widths[i] ?? 0)).join(" | ")} |`)
+    .join("\n");
+};
+
+/** Two significant digits: more would be noise. */
+const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6);
+
+/** The rate of the first system, which is Conclave, as a multiple of that of each other one, round by round. */
+export function ratiosText({ measurements }: Comparison): string {
+  const rows = measurements.flatMap((other) => {
+    const { work, callers, system, rounds } = other;
+    const first = measurements.find((one) => one.work === work && one.callers === callers) ?? other;
+    if (first === other) return [];
+    const ratios = rounds.map(({ ops }, round) => (first.rounds[round]?.ops ?? 0) / ops);
+    const range = [Math.min(...ratios), Math.max(...ratios)].map(short).join(" to ");
+    return [[work, grouped(callers), system, `**${short(median(ratios))} x**`, range]];
+  });
+  return markdown([["work", "callers", "against", "Conclave's rate", "range"], ...rows]);
+}
+
+/** A process that uses this share of a core, or a host that uses this share of all, has no time left. */
+const BUSY = 0.85;
+
+function limitOf(measurement: Measurement, cores: number): string {
+  const coresOf = (name: "client_us" | "servers_us"): number =>
+    median(measurement.rounds.map((round) => (round.ops * round[name]) / 1e6));
+  if (coresOf("client_us") > BUSY) return "the client's CPU";
+  return coresOf("client_us") + coresOf("servers_us") > BUSY * cores ? "all cores" : "";
+}
+
+/** The medians of each system. */
+export function detailsText({ setup, cores, seconds, measurements }: Comparison): string {
+  const medianOf = ({ rounds }: Measurement, name: keyof Round): number => median(rounds.map((round) => round[name]));
+  const rows = measurements.map((measurement) => [
+    measurement.work,
+    grouped(measurement.callers),
+    measurement.system,
+    grouped(medianOf(measurement, "ops")),
+    ...(["p50_ms", "p99_ms", "client_us", "servers_us"] as const)
+      .map((name) => medianOf(measurement, name))
+      .map((value) => (value === 0 ? "-" : short(value))),
+    limitOf(measurement, cores),
+  ]);
+  const header = ["work", "callers", "system", "per second", "p50 ms", "p99 ms", "client µs", "servers µs", "limit"];
+  const rounds = `Rounds of ${seconds} s: ${measurements[0]?.rounds.length}`;
+  return `${setup}. ${rounds}.\n\n${markdown([header, ...rows])}`;
+}

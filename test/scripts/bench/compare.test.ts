@@ -1,0 +1,150 @@
+/** `npm run bench:compare`, its checks, and the tables that the guides publish. */
+
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
+import type { StoredValue } from "../../../scripts/bench/ledger.ts";
+import { type Comparison, detailsText, ratiosText } from "../../../scripts/bench/ratios.ts";
+import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
+import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("scripts: bench/compare.ts");
+
+const GUIDES = ["README.md", "scripts/bench/README.md"];
+const TABLES = { ratios: ratiosText, details: detailsText };
+/** A comment that names a table and its file, and the text up to the end of the next table. */
+const PUBLISHED = /^(<!-- (ratios|details) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+
+test("the tables in the guides show the published results", () => {
+  const shown = new Set<string>();
+  const generate = (_: string, comment: string, table: keyof typeof TABLES, name: string): string => {
+    shown.add(name);
+    const json = readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8");
+    return `${comment}${TABLES[table](JSON.parse(json))}\n`;
+  };
+  for (const guide of GUIDES) {
+    const text = readFileSync(path.join(PROJECT, guide), "utf8");
+    const generated = text.replace(PUBLISHED, generate);
+    if (process.env["RESULTS"] === "write") writeFileSync(path.join(PROJECT, guide), generated);
+    else assert.ok(text === generated, `${guide} is out of date: run "RESULTS=write npm test -- bench/compare"`);
+  }
+  assert.equal([...shown].sort(), readdirSync(path.join(PROJECT, "scripts/bench/published")).sort());
+});
+
+function comparisonOf(systems: Readonly<Record<string, readonly [number[], number, number]>>): Comparison {
+  const measurements = Object.entries(systems).map(([system, [rates, client_us, servers_us]]) => {
+    const rounds = rates.map((ops) => ({ ops, p50_ms: 1, p99_ms: 2, client_us, servers_us }));
+    return { work: "puts", callers: 1_000, clients: 10, system, rounds };
+  });
+  return { setup: "a host", cores: 2, seconds: 2, measurements };
+}
+
+const cellsOf = (text: string): string[][] =>
+  text
+    .split("\n")
+    .filter((line) => line.startsWith("| puts"))
+    .map((line) => line.split(/ *\| */).slice(1, -1));
+
+test("a ratio is the median of the ratios of all rounds, also if Conclave is slower", () => {
+  const comparison = comparisonOf({ Conclave: [[100, 200, 900], 1, 1], other: [[300, 100, 1_800], 1, 1] });
+  assert.equal(cellsOf(ratiosText(comparison)), [["puts", "1,000", "other", "**0.5 x**", "0.33 to 2"]]);
+});
+
+test("the details say whether the client, or the host, had no CPU time left", () => {
+  const comparison = comparisonOf({ a: [[1_000], 900, 100], b: [[1_000], 400, 1_400], c: [[1_000], 400, 900] });
+  const limits = cellsOf(detailsText(comparison)).map((cells) => cells.at(-1));
+  assert.equal(limits, ["the client's CPU", "all cores", ""]);
+});
+
+/** A system in memory. With a fault, it makes that mistake. */
+function createSystem(fault: string | null) {
+  const entries = new Map<string, StoredValue>();
+  let revision = 0;
+  let worker: WorkerOptions | undefined;
+  let released = Promise.resolve();
+  const client: StoreClient & SystemClient = {
+    async put(key, value) {
+      revision += fault === "applies a put twice" ? 2 : 1;
+      if (fault !== "loses a put" || revision % 100 !== 1) entries.set(key, { value, revision });
+      return { revision };
+    },
+    get: async (key) => entries.get(key) ?? null,
+    withLock(_, work) {
+      const lock = { signal: new AbortController().signal, fencingToken: fault === "repeats a token" ? 1 : ++revision };
+      released = fault === "grants a lock twice" ? work(lock) : released.then(() => work(lock));
+      return released;
+    },
+    async runJobs(options) {
+      worker = options;
+    },
+    async addJob(id) {
+      if (fault === "runs a job twice") await worker?.run(id);
+      await worker?.run(id);
+      worker?.onDone?.(id);
+    },
+    countJobs: async () => (fault === "keeps a job" ? 1 : 0),
+    close: async () => {},
+  };
+  const connect = async () => client;
+  return { name: "A system", pids: [], connect, connectToStore: connect, stop: async () => {} };
+}
+
+for (const [name, work, fault] of [
+  ["puts", PUTS, "loses a put"],
+  ["puts", PUTS, "applies a put twice"],
+  ["gets", GETS, "loses a put"],
+  ["locks", LOCKS, "repeats a token"],
+  ["locks", LOCKS, "grants a lock twice"],
+  ["jobs", JOBS, "runs a job twice"],
+  ["jobs", JOBS, "keeps a job"],
+] as const satisfies readonly (readonly [string, Work<ReturnType<typeof createSystem>>, string])[]) {
+  test(`the comparison of ${name} fails if a system ${fault}`, async () => {
+    const measure = async (system: ReturnType<typeof createSystem>): Promise<string> => {
+      const { call, finish } = await work.prepare(system);
+      for (let i = 0; i < 3; i++) await call(0, 0);
+      await finish();
+      return "passed";
+    };
+    assert.is(await measure(createSystem(null)), "passed");
+    assert.is(await measure(createSystem(fault)).catch(({ code }) => code), "WRONG_ANSWER");
+  });
+}
+
+const [command, script] = scriptCommand("bench/compare.ts");
+
+test.slow("without etcd, bench/compare.ts says how to install it", () => {
+  const { status, stderr } = spawnSync(command, script, { encoding: "utf8", env: { PATH: "" } });
+  assert.is(status, 1);
+  assert.match(stderr, /etcd is not on the PATH. Install it, for example with "apt install etcd-server"/);
+});
+
+const NAME = "bench/compare.ts prints and saves the ratios to etcd and Redis, and leaves no file";
+const missing = ["etcd", "redis-server"].find((program) => spawnSync(program, ["--version"]).status !== 0);
+
+if (missing === undefined) {
+  test.slow(
+    NAME,
+    () => {
+      const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-compare-test-"));
+      try {
+        const file = path.join(folder, "results.json");
+        const args = [...script, "--rounds", "1", "--seconds", "0.1", "--save", file];
+        const env = { ...process.env, TMPDIR: folder };
+        const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 280_000 });
+        assert.is(status, 0, stderr);
+        assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 14, stdout);
+        assert.ok(stdout.includes(ratiosText(JSON.parse(readFileSync(file, "utf8")))));
+        assert.equal(readdirSync(folder), ["results.json"]);
+      } finally {
+        rmSync(folder, { recursive: true });
+      }
+    },
+    { timeoutMs: 300_000 },
+  );
+} else test.skip(NAME, `this host has no ${missing}`);
+
+test.run();
