@@ -17,7 +17,7 @@ import { DETECTED_MUTANTS, MUTANTS } from "./tools/simulation/mutants/mutants.ts
 const test = suite("documentation");
 test.after(closeTerminals);
 
-const GUIDES = globSync("{src,scripts}/**/README.md", { cwd: PROJECT });
+const GUIDES = globSync("{src,scripts}/**/*.md", { cwd: PROJECT });
 const DOCUMENTS = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "src/README.md", ...GUIDES];
 const textOf = (document: string): string => readFileSync(path.join(PROJECT, document), "utf8");
 const blocksOf = (document: string, language: string): string[] =>

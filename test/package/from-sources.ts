@@ -14,3 +14,6 @@ export const fromSources = (code: string): string =>
   code.replaceAll(/ from "conclave(\/[^"]+)?";/g, (_all, entry: string = "") => {
     return ` from ${JSON.stringify(path.join(PROJECT, EXPORTS[`.${entry}`] ?? ""))};`;
   });
+
+/** A complete program of a guide that ends by itself. It begins with the name of its file. */
+export const ENDING_PROGRAM = /^\/\/ \S+\.mjs\n[\s\S]*\nawait \w+\.close\(\);\n$/;

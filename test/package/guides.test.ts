@@ -1,6 +1,6 @@
 /**
- * The JavaScript programs of the guides run with the packages that they import, and end without an error. Programs in TypeScript are
- * run by `reference.test.ts`.
+ * The JavaScript programs of the guides run with the packages that they import, and end without an error. Programs in TypeScript, and
+ * complete ones that end by themselves, are run by `reference.test.ts`.
  */
 
 import { spawnSync } from "node:child_process";
@@ -13,7 +13,7 @@ import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { PROJECT, Running } from "../end-to-end/cluster.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
-import { fromSources } from "./from-sources.ts";
+import { ENDING_PROGRAM, fromSources } from "./from-sources.ts";
 import { SKIP_REASON } from "./packed.ts";
 
 const test = suite("package: guides");
@@ -24,6 +24,8 @@ interface Program {
   /** The part of the reader's program that the guide does not show. */
   readonly before?: string;
   readonly after?: string;
+  /** The first output of a program that does not reach its last line. */
+  readonly ready?: RegExp;
   /** Fails unless the running program does what the guide says. */
   readonly check?: (url: string, running: Running) => Promise<void>;
 }
@@ -48,20 +50,16 @@ async function receiveOwnMessage(_url: string, { output }: Running): Promise<voi
   socket.close();
 }
 
-/** The program around the changed lines of the guide for users of Redis. */
+/** The program around the changed lines in a guide. */
 const CLIENT = `
   import { join } from "conclave";
   const node = await join({ id: "a", peers: { a: "ws://127.0.0.1:7101" }, dataDir: "data" });
   const { client } = node;`;
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
-  "src/adapters/README.md": [
-    {
-      begin: 'import { Redlock } from "conclave/adapters/redlock";',
-      before: `${CLIENT}
-        const sendInvoices = () => console.log("sent");`,
-      check: (_url, running) => running.text(/^sent$/m),
-    },
+  "src/features/lock/singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
+  "src/features/schedule/README.md": [
+    { begin: "// cron.mjs", check: (_url, running) => running.text(/^process \d+ sends the report$/m) },
     {
       begin: 'import cron from "node-cron";',
       before: `${CLIENT}
@@ -69,18 +67,10 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       after: `await [...cron.getTasks().values()][0].execute();`,
       check: (_url, running) => running.text(/^sent$/m),
     },
+  ],
+  "src/adapters/socket.io/README.md": [
     {
-      begin: 'const mails = client.queue("mails");',
-      before: `${CLIENT}
-        const send = (to) => console.log("sent to", to);`,
-      check: (_url, running) => running.text(/^sent to ann@example.org$/m),
-    },
-    {
-      begin: 'import { createAdapter } from "conclave/adapters/socket.io";',
-      before: `
-        import { createServer } from "node:http";
-        ${CLIENT}
-        const httpServer = createServer();`,
+      begin: "// sockets.mjs",
       after: `console.log((await io.fetchSockets()).length);`,
       check: (_url, running) => running.text(/^0$/m),
     },
@@ -93,16 +83,10 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       after: `console.log("port", server.address().port);`,
       check: receiveOwnMessage,
     },
+  ],
+  "src/adapters/rate-limits.md": [
     {
-      begin: 'import { rateLimit } from "express-rate-limit";',
-      before: `
-        import express from "express";
-        import { join } from "conclave";
-        const app = express();
-        const server = app.listen(3000, "127.0.0.1");
-        const node = await join({ id: "a", peers: { a: "ws://127.0.0.1:3000/conclave" }, dataDir: "data", server });
-        const { client } = node;`,
-      after: `app.get("/", (_request, response) => response.end());`,
+      begin: "// server.mjs",
       check: async (url) => assert.is((await fetch(url)).headers.get("x-ratelimit-remaining"), "99"),
     },
   ],
@@ -197,18 +181,17 @@ if (SKIP_REASON === null) {
 
   for (const [guide, programs] of Object.entries(PROGRAMS)) {
     const text = readFileSync(path.join(PROJECT, guide), "utf8");
-    // This guide shows how to change programs that use Redis.
-    const isDiff = guide === "src/adapters/README.md";
-    const blocks = isDiff ? codeBlocksOf(text, "diff").map(changedCodeOf) : codeBlocksOf(text, "js");
+    const blocks = [...codeBlocksOf(text, "js"), ...codeBlocksOf(text, "diff").map(changedCodeOf)];
 
     test(`every JavaScript program in ${guide} is tested`, () => {
       const untested = blocks.filter(
-        (code) => !NAMED_FILE.test(code) && !programs.some(({ begin }) => code.startsWith(begin)),
+        (code) =>
+          !NAMED_FILE.test(code) && !ENDING_PROGRAM.test(code) && !programs.some(({ begin }) => code.startsWith(begin)),
       );
       assert.equal(untested, []);
     });
 
-    for (const { begin, before = "", after = "", check } of programs) {
+    for (const { begin, before = "", after = "", ready = /^ready$/m, check } of programs) {
       if (guide.includes("etcd") && NO_ETCD !== null) {
         test.skip(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
         continue;
@@ -237,7 +220,7 @@ if (SKIP_REASON === null) {
             database === null ? {} : { DATABASE_URL: database.url },
           );
           try {
-            await running.text(/^ready$/m);
+            await running.text(ready);
             await check?.(`http://127.0.0.1:${port}`, running);
             await running.kill("SIGTERM");
             const { code: exitCode } = await running.exited;

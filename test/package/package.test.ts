@@ -48,7 +48,7 @@ if (SKIP_REASON !== null) {
     const files = filesIn((await installed).package);
     const guides = files.filter((file) => file.startsWith("src/"));
     assert.ok(guides.includes("src/adapters/README.md"));
-    assert.ok(guides.every((file) => file.endsWith("README.md")));
+    assert.ok(guides.every((file) => file.endsWith(".md")));
     const outsideOfDist = files.filter((file) => !/^(dist|src)\//.test(file));
     assert.equal(outsideOfDist, ["LICENSE", "README.md", "package.json"]);
     const notCode = files.filter((file) => file.startsWith("dist/") && !/\.(js|d\.ts)$/.test(file));

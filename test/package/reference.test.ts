@@ -2,13 +2,15 @@
  * The examples in doc comments and guides pass the type checker, run, and print the output in their comments, such as
  * `console.log(sum); // 3`. Every public name has a doc comment.
  *
- * Each example is a separate module, and is checked as strictly as the sources. All code blocks of one guide are one module.
+ * Each example is a separate module, and is checked as strictly as the sources. All TypeScript blocks of one guide are one module.
  * These globals exist:
  *
  *     client     connected to a healthy cluster
  *     cluster    from `testCluster`, with three nodes, only for this example
  *     url        a free address on this host
  *     folder     an empty folder
+ *
+ * The complete JavaScript programs with which guides begin run here too, if they end by themselves.
  */
 
 import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -19,7 +21,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { suite } from "../support/suite.ts";
-import { EXPORTS, fromSources } from "./from-sources.ts";
+import { ENDING_PROGRAM, EXPORTS, fromSources } from "./from-sources.ts";
 import { PROJECT, run, SKIP_REASON } from "./packed.ts";
 import type { Example } from "./reference.ts";
 
@@ -51,16 +53,15 @@ Object.assign(globalThis, {
   writeInvoice: async () => {},
 });
 
-const GUIDES = ["README.md", ...globSync("src/**/README.md", { cwd: PROJECT })];
+const GUIDES = ["README.md", ...globSync("src/**/*.md", { cwd: PROJECT })];
 
 const test = suite("package: reference");
 if (SKIP_REASON === null) {
-  const { findPublicNames, readGuide, withCompiler } = await import("./reference.ts");
+  const { findPublicNames, readGuide, readModules, withCompiler } = await import("./reference.ts");
   const publicNames = findPublicNames(Object.values(EXPORTS), WITH_MEMBERS);
   // EXAMPLES=src/machine runs only those of files whose path contains that.
-  const examples = [...publicNames.flatMap((one) => one.examples), ...GUIDES.map(readGuide)].filter(({ file }) =>
-    file.includes(process.env["EXAMPLES"] ?? ""),
-  );
+  const isChosen = ({ file }: Example): boolean => file.includes(process.env["EXAMPLES"] ?? "");
+  const examples = [...publicNames.flatMap((one) => one.examples), ...GUIDES.map(readGuide)].filter(isChosen);
   // In the project, so that the examples find its packages.
   mkdirSync(path.join(PROJECT, ".conclave"), { recursive: true });
   const folder = mkdtempSync(path.join(PROJECT, ".conclave", "reference-"));
@@ -101,6 +102,26 @@ if (SKIP_REASON === null) {
         if (failed !== undefined) failures.push(`${example.file}:${example.line}: ${format(failed)}`);
       }
       await sharedCluster.close();
+      assert.is(failures.join("\n"), "");
+    },
+    { timeoutMs: 180_000 },
+  );
+
+  test(
+    "the program with which a guide begins runs, and prints the documented output",
+    async () => {
+      const failures: string[] = [];
+      for (const guide of GUIDES) {
+        const cwd = mkdtempSync(path.join(folder, "program-"));
+        const own = readModules(guide).filter(isChosen);
+        const [port] = await freePorts(1);
+        for (const { name, code } of own) writeFileSync(path.join(cwd, name), fromSources(inFolder(code, cwd, port)));
+        for (const { name, code, line } of own.filter((one) => ENDING_PROGRAM.test(one.code))) {
+          await runModule(path.join(cwd, name), code).catch((error) =>
+            failures.push(`${guide}:${line}: ${format(error)}`),
+          );
+        }
+      }
       assert.is(failures.join("\n"), "");
     },
     { timeoutMs: 180_000 },
@@ -149,7 +170,14 @@ function withLocalAddresses(code: string): string {
   return [local, ...running.map((name) => `await ${name}.close();`)].join(" ");
 }
 
-/** Runs a module. @throws the error of the module, and Error if it does not end or prints another output */
+/** Gives the node of a complete program a data directory and a port. */
+function inFolder(code: string, cwd: string, port: number | undefined): string {
+  return code
+    .replaceAll("await join(", `await ((options) => join({ ...options, dataDir: ${JSON.stringify(cwd)} + "/data" }))(`)
+    .replaceAll(":7101", `:${port}`);
+}
+
+/** Runs an example with its globals. */
 async function runExample(file: string, { code }: Example, sharedCluster: TestCluster): Promise<void> {
   const needsOwnCluster = /\bcluster\b(?!:)/.test(code) && !/\busing cluster\b/.test(code);
   await using own = needsOwnCluster ? await startReadyCluster() : null;
@@ -157,8 +185,13 @@ async function runExample(file: string, { code }: Example, sharedCluster: TestCl
   const [port] = await freePorts(1);
   const folder = mkdtempSync(path.join(path.dirname(file), "folder-"));
   Object.assign(globalThis, { client, cluster: own, url: `ws://127.0.0.1:${port}`, folder });
-  const printed = await capturePrinted(() => withTimeout(import(pathToFileURL(file).href)));
+  await runModule(file, code);
   await client.close();
+}
+
+/** @throws the error of the module, and Error if it does not end or prints another output */
+async function runModule(file: string, code: string): Promise<void> {
+  const printed = await capturePrinted(() => withTimeout(import(pathToFileURL(file).href)));
   const documented = [...code.matchAll(/\bconsole\.log\(.*\);? \/\/ (.*)$/gm)].map(([, text]) => text);
   if (documented.length > 0) assert.equal(printed, documented);
 }

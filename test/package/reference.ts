@@ -39,6 +39,19 @@ export function readGuide(file: string): Example {
   return { file, line: 1, code: lines.join("\n") };
 }
 
+/** The JavaScript blocks of a Markdown file that begin with the name of their module, such as `// lock.mjs`. */
+export function readModules(file: string): (Example & { readonly name: string })[] {
+  const text = readFileSync(path.join(PROJECT, file), "utf8");
+  return [...text.matchAll(/^```js\n(\/\/ (\S+\.mjs)\n[\s\S]*?)^```$/gm)].map(
+    ({ 1: code = "", 2: name = "", index }) => ({
+      file,
+      line: text.slice(0, index).split("\n").length + 1,
+      code,
+      name,
+    }),
+  );
+}
+
 /** The project without its tests and scripts, which the compiler would have to read as well. */
 export const SOURCES_CONFIG = path.join(import.meta.dirname, "tsconfig.sources.json");
 

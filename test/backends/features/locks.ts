@@ -134,7 +134,7 @@ export const locks: Feature = {
 };
 
 export const elections: Feature = {
-  title: "[`elect`, `watchElection`](lock/README.md#elect-a-leader-that-others-can-find)",
+  title: "[`elect`, `watchElection`](lock/singleton.md#elect-a-leader-that-others-can-find)",
   addTests(test) {
     test("a watch of an election yields the current leader first, and then every change", async ([a, b, c]) => {
       const first = await a.elect("chief", { value: { at: "a" } });
@@ -156,7 +156,7 @@ export const elections: Feature = {
 };
 
 export const runSingleton: Feature = {
-  title: "[`runSingleton`](lock)",
+  title: "[`runSingleton`](lock/singleton.md)",
   addTests(test) {
     test("a function runs in one process across a change of leader, and in the next one after `close`", async ([
       a,

@@ -210,7 +210,7 @@ export const queues: Feature = {
 };
 
 export const queueSchedules: Feature = {
-  title: "[schedules of a queue](queue/README.md#schedules)",
+  title: "[schedules of a queue](queue/schedules.md)",
   ifMissing: notSupported((client) => client.queue("work").schedule("tick", "data", { cron: "@daily" })),
   addTests(test) {
     test("a schedule adds one job for each time, although all processes create it, and the leader is killed", async (clients, {
