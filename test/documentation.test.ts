@@ -1,5 +1,5 @@
 /**
- * The links and commands of the documentation exist, and it shows real output. Its programs are run by
+ * The commands of the documentation exist, and it shows real output. Its programs are run by
  * test/package/reference.test.ts and test/package/guides.test.ts.
  */
 
@@ -18,28 +18,20 @@ const test = suite("documentation");
 test.after(closeTerminals);
 
 const GUIDES = globSync("{src,scripts}/**/*.md", { cwd: PROJECT });
-const DOCUMENTS = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "src/README.md", ...GUIDES];
+const DOCUMENTS = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", ...GUIDES];
 const textOf = (document: string): string => readFileSync(path.join(PROJECT, document), "utf8");
 const blocksOf = (document: string, language: string): string[] =>
   [...textOf(document).matchAll(new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "gm"))].map(
     ([, code = ""]) => code,
   );
 
-test("every link in a document refers to an existing file", () => {
-  for (const document of DOCUMENTS) {
-    for (const [, target = ""] of textOf(document).matchAll(/\]\((?!https?:)([^)#]+)[^)]*\)/g)) {
-      assert.ok(existsSync(path.join(PROJECT, path.dirname(document), target)), `${document} links to ${target}`);
-    }
-  }
-});
-
 test("every command in a document exists", () => {
   const { scripts } = JSON.parse(textOf("package.json"));
   for (const document of DOCUMENTS) {
     const text = textOf(document);
     for (const [, name = ""] of text.matchAll(/npm run ([\w:]+)/g)) assert.ok(name in scripts, `${document}: ${name}`);
-    for (const [, name = ""] of text.matchAll(/npx conclave ([a-z]\w*)/g)) {
-      assert.ok(COMMAND_NAMES.includes(name), `${document}: npx conclave ${name}`);
+    for (const [, name = ""] of text.matchAll(/(?:`|--no-install )conclave (?!help)([a-z]\w*)/g)) {
+      assert.ok(COMMAND_NAMES.includes(name), `${document}: conclave ${name}`);
     }
     for (const [, file = ""] of text.matchAll(/node (scripts\/[\w-]+\.m?ts)/g)) {
       assert.ok(existsSync(path.join(PROJECT, file)), `${document}: ${file}`);
@@ -75,9 +67,8 @@ test.slow(
       4,
       async (cluster) => {
         const [newPort] = await freePorts(1);
-        const blocks = ["src/tools/cli/README.md", "src/server/ui/README.md"].flatMap((guide) =>
-          blocksOf(guide, "console"),
-        );
+        const guides = ["tools/cli/monitor", "tools/cli/members", "tools/cli/backup", "server/ui/README"];
+        const blocks = guides.flatMap((guide) => blocksOf(`src/${guide}.md`, "console"));
         const steps = blocks.flatMap((block) => block.split(/^\$ /m).slice(1));
         assert.ok(steps.length >= 4);
         for (const step of steps) {
@@ -87,7 +78,7 @@ test.slow(
             .replace(":7105", `:${newPort}`)
             .replace(/demo\.(?:backup|conclave)/, (file) => path.join(cluster.folder, file))
             .split(" ");
-          const [, , command = "", ...args] = words;
+          const [, , , command = "", ...args] = words;
           const [runtime, script] = scriptCommand("conclave.ts");
           const config = command === "inspect" || command === "replay" ? [] : ["--config", cluster.configFile];
           const data = command === "node" ? ["--data-dir", cluster.dataDir] : [];
@@ -116,7 +107,7 @@ else {
         const [, typed] = /^conclave> (.*)/.exec(line) ?? [];
         if (typed === undefined) continue;
         terminal.type(`${typed}\r`);
-        await terminal.see(typed.startsWith("kill") ? /elected by/ : /ok, revision|hello/);
+        await terminal.see(typed === "kill leader" ? /elected by/ : /ok, revision|killed directory|hello/);
       }
       assertPrinted(
         shown.filter((line) => !line.startsWith("conclave> ")),

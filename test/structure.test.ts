@@ -1,6 +1,6 @@
 /** Rules for the source files: which folders may import which, what only some may use, and how files are written. */
 
-import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { suite } from "./support/suite.ts";
@@ -231,13 +231,6 @@ test("the sources have only erasable types, and no any, non-null assertions or s
     }
     assert.not(/@ts-(ignore|nocheck|expect-error)/.test(textOf(file)), `${file} suppresses type errors`);
     assert.not(/\b(TODO|FIXME|XXX)\b/.test(textOf(file)), `${file} has a TODO`);
-  }
-});
-
-test("no message or template lets npx fetch a package, which could be a stranger's", () => {
-  const texts = readdirSync(SRC, { recursive: true, encoding: "utf8" }).filter((file) => !file.endsWith(".md"));
-  for (const file of texts.filter((name) => statSync(path.join(SRC, name)).isFile())) {
-    assert.not(/npx (?!--no-install)/.test(textOf(file)), `${file} has npx without --no-install`);
   }
 });
 

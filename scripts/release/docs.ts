@@ -7,10 +7,8 @@ import {
   globSync,
   mkdirSync,
   mkdtempSync,
-  readdirSync,
   readFileSync,
   rmSync,
-  statSync,
   symlinkSync,
   writeFileSync,
 } from "node:fs";
@@ -31,15 +29,8 @@ const PROJECT = path.join(import.meta.dirname, "..", "..");
 const PACKAGE = "conclave";
 /** Highlighting the long source files would take most of the time. */
 const MAX_HIGHLIGHTED_LENGTH = 4_000;
-
-/** The groups of the sidebar. A guide belongs to the first one that matches its path. */
-const GROUPS = {
-  Start: /^(README|src\/join|scripts\/examples)/,
-  Features: /^src\/(features|machine)\//,
-  Adapters: /^src\/adapters\//,
-  "Operations and testing": /^src\/.+\//,
-  Project: /./,
-};
+/** Lists every guide. Its sections are the groups of the sidebar. */
+const INDEX = "src/guides.md";
 
 const output = out === undefined ? path.join(PROJECT, "docs") : path.resolve(out);
 if (out === undefined) rmSync(output, { recursive: true, force: true });
@@ -111,7 +102,7 @@ function targetOf(at: string): string {
 
 const isImage = (file: string): boolean => /\.(svg|png)$/.test(file);
 
-/** Returns `src/index.md` for src/README.md, and `src/index.ts.md` for src/index.ts. VitePress skips hidden folders. */
+/** Returns `src/index.md` for src/README.md, and `bank.mjs.md` for bank.mjs. VitePress skips hidden folders. */
 function pageOf(file: string): string {
   const visible = file.replace(/^\.(?=\w)/, "");
   return file.endsWith(".md") || isImage(file) ? visible.replace(/README\.md$/, "index.md") : `${visible}.md`;
@@ -119,13 +110,13 @@ function pageOf(file: string): string {
 
 function codeBlockOf(file: string): string {
   const text = read(file).trimEnd();
-  const isHighlighted = text.length < MAX_HIGHLIGHTED_LENGTH && /\.(ts|mjs|json)$/.test(file);
+  const isHighlighted = text.length < MAX_HIGHLIGHTED_LENGTH && /\.(mjs|json)$/.test(file);
   return `~~~~${isHighlighted ? "ts" : "text"}\n${text}\n~~~~\n`;
 }
 
-/** Writes the guides, and a page for each file and folder to which they link. */
-function writePages(guides: readonly string[]): void {
-  const files = new Set(guides);
+/** Writes the front page, and a page for each file that its links reach. */
+function writePages(): void {
+  const files = new Set(["README.md"]);
   const withLinks = (from: string, markdown: string): string =>
     markdown.replaceAll(/(?<=\]\()[^):#\s]+(?=[)#])/g, (href) => {
       const at = path.posix.join(from, "..", href);
@@ -135,35 +126,29 @@ function writePages(guides: readonly string[]): void {
       return `./${path.posix.relative(path.posix.dirname(from), pageOf(target))}`;
     });
   for (const file of files) {
-    const source = path.join(PROJECT, file);
-    const top = `---\nsearch: false\naside: false\n---\n\n# ${file}\n\n`;
-    if (isImage(file)) cpSync(source, path.join(site, "pages", file));
+    if (isImage(file)) cpSync(path.join(PROJECT, file), path.join(site, "pages", file));
     else if (file.endsWith(".md")) writePage(pageOf(file), withLinks(file, read(file)));
-    else if (statSync(source).isDirectory()) {
-      const links = readdirSync(source).map((name) => `- [${name}](${path.posix.basename(file)}/${name})`);
-      writePage(pageOf(file), top + withLinks(file, links.join("\n")));
-    } else writePage(pageOf(file), top + codeBlockOf(file));
+    else writePage(pageOf(file), `---\nsearch: false\naside: false\n---\n\n# ${file}\n\n${codeBlockOf(file)}`);
   }
 }
 
-function sidebarOf(guides: readonly string[]): object {
-  const groups = Object.entries(GROUPS);
-  return groups.map(([text]) => ({
-    text,
-    items: guides
-      .filter((file) => groups.find(([, pattern]) => pattern.test(file))?.[0] === text)
-      .map((file) => ({ text: /^# (.+)$/m.exec(read(file))?.[1] ?? file, link: `/${pageOf(file)}` })),
+function readSidebar(): object {
+  const [, ...sections] = read(INDEX).split(/^## /m);
+  return sections.map((section) => ({
+    text: section.slice(0, section.indexOf("\n")),
+    items: [...section.matchAll(/^- \[(.+?)\]\((.+?)\)/gm)].map(([, text, link = ""]) => ({
+      text,
+      link: `/${pageOf(path.posix.join(INDEX, "..", link))}`,
+    })),
   }));
 }
 
-const inFolders = globSync("{src,scripts,test}/**/*.md", { cwd: PROJECT }).map((file) => file.replaceAll("\\", "/"));
-const guides = ["README.md", ...inFolders.sort(), "CONTRIBUTING.md", "CHANGELOG.md"];
 writeReference();
 writeReferenceIndex();
-writePages(guides);
+writePages();
 cpSync(path.join(import.meta.dirname, "site"), site, { recursive: true });
 cpSync(path.join(site, "config.ts"), path.join(site, ".vitepress", "config.ts"));
-writeFileSync(path.join(site, ".vitepress", "sidebar.json"), JSON.stringify(sidebarOf(guides)));
+writeFileSync(path.join(site, ".vitepress", "sidebar.json"), JSON.stringify(readSidebar()));
 run(site, "npm", "ci", "--include=dev", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund");
 const vitepress = path.join(site, "node_modules", "vitepress", "bin", "vitepress.js");
 const built = path.join(site, ".vitepress", "dist");

@@ -1,13 +1,15 @@
-/** The programs and commands of the guide to `join`, and the servers that run them. */
+/** The programs and commands of the guides to `join`, and the servers that run them. */
 
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { Running } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { afterTest } from "../support/suite.ts";
 
-const GUIDE = readFileSync(path.join(PROJECT, "src", "join", "README.md"), "utf8");
+const GUIDE = globSync(path.join(PROJECT, "src", "join", "*.md"))
+  .map((file) => readFileSync(file, "utf8"))
+  .join("");
 
 /** Returns the text of the guide that begins with `begin`, up to the next `end`. */
 function quote(begin: string, end: string): string {

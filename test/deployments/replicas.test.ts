@@ -36,7 +36,7 @@ const test = hostSuite("deployments: replicas", async () => {
 });
 const project = process.env["CONCLAVE_TEST_PROJECT"] ?? "";
 
-const BOOTSTRAP = argumentsOf("npx conclave bootstrap --discover").slice(1);
+const BOOTSTRAP = argumentsOf("npx --no-install conclave bootstrap --discover").slice(2);
 const NODE: Command = [process.execPath, []];
 const DENO: Command = [binOf(PROJECT, "deno"), argumentsOf(DENO_REPLICA).slice(0, -1)];
 const BUN: Command = [binOf(PROJECT, "bun"), []];

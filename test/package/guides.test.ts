@@ -90,7 +90,8 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: async (url) => assert.is((await fetch(url)).headers.get("x-ratelimit-remaining"), "99"),
     },
   ],
-  "src/tools/cli/README.md": [
+  "src/tools/cli/monitor.md": [
+    { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
     {
       begin: 'import { context, trace } from "@opentelemetry/api"',
       before: `
@@ -105,13 +106,12 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^apply put\nput$/m),
     },
   ],
-  "src/join/README.md": [
+  "src/join/frameworks.md": [
     { begin: 'import express from "express"', check: countVisits },
     { begin: 'import Fastify from "fastify"', check: countVisits },
-    { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
-    { begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' },
-    { begin: 'import { join } from "conclave";\n\nconst peers' },
   ],
+  "src/join/one-host.md": [{ begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' }],
+  "src/tools/cli/backup.md": [{ begin: 'import { join } from "conclave";\n\nconst peers' }],
   "src/adapters/etcd/README.md": [
     {
       begin: 'import { connect } from "conclave/etcd";',
@@ -133,7 +133,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     },
     { begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\nimport pg from "pg"' },
   ],
-  "src/platform/security/README.md": [
+  "src/platform/security/tokens.md": [
     {
       begin: "// On the server",
       before: `
@@ -153,6 +153,8 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         console.log((await client.put("news/1", "").catch((error) => error)).code);`,
       check: (_url, running) => running.text(/^hello\nFORBIDDEN$/m),
     },
+  ],
+  "src/platform/security/README.md": [
     {
       begin: "const node = await join({ id, peers, dataDir, tls",
       before: `

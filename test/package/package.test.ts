@@ -5,6 +5,7 @@ import { isBuiltin } from "node:module";
 import * as path from "node:path";
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
+import { findDeadLinks, MARKDOWN } from "../support/links.ts";
 import { suite } from "../support/suite.ts";
 import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
@@ -46,11 +47,12 @@ if (SKIP_REASON !== null) {
 
   slow("the package contains only code, types and documentation", async () => {
     const files = filesIn((await installed).package);
-    const guides = files.filter((file) => file.startsWith("src/"));
-    assert.ok(guides.includes("src/adapters/README.md"));
-    assert.ok(guides.every((file) => file.endsWith(".md")));
-    const outsideOfDist = files.filter((file) => !/^(dist|src)\//.test(file));
-    assert.equal(outsideOfDist, ["LICENSE", "README.md", "package.json"]);
+    const isDocumentation = (file: string): boolean =>
+      /\.(md|png|svg)$|^(scripts\/examples|src\/tools\/cli\/monitoring)\/|^scripts\/bench\/.*\.json$/.test(file);
+    assert.equal(
+      files.filter((file) => !file.startsWith("dist/") && !isDocumentation(file)),
+      ["LICENSE", "package.json"],
+    );
     const notCode = files.filter((file) => file.startsWith("dist/") && !/\.(js|d\.ts)$/.test(file));
     assert.equal(notCode, [
       "dist/cli/init/Dockerfile",
@@ -69,6 +71,11 @@ if (SKIP_REASON !== null) {
     ]);
     const unwanted = files.filter((file) => /\.bench\.|json-schema/.test(file));
     assert.equal(unwanted, []);
+  });
+
+  slow("every link in the guides of the package leads to a file and a heading in it", async () => {
+    const { package: folder } = await installed;
+    assert.equal(findDeadLinks(folder, filesIn(folder), MARKDOWN), []);
   });
 
   slow("the package has at most seven dependencies, without install scripts", async () => {

@@ -1,7 +1,7 @@
 /** Builds, packs and installs the package in temporary folders. */
 
 import { spawn } from "node:child_process";
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, globSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { IS_QUICK_RUN } from "../support/suite.ts";
@@ -76,7 +76,7 @@ const SOURCES = ["scripts", "src", "package.json", "package-lock.json", "jsr.jso
 export function copySources(folderName: string): string {
   const copy = path.join(rootFolder(), folderName);
   mkdirSync(copy);
-  for (const name of [...SOURCES, "LICENSE", "README.md"]) {
+  for (const name of [...SOURCES, "LICENSE", ...globSync(["*.md", ".github/*.md", "test/**/*.md"], { cwd: PROJECT })]) {
     cpSync(path.join(PROJECT, name), path.join(copy, name), { recursive: true });
   }
   return copy;

@@ -20,6 +20,7 @@ import { format } from "node:util";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
+import { findDeadLinks, HTML } from "../support/links.ts";
 import { suite } from "../support/suite.ts";
 import { ENDING_PROGRAM, EXPORTS, fromSources } from "./from-sources.ts";
 import { PROJECT, run, SKIP_REASON } from "./packed.ts";
@@ -128,15 +129,17 @@ if (SKIP_REASON === null) {
   );
 
   test(
-    "`npm run docs` writes all guides with a search, and a page for every exported name",
+    "`npm run docs` writes all guides with working links and a search, and a page for every exported name",
     async () => {
       const site = path.join(folder, "docs");
       const pages = path.join(site, "api");
       await run(process.execPath, [path.join(PROJECT, "scripts", "release", "docs.ts"), "--out", site], PROJECT);
       const read = (file: string): string => readFileSync(path.join(site, file), "utf8");
-      assert.match(read("index.html"), /href="[^"]*src\/features\/index\.html"/);
+      const isGuide = (file: string): boolean => !file.startsWith("api/");
+      assert.equal(findDeadLinks(site, globSync("**/*.*", { cwd: site }), HTML, isGuide), []);
+      assert.match(read("src/guides.html"), /class="VPSidebar"[\s\S]*href="\/src\/tools\/cli\/backup\.html"/);
       assert.match(read("src/index.html"), '<img alt="Diagram" src="data:image/svg+xml');
-      assert.match(read("src/platform/errors.ts.html"), "class ConclaveError");
+      assert.match(read("scripts/examples/bank.mjs.html"), "defineMachine");
       const [index = ""] = globSync("assets/chunks/@localSearchIndex*", { cwd: site });
       assert.match(read(index), "/#use-it");
       assert.match(read(index), "/reference.html#connect");

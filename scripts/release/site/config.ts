@@ -32,7 +32,10 @@ export default defineConfig({
   ignoreDeadLinks: [/^\.\/api\//],
   markdown: { html: false, anchor: { slugify }, config: drawDiagrams },
   themeConfig: {
-    nav: [{ text: "API reference", link: "/reference" }],
+    nav: [
+      { text: "Guides", link: "/src/guides" },
+      { text: "API reference", link: "/reference" },
+    ],
     sidebar,
     search: { provider: "local" },
   },

@@ -11,7 +11,7 @@ import { type Feature, notSupported } from "../feature.ts";
 import { seats } from "./machines.ts";
 
 export const tokens: Feature = {
-  title: "[`token`](../platform/security/README.md#tokens-for-users), and the rights of keys",
+  title: "[`token`](../platform/security/tokens.md), and the rights of keys",
   ifMissing: notSupported((client) => client.accessToken({ subject: "ann", expiresInMs: 60_000 })),
   addTests(test) {
     test(
@@ -41,7 +41,7 @@ export const tokens: Feature = {
 };
 
 export const backups: Feature = {
-  title: "[backups](../tools/cli/README.md#back-up)",
+  title: "[backups](../tools/cli/backup.md#back-up)",
   ifMissing: notSupported((client) => client.cluster.backup()),
   addTests(test) {
     const setup = { machines: [seats] };

@@ -100,7 +100,7 @@ function record(): (name: string) => ReadableSpan | undefined {
   return (name) => exporter.getFinishedSpans().find((span) => span.name === name);
 }
 
-const TRACING = "../tools/cli/README.md#trace-commands-with-opentelemetry";
+const TRACING = "../tools/cli/monitor.md#trace-commands-with-opentelemetry";
 
 export const lockSpans: Feature = {
   title: `[OpenTelemetry](${TRACING}): spans of locks`,

@@ -71,7 +71,10 @@ testDeployment(
       await until(() => conclave("client put greeting saved"));
       await on("n3", enable.replace("n1", "n3"));
       await untilThreeVote();
-      assert.match(await on("n1", "npx conclave client status").catch(String), /SECRET_REQUIRED .*Set CONCLAVE_SECRET/);
+      assert.match(
+        await on("n1", "npx --no-install conclave client status").catch(String),
+        /SECRET_REQUIRED .*Set CONCLAVE_SECRET/,
+      );
       await on("n1", enableTimer);
       const backup = lastBackupIn(await backUp());
 
@@ -90,7 +93,7 @@ testDeployment(
       await conclave("client put greeting forced");
       await conclave("client get greeting --node n2");
       await deleteData("n1", "n3");
-      assert.match(unit("To force"), guideBlock("--force-new-cluster").replace("npx conclave", "").trim());
+      assert.match(unit("To force"), guideBlock("--force-new-cluster").replace("npx --no-install conclave", "").trim());
       await on("n2", unit("To force"));
       await start("n1", "n3");
       await untilThreeVote();

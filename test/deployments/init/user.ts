@@ -35,9 +35,11 @@ export function testDeployment(
   test.run();
 }
 
-/** Returns the first block of code in the operations guide that contains a text. */
+/** Returns the first block of code in the guides for operators that contains a text. */
 export function guideBlock(text: string): string {
-  const guide = readFileSync(path.join(PROJECT, "src", "tools", "cli", "README.md"), "utf8");
+  const guide = ["nodes", "containers", "monitor", "recover"]
+    .map((name) => readFileSync(path.join(PROJECT, "src", "tools", "cli", `${name}.md`), "utf8"))
+    .join("");
   const blocks = [...guide.matchAll(/^```\w+\n([\s\S]*?)^```$/gm)].map(([, code = ""]) => code);
   const block = blocks.find((code) => code.includes(text));
   assert.ok(block, `the guide has no block with "${text}"`);

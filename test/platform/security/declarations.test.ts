@@ -165,7 +165,7 @@ function createTable(): string {
     "# The rights that each message, command and query requires",
     "",
     "A secret needs the **right** of a row, or a higher one: `none`, `read`, `write`, `admin`, `node`. A **limited** secret also",
-    "needs one of the verbs, for the names in the last column. See [the guide](README.md#tokens-for-users).",
+    "needs one of the verbs, for the names in the last column. See [the guide](tokens.md).",
     "`commands`, `queries` and `poll` carry the calls of the machines. HTTP pages read the header `Authorization: Bearer SECRET`.",
     "",
     "This table is generated from the declarations, and a test sends each row with every kind of secret.",

@@ -1,0 +1,83 @@
+/** The guides are complete, their links work, and none of them runs a package that has only our name. */
+
+import { globSync, readFileSync, statSync } from "node:fs";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import manifest from "../package.json" with { type: "json" };
+import { ERROR_CODES } from "../src/platform/errors.ts";
+import { DEFAULT_LIMITS } from "../src/platform/limits.ts";
+import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
+import { findDeadLinks, MARKDOWN } from "./support/links.ts";
+import { suite } from "./support/suite.ts";
+
+const test = suite("guides");
+
+const PROJECT = path.join(import.meta.dirname, "..");
+const INDEX = "src/guides.md";
+
+const find = (...patterns: string[]): string[] =>
+  patterns
+    .flatMap((pattern) => globSync(pattern, { cwd: PROJECT }))
+    .filter((file) => statSync(path.join(PROJECT, file)).isFile())
+    .map((file) => file.replaceAll("\\", "/"))
+    .sort();
+const textOf = (file: string): string => readFileSync(path.join(PROJECT, file), "utf8");
+const matchesIn = (text: string, pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, one = ""]) => one);
+
+const GUIDES = find("*.md", ".github/*.md", "{src,scripts,test}/**/*.md");
+
+// test/package repeats this for the packed package, and for the site.
+test("every link leads to a file and a heading that are in the package, too; sources are named without a link", () => {
+  const packed = find("README.md", ...manifest.files.filter((pattern) => pattern !== "dist"));
+  assert.equal(
+    GUIDES.filter((guide) => !packed.includes(guide)),
+    [],
+  );
+  assert.equal(findDeadLinks(PROJECT, packed, MARKDOWN), []);
+});
+
+test(`${INDEX} lists every guide once`, () => {
+  const listed = matchesIn(textOf(INDEX), /^- \[.+?\]\((.+?)\)/gm).map((link) => path.posix.join(INDEX, "..", link));
+  assert.equal([...listed, INDEX, "README.md"].sort(), GUIDES);
+});
+
+test("a guide links to the installation before it imports the package, or runs its command", () => {
+  const isTooEarly = (text: string): boolean => {
+    const use = text.search(/(from |require\()"conclave|npx \S+ conclave/);
+    return use >= 0 && !/install\.md\)|npm install git\+/.test(text.slice(0, use));
+  };
+  assert.equal(
+    GUIDES.filter((guide) => isTooEarly(textOf(guide))),
+    [],
+  );
+});
+
+test("no guide, message or generated file has a command that could fetch another package named conclave", () => {
+  const fetches =
+    /\b(npx( -y| --yes)?|bunx|dlx|(npm|pnpm|yarn|bun) (i|install|add|exec)( -\S+)*) conclave\b|npm:conclave/;
+  assert.equal(
+    [...find("*.md", "{src,scripts,.github}/**/*")].filter((file) => fetches.test(textOf(file))),
+    [],
+    'write "npx --no-install conclave", and "npm install git+URL"',
+  );
+});
+
+test("the guide to errors has a remedy for each code, or says that a program does not get it", () => {
+  const [handled = "", internal = ""] = textOf("src/platform/errors.md").split("## Errors between processes");
+  const codes = [...matchesIn(handled, /^\| `(\w+)` \| .+ \| .+ \|$/gm), ...matchesIn(internal, /`(\w+)`/g)];
+  assert.equal(codes.sort(), Object.keys(ERROR_CODES).sort());
+});
+
+test("the guide to limits has their defaults", () => {
+  const units: Readonly<Record<string, number>> = { "": 1, KiB: 2 ** 10, MiB: 2 ** 20 };
+  const rows = [...textOf("src/platform/limits.md").matchAll(/^\| `(\w+)` \| ([\d,]+) ?(\w*) \|/gm)];
+  const shown = rows.map(([, name, count = "", unit = ""]) => [name, +count.replaceAll(",", "") * (units[unit] ?? 0)]);
+  assert.equal({ ...DEFAULT_LIMITS, ...Object.fromEntries(shown) }, DEFAULT_LIMITS);
+});
+
+test("the guide to the command line lists every command", () => {
+  const cells = matchesIn(textOf("src/tools/cli/README.md"), /^\| (`.+?`) \|/gm);
+  assert.equal(matchesIn(cells.join(), /`(\w+)`/g).sort(), COMMAND_NAMES.toSorted());
+});
+
+test.run();
