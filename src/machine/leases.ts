@@ -35,14 +35,26 @@ const GRACE_PERIOD_MS = 60_000;
 const LEASE_BYTES = 384;
 const NO_DATA = new Uint8Array(0);
 
-interface Attachment {
-  /** The lease, the handle and the id, so that the attachments of a lease or handle are adjacent in its order. */
-  readonly key: string;
+interface AttachmentKey {
+  readonly lease: string;
+  readonly handle: number;
   readonly id: string;
+}
+
+interface Attachment extends AttachmentKey {
   readonly data: Uint8Array;
   /** The client that has attached it. Others that know the id of the lease can use it, too. It counts for its account. */
   readonly holder: Principal;
 }
+
+const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
+
+/** The attachments of a lease or handle are adjacent in this order. */
+const compare = (a: AttachmentKey, b: AttachmentKey): number =>
+  compareTexts(a.lease, b.lease) || a.handle - b.handle || compareTexts(a.id, b.id);
+
+/** Stands for all handles of a lease, and comes before them. */
+const ANY_HANDLE = -1;
 
 type Apply = (call: Uint8Array) => Uint8Array;
 type Fire = (id: string, data: Uint8Array, account: string | null) => void;
@@ -55,7 +67,8 @@ export class Leases {
       if (this.#running === null) throw new TypeError("only a command that was sent with a lease can attach something");
       checkTimer(id, 0);
       this.#remove(id);
-      this.#add(this.#running.handle, id, data, this.#running.holder);
+      const { lease, handle, holder } = this.#running;
+      this.#add(lease, handle, id, data, holder);
     },
     detach: (id) => this.#remove(id),
   };
@@ -69,11 +82,10 @@ export class Leases {
   #holderBytes = 0;
   readonly #shares = new Shares();
   readonly #accountBytes: Shares;
-  /** By key. */
-  readonly #attached: Tree<string, Attachment> = emptyTree();
+  readonly #attached: Tree<AttachmentKey, Attachment> = emptyTree(compare);
   readonly #byId = new Map<string, Attachment>();
-  /** The start of the keys of the handle with which the running command was sent, and its sender. */
-  #running: { readonly handle: string; readonly holder: Principal } | null = null;
+  /** The handle with which the running command was sent, and its sender. */
+  #running: Pick<Attachment, "lease" | "handle" | "holder"> | null = null;
   #lastToken = 0;
   /** Of all leases so far, also those that have ended. */
   #longestTtlMs = 0;
@@ -126,9 +138,9 @@ export class Leases {
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
         // The client may have a new token. Another account would have to have room for the lease.
         if (this.#holders.get(id)?.account === principal.account) this.#setHolder(id, principal);
-        return this.#call(`${id} ${command.handle} `, principal, command.call, apply);
+        return this.#call(id, command.handle, principal, command.call, apply);
       case "release":
-        return encodeLeaseResult(this.#fire(`${id} ${command.handle} `, fire) ? "empty" : "attached");
+        return encodeLeaseResult(this.#fire(id, command.handle, fire) ? "empty" : "attached");
       case "end":
         return encodeLeaseResult(this.end(id, fire) ? "empty" : "attached");
       case "token":
@@ -145,7 +157,7 @@ export class Leases {
 
   /** Ends a lease. Returns false if attachments are left: they fire in the next entries. */
   end(id: string, fire: Fire): boolean {
-    if (this.#fire(`${id} `, fire)) {
+    if (this.#fire(id, ANY_HANDLE, fire)) {
       this.#leases.delete(id);
       this.#setHolder(id, UNRESTRICTED);
       this.#deadlines.clear("lease", id);
@@ -160,8 +172,8 @@ export class Leases {
   endAllOf(secretId: string, fire: Fire): void {
     const ids = new Set<string>();
     for (const [id, { secretIds }] of this.#holders.entries()) if (secretIds.includes(secretId)) ids.add(id);
-    for (const { key, holder } of this.#attached.values()) {
-      if (holder.secretIds.includes(secretId)) ids.add(key.slice(0, key.indexOf(" ")));
+    for (const { lease, holder } of this.#attached.values()) {
+      if (holder.secretIds.includes(secretId)) ids.add(lease);
     }
     for (const id of ids) this.end(id, fire);
   }
@@ -196,9 +208,9 @@ export class Leases {
       const item = reader.u8();
       if (item === Item.lease) this.#leases.set(reader.shortText(), reader.u32());
       else if (item === Item.holder) this.#setHolder(reader.shortText(), readPrincipal(reader));
-      else if (item === Item.attachment) this.#add(reader.shortText(), reader.text(), reader.bytes());
+      else if (item === Item.attachment) this.#add(reader.knownText(), reader.count(), reader.text(), reader.bytes());
       else if (item === Item.attachmentWithHolder) {
-        this.#add(reader.shortText(), reader.text(), reader.bytes(), readPrincipal(reader));
+        this.#add(reader.knownText(), reader.count(), reader.text(), reader.bytes(), readPrincipal(reader));
       } else throw new RangeError(`unknown item ${item} among the leases`);
     }
   }
@@ -221,37 +233,38 @@ export class Leases {
     return this.#deadlines.dueInMs("lease", GRACE_PERIOD) > GRACE_PERIOD_MS - waitMs;
   }
 
-  #call(handle: string, holder: Principal, call: Uint8Array, apply: Apply): Uint8Array {
-    this.#running = { handle, holder };
+  #call(lease: string, handle: number, holder: Principal, call: Uint8Array, apply: Apply): Uint8Array {
+    this.#running = { lease, handle, holder };
     try {
       const result = apply(call);
-      return encodeLeaseResult(this.#first(handle) === null ? "empty" : "attached", result);
+      return encodeLeaseResult(this.#first(lease, handle) === null ? "empty" : "attached", result);
     } finally {
       this.#running = null;
     }
   }
 
-  /** Fires the attachments whose keys have the prefix, as far as this entry allows. Returns false if some are left. */
-  #fire(prefix: string, fire: Fire): boolean {
-    for (let count = 0, next = this.#first(prefix); next !== null; count++, next = this.#first(prefix)) {
+  /** Fires the attachments of a handle, as far as this entry allows. Returns false if some are left. */
+  #fire(lease: string, handle: number, fire: Fire): boolean {
+    for (let count = 0; ; count++) {
+      const next = this.#first(lease, handle);
+      if (next === null) return true;
       if (count > 0 && this.#firedInEntry >= MAX_FIRED_PER_ENTRY) return false;
       this.#firedInEntry++;
       this.#remove(next.id);
       fire(next.id, next.data, next.holder.account);
     }
-    return true;
   }
 
-  #first(prefix: string): Attachment | null {
-    const pair = this.#attached.getPairOrNextHigher(prefix);
-    return pair?.[0].startsWith(prefix) === true ? pair[1] : null;
+  #first(lease: string, handle: number): Attachment | null {
+    const next = this.#attached.getPairOrNextHigher({ lease, handle, id: "" })?.[1];
+    return next?.lease === lease && (next.handle === handle || handle === ANY_HANDLE) ? next : null;
   }
 
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
-  #add(handle: string, id: string, data: Uint8Array = NO_DATA, holder: Principal = UNRESTRICTED): void {
-    const attachment = { key: handle + id, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data), holder };
+  #add(lease: string, handle: number, id: string, data: Uint8Array = NO_DATA, holder: Principal = UNRESTRICTED): void {
+    const attachment = { lease, handle, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data), holder };
     this.#byId.set(id, attachment);
-    this.#attached.set(attachment.key, attachment);
+    this.#attached.set(attachment, attachment);
     this.#count(attachment, 1);
   }
 
@@ -259,7 +272,7 @@ export class Leases {
     const attachment = this.#byId.size === 0 ? undefined : this.#byId.get(id);
     if (attachment === undefined) return;
     this.#byId.delete(id);
-    this.#attached.delete(attachment.key);
+    this.#attached.delete(attachment);
     this.#count(attachment, -1);
   }
 
@@ -277,7 +290,7 @@ function* piecesOf(
   head: Uint8Array,
   leases: Tree<string, number>,
   holders: Tree<string, Principal>,
-  attached: Tree<string, Attachment>,
+  attached: Tree<AttachmentKey, Attachment>,
 ): Generator<Uint8Array> {
   yield* packPieces(head, leases.entries(), (piece, [id, ttlMs]) => piece.u8(Item.lease).shortText(id).u32(ttlMs));
   if (holders.size > 0) {
@@ -285,11 +298,10 @@ function* piecesOf(
       writePrincipal(piece.u8(Item.holder).shortText(id), holder),
     );
   }
-  yield* packPieces(head, attached.entries(), (piece, [key, { id, data, holder }]) => {
-    const handle = key.slice(0, key.length - id.length);
+  yield* packPieces(head, attached.values(), (piece, { lease, handle, id, data, holder }) => {
     const hasHolder = !isAnonymous(holder);
     piece.u8(hasHolder ? Item.attachmentWithHolder : Item.attachment);
-    piece.shortText(handle).text(id).bytes(data);
+    piece.shortText(lease).count(handle).text(id).bytes(data);
     if (hasHolder) writePrincipal(piece, holder);
   });
 }

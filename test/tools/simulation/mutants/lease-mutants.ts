@@ -80,10 +80,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/leases.ts",
-        // biome-ignore lint/suspicious/noTemplateCurlyInString: it is source text
-        find: "this.#fire(`${id} ${command.handle} `, fire)",
-        // biome-ignore lint/suspicious/noTemplateCurlyInString: it is source text
-        replace: "this.#fire(`${id} `, fire)",
+        find: "this.#fire(id, command.handle, fire)",
+        replace: "this.#fire(id, ANY_HANDLE, fire)",
       },
     ],
   },
