@@ -103,9 +103,9 @@ export class Machines implements StateMachine {
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {
     if (isForRootMachine(command)) return this.#root.apply(callFor(this.#root, command), this.#contextFor("", context));
-    const { type, machine: name } = targetIn(command);
-    const machine = this.#active.get(name);
-    return machine?.apply(command, this.#contextFor(name, context)) ?? encodeInactive(type, notActive(name));
+    const name = machineIn(command);
+    const result = this.#active.get(name)?.apply(command, this.#contextFor(name, context));
+    return result ?? encodeInactive(targetIn(command).type, notActive(name));
   }
 
   checkCommand(command: Uint8Array, limits: Limits): void {
@@ -334,6 +334,15 @@ function targetIn(bytes: Uint8Array): Target {
     return targetOf(bytes);
   } catch {
     return NO_TARGET;
+  }
+}
+
+/** Like `targetIn(bytes).machine`, and faster. The machine checks the rest of the target. */
+function machineIn(bytes: Uint8Array): string {
+  try {
+    return machineNameOf(bytes);
+  } catch {
+    return "";
   }
 }
 

@@ -146,7 +146,31 @@ export interface Usage {
   charges(): Charges;
 }
 
+/** Returns the same quota with another rule for growth. */
+const withAdmit = (quota: Quota, admit: Quota["admit"]): Quota => ({
+  admit,
+  record: (machine, key, account, growth) => quota.record(machine, key, account, growth),
+  get bytes() {
+    return quota.bytes;
+  },
+  get room() {
+    return quota.room;
+  },
+  get hasCharges() {
+    return quota.hasCharges;
+  },
+});
+
 export class ReplicaQuota implements Quota {
+  /**
+   * The quota for the command of a timer, which uses the reserve. Its growth counts for the account that has set the
+   * timer, but a full share does not delay it: others may wait for it, as for a job that is not acknowledged.
+   */
+  readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>
+    this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true }),
+  );
+  /** The quota for the command of a lease that has ended, which is never rejected. */
+  readonly forAttachment: Quota = withAdmit(this, UNLIMITED.admit);
   readonly #usage: Usage;
   #bytes = NO_QUOTA.bytes;
   #usedReserves = new Map<string, UsedReserve>();
@@ -176,21 +200,6 @@ export class ReplicaQuota implements Quota {
     this.#usedReserves = new Map(usedReserves);
   }
 
-  /**
-   * The quota for the command of a timer, which uses the reserve. Its growth counts for the account that has set the
-   * timer, but a full share does not delay it: others may wait for it, as for a job that is not acknowledged.
-   */
-  get forTimer(): Quota {
-    const admit = (growth: number, ownBytes: number, claim: Claim = ROOT): void =>
-      this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true });
-    return { bytes: this.#bytes, room: this.room, admit, record: this.record, hasCharges: this.hasCharges };
-  }
-
-  /** The quota for the command of a lease that has ended, which is never rejected. */
-  get forAttachment(): Quota {
-    return { ...UNLIMITED, bytes: this.#bytes, room: this.room, record: this.record, hasCharges: this.hasCharges };
-  }
-
   /** All caches together are treated like one name, which evicts instead of being rejected. */
   get room(): Room {
     const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
@@ -204,8 +213,8 @@ export class ReplicaQuota implements Quota {
     return this.#usage.charges().bytes > 0;
   }
 
-  readonly record: Charges["record"] = (machine, secret, account, growth) =>
-    this.#usage.charges().record(machine, secret, account, growth);
+  readonly record: Charges["record"] = (machine, key, account, growth) =>
+    this.#usage.charges().record(machine, key, account, growth);
 
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {

@@ -56,7 +56,7 @@ export function sizeOf(value: unknown): number {
   const known = knownSizes.get(value);
   if (known !== undefined) return known;
   const start = steps;
-  const size = shallowSizeOf(value) + contentSizeOf(value);
+  const size = sizeOfContainer(value);
   if (steps - start >= MAX_STEPS) {
     knownSizes.set(value, size);
     steps = start;
@@ -75,7 +75,11 @@ export function shallowSizeOf(value: unknown): number {
   if (Array.isArray(value)) return OBJECT_BYTES + ELEMENT_BYTES * value.length;
   if (value instanceof Map || value instanceof Set) return COLLECTION_BYTES;
   if (isLeaf(value)) return "byteLength" in value ? BINARY_BYTES + value.byteLength : 2 * OBJECT_BYTES;
-  const keys = Object.keys(value);
+  return sizeOfObject(Object.keys(value));
+}
+
+/** Returns the size of an object with these keys, without its values. */
+function sizeOfObject(keys: readonly string[]): number {
   let size = OBJECT_BYTES;
   for (const key of keys) {
     if (keys.length > MAX_SHARED_KEYS) size += DICTIONARY_KEY_BYTES + sizeOfText(key);
@@ -94,12 +98,17 @@ function isSharedKey(key: string): boolean {
   return true;
 }
 
-function contentSizeOf(container: object): number {
+function sizeOfContainer(container: object): number {
   let size = 0;
   if (container instanceof Map) for (const [key, value] of container) size += sizeOfKey(key) + sizeOf(value);
   else if (container instanceof Set) for (const member of container) size += ENTRY_BYTES + sizeOf(member);
-  else for (const value of Object.values(container as PlainObject)) size += sizeOf(value);
-  return size;
+  else if (Array.isArray(container)) for (const element of container) size += sizeOf(element);
+  else {
+    const keys = Object.keys(container);
+    for (const key of keys) size += sizeOf((container as PlainObject)[key]);
+    return size + sizeOfObject(keys);
+  }
+  return size + shallowSizeOf(container);
 }
 
 /**

@@ -35,7 +35,6 @@ export class CommandEffects implements CommandContext {
   readonly index: number;
   readonly loggedAt: number;
   readonly elapsedMs: number;
-  readonly random: () => number;
   readonly revision: number;
   /** The changes that the command has emitted. The key of each is its topic. */
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
@@ -52,11 +51,14 @@ export class CommandEffects implements CommandContext {
   readonly #definition: AnyMachine;
   readonly #quota: Quota;
   readonly #hasLease: boolean;
+  readonly #isTrusted: boolean;
+  readonly #position: number;
+  #random: (() => number) | null = null;
   /** The room that is left for changes, timers and attachments. */
   #bytesLeft = MAX_ANSWER_BYTES;
   #hasEnded = false;
 
-  constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
+  constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number, isTrusted: boolean) {
     this.#definition = definition;
     this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
@@ -65,9 +67,15 @@ export class CommandEffects implements CommandContext {
     this.index = context.index;
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
-    this.random = seededRandom(context.index, context.position);
+    this.#position = context.position;
+    this.#isTrusted = isTrusted;
     this.serial = serial;
     this.revision = revision;
+  }
+
+  get random(): () => number {
+    this.#random ??= seededRandom(this.index, this.#position);
+    return this.#random;
   }
 
   get historyBytes(): number {
@@ -91,10 +99,10 @@ export class CommandEffects implements CommandContext {
     this.emitted.push({ key: topic, bytes: this.#encode(change) });
   }
 
-  setTimer(id: string, delayMs: number, command: string, args?: unknown, options: TimerOptions = {}): void {
-    checkOptions("setTimer", options, TIMER_OPTIONS);
+  setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
+    if (options !== undefined) checkOptions("setTimer", options, TIMER_OPTIONS);
     checkTimer(id, delayMs);
-    const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options.monotonic === true };
+    const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     this.timers.delete(id); // Timers are in the order in which they were set last.
     this.timers.set(id, timer);
   }
@@ -152,7 +160,8 @@ export class CommandEffects implements CommandContext {
 
   /** @throws TooManyBytes */
   #encode(value: unknown): Uint8Array {
-    const bytes = encodeValue(value, { contentOf: WITH_DRAFTS.contentOf, maxBytes: this.#bytesLeft });
+    const { contentOf } = WITH_DRAFTS;
+    const bytes = encodeValue(value, { contentOf, maxBytes: this.#bytesLeft, isTrusted: this.#isTrusted });
     this.#bytesLeft -= bytes.byteLength;
     return bytes;
   }

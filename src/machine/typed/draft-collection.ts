@@ -9,11 +9,23 @@ import { MAX_COLLECTION_SIZE, notStorable, type ValuePosition } from "../../plat
  */
 export const DRAFT_MARKER = Symbol("draft of the state");
 
-const iteratorPrototype: object = Object.getPrototypeOf(Object.getPrototypeOf([].values()));
+/** An iterator like that of a Map or Set. Leaving a loop does not close it, as it would close a generator. */
+class DraftIterator<T> {
+  readonly #steps: Generator<T, undefined>;
 
-/** Returns an iterator like that of a Map or Set. Leaving a loop does not close it, as it would close a generator. */
+  constructor(steps: Generator<T, undefined>) {
+    this.#steps = steps;
+  }
+
+  next(): IteratorResult<T, undefined> {
+    return this.#steps.next();
+  }
+}
+
+Object.setPrototypeOf(DraftIterator.prototype, Object.getPrototypeOf(Object.getPrototypeOf([].values())));
+
 export const iteratorOf = <T>(steps: Generator<T, undefined>): MapIterator<T> & SetIterator<T> =>
-  Object.assign(Object.create(iteratorPrototype), { next: () => steps.next() });
+  new DraftIterator(steps) as unknown as MapIterator<T> & SetIterator<T>;
 
 /** @throws TypeError if a Map or Set of this size is too large for some runtimes */
 export function checkSize(size: number, at: ValuePosition): void {

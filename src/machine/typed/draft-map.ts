@@ -7,16 +7,19 @@ import { ABSENT, type DraftNode, type DraftTransaction, type Finalizer, NODE } f
 
 /** Marks a deleted key in `#overrides`. */
 const DELETED = ABSENT;
+/** Stays empty. Most drafts need only one of their two Maps, or none. */
+const NONE = new Map<unknown, unknown>();
 
 export class DraftMap extends Map<unknown, unknown> implements DraftNode {
   readonly #transaction: DraftTransaction;
   readonly #depth: number;
   readonly #base: Map<unknown, unknown>;
   /** For keys of the base: the draft of the value, a new value, or `DELETED`. */
-  readonly #overrides = new Map<unknown, unknown>();
-  readonly #added = new Map<unknown, unknown>();
+  #overrides = NONE;
+  #added = NONE;
   #deletedCount = 0;
   #isCleared = false;
+  #isFinalized = false;
 
   constructor(transaction: DraftTransaction, base: Map<unknown, unknown>, depth: number) {
     super();
@@ -42,6 +45,10 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
     return this.#depth;
   }
 
+  get isFinalized(): boolean {
+    return this.#isFinalized;
+  }
+
   get draft(): object {
     return this;
   }
@@ -58,20 +65,28 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
 
   override get(key: unknown): unknown {
     this.#transaction.checkRead();
-    return this.#isInBase(key) ? this.#currentValue(key) : this.#added.get(key);
+    const override = this.#overrides.get(key);
+    if (override === DELETED || this.#isCleared) return this.#added.get(key);
+    if (override !== undefined || this.#overrides.has(key)) return override;
+    const value = this.#base.get(key);
+    if (value === undefined) return this.#added.get(key);
+    return isObject(value) ? this.#override(key, this.#transaction.open(value, this.#depth + 1)) : value;
   }
 
   override set(key: unknown, value: unknown): this {
     this.#transaction.checkWrite();
-    if (this.#isInBase(key)) this.#overrides.set(key, value);
-    else this.#added.set(key, value);
+    if (this.#isInBase(key)) this.#override(key, value);
+    else {
+      if (this.#added === NONE) this.#added = new Map();
+      this.#added.set(key, value);
+    }
     return this;
   }
 
   override delete(key: unknown): boolean {
     this.#transaction.checkWrite();
     if (!this.#isInBase(key)) return this.#added.delete(key);
-    this.#overrides.set(key, DELETED);
+    this.#override(key, DELETED);
     this.#deletedCount++;
     return true;
   }
@@ -130,34 +145,36 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
   }
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): Map<unknown, unknown> {
+    this.#isFinalized = true;
     const base = this.#base;
     const isCleared = this.#isCleared;
     if (!isCleared && this.#overrides.size + this.#added.size === 0) return base;
     const at = enter(this, parent);
-    const deleted: unknown[] = [];
-    const set: [unknown, unknown][] = [];
+    const writes: { readonly key: unknown; readonly value: unknown }[] = [];
     for (const [key, newValue] of this.#overrides) {
       at.key = key;
       if (newValue === DELETED) {
-        deleted.push(key);
+        writes.push({ key, value: DELETED });
         finalizer.grow(-sizeOfKey(key) - sizeOf(base.get(key)));
         continue;
       }
       const old = base.get(key);
       const value = finalizer.value(newValue, at, old);
-      if (!Object.is(value, old)) set.push([key, value]);
+      if (!Object.is(value, old)) writes.push({ key, value });
     }
     for (const [key, value] of this.#added) {
       at.key = key;
-      set.push([finalizer.key(key, at), finalizer.value(value, at)]);
+      writes.push({ key: finalizer.key(key, at), value: finalizer.value(value, at) });
     }
-    if (!isCleared && deleted.length === 0 && set.length === 0) return base;
+    if (!isCleared && writes.length === 0) return base;
     checkSize(this.size, at);
     if (isCleared) finalizer.grow(shallowSizeOf(base) - sizeOf(base));
     const apply = (): void => {
       if (isCleared) base.clear();
-      for (const key of deleted) base.delete(key);
-      for (const [key, value] of set) base.set(key, value);
+      for (const { key, value } of writes) {
+        if (value === DELETED) base.delete(key);
+        else base.set(key, value);
+      }
     };
     finalizer.addChange({ collection: base, apply });
     return base;
@@ -167,15 +184,10 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
     return !this.#isCleared && this.#base.has(key) && this.#overrides.get(key) !== DELETED;
   }
 
-  /** Returns the current value of a key of the base. */
-  #currentValue(key: unknown): unknown {
-    const newValue = this.#overrides.get(key);
-    if (newValue !== undefined || this.#overrides.has(key)) return newValue;
-    const value = this.#base.get(key);
-    if (!isObject(value)) return value;
-    const opened = this.#transaction.open(value, this.#depth + 1);
-    this.#overrides.set(key, opened);
-    return opened;
+  #override(key: unknown, value: unknown): unknown {
+    if (this.#overrides === NONE) this.#overrides = new Map();
+    this.#overrides.set(key, value);
+    return value;
   }
 
   /** Iterates over the keys like a native Map, even if they change in between. */

@@ -17,6 +17,8 @@ export interface DraftNode {
   readonly base: Container;
   /** The nesting depth of the container, from 1 for the root. */
   readonly depth: number;
+  /** Whether `finalize` was called: the container has its position in the new state. */
+  readonly isFinalized: boolean;
   /** Returns the current content, which may contain drafts. The caller must not change it. */
   current(): Container;
   /**
@@ -64,16 +66,20 @@ export interface DraftOptions {
   readonly readonly: boolean;
   /** See `MachineOptions.sharesLeaves`. */
   readonly sharesLeaves?: boolean | undefined;
+  /** See `WriteOptions.isTrusted`. */
+  readonly isTrusted?: boolean | undefined;
 }
 
 export class DraftTransaction {
   readonly sharesLeaves: boolean;
+  readonly isTrusted: boolean;
   readonly #isReadonly: boolean;
   readonly #opener: Opener;
   #hasEnded = false;
 
-  constructor({ readonly, sharesLeaves = false }: DraftOptions, opener: Opener) {
+  constructor({ readonly, sharesLeaves = false, isTrusted = false }: DraftOptions, opener: Opener) {
     this.sharesLeaves = sharesLeaves;
+    this.isTrusted = isTrusted;
     this.#isReadonly = readonly;
     this.#opener = opener;
   }

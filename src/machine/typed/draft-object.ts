@@ -7,6 +7,7 @@ import {
   isObject,
   type PlainObject,
   setProperty,
+  shallowCopyOf,
   type ValuePosition,
 } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf } from "../size.ts";
@@ -17,40 +18,39 @@ const MAX_ARRAY_LENGTH = 2 ** 32 - 1;
 
 /** Copies an object or array. Arrays are treated like objects whose keys are numbers. */
 const copyOf = (object: PlainObject): PlainObject =>
-  Array.isArray(object) ? (object.slice() as unknown as PlainObject) : { ...object };
+  Array.isArray(object) ? (object.slice() as unknown as PlainObject) : shallowCopyOf(object);
 
 const isIndex = (key: string): boolean => Number(key) < MAX_ARRAY_LENGTH && String(Number(key) >>> 0) === key;
 
-/** @throws TypeError if an array has a hole, or a key of an object can't be stored */
-function checkKeys(object: PlainObject, at: ValuePosition): void {
-  if (Array.isArray(object)) {
-    for (let i = 0; i < object.length; i++) {
-      at.key = i;
-      elementOf(object, i, at);
-    }
-  } else for (at.key of Object.keys(object)) checkPrimitive(at.key, at);
+/** @throws TypeError if the array has a hole */
+function checkElements(array: readonly unknown[], at: ValuePosition): void {
+  for (let i = 0; i < array.length; i++) {
+    at.key = i;
+    elementOf(array, i, at);
+  }
 }
 
 /** Returns the change of the size by added and deleted properties, without the values that were added or replaced. */
 function growthOfProperties(before: PlainObject, after: PlainObject): number {
-  const deleted =
-    Array.isArray(before) && Array.isArray(after)
-      ? before.slice(after.length)
-      : Object.keys(before).flatMap((key) => (Object.hasOwn(after, key) ? [] : [before[key]]));
-  return deleted.reduce<number>((sum, value) => sum - sizeOf(value), shallowSizeOf(after) - shallowSizeOf(before));
+  let growth = shallowSizeOf(after) - shallowSizeOf(before);
+  if (Array.isArray(before) && Array.isArray(after)) {
+    for (let i = after.length; i < before.length; i++) growth -= sizeOf(before[i]);
+  } else for (const key of Object.keys(before)) if (!Object.hasOwn(after, key)) growth -= sizeOf(before[key]);
+  return growth;
 }
 
 export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   readonly transaction: DraftTransaction;
   readonly draft: PlainObject;
   readonly depth: number;
+  isFinalized = false;
   readonly #base: PlainObject;
   /** The base with the values that user code has written; null before the first change. */
   #copy: PlainObject | null = null;
-  /** The written values and the drafts of nested ones: only these can have changed. Their keys may be deleted. */
+  /** The written values and the drafts of nested ones: only these can have changed. An array may end before them. */
   #touched: Map<PropertyKey, unknown> | null = null;
   /** False as long as the copy has the keys of the base. */
-  #hasOtherSecrets = false;
+  #hasOtherKeys = false;
 
   constructor(transaction: DraftTransaction, base: PlainObject, depth: number) {
     this.transaction = transaction;
@@ -69,8 +69,10 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     const latest = this.#copy ?? this.#base;
     const value = latest[key];
     if (!isObject(value)) return value;
+    const touched = this.#touched?.get(key);
+    if (touched !== undefined) return touched;
     if (!Object.hasOwn(latest, key)) return key === "__proto__" ? undefined : value;
-    return this.#touched?.get(key) ?? this.#touch(key, this.transaction.open(value, this.depth + 1));
+    return this.#touch(key, this.transaction.open(value, this.depth + 1));
   }
 
   set(_: PlainObject, key: PropertyKey, value: unknown): boolean {
@@ -96,8 +98,9 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   deleteProperty(_: PlainObject, key: PropertyKey): boolean {
     this.transaction.checkWrite();
     if (!Object.hasOwn(this.#copy ?? this.#base, key)) return true;
-    this.#hasOtherSecrets = true;
+    this.#hasOtherKeys = true;
     this.#copy ??= copyOf(this.#base);
+    this.#touched?.delete(key);
     return Reflect.deleteProperty(this.#copy, key);
   }
 
@@ -137,29 +140,37 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   }
 
   edits(): Iterable<readonly [unknown, unknown]> | null {
-    if (this.#hasOtherSecrets) return null;
+    if (this.#hasOtherKeys) return null;
     const touched = this.#touched ?? [];
     return Array.isArray(this.#base) ? Array.from(touched, ([key, value]) => [Number(key), value]) : touched;
   }
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): PlainObject {
+    this.isFinalized = true;
     const base = this.#base;
-    const latest = this.#copy ?? base;
-    if (latest === base && this.#touched === null) return base;
+    const touched = this.#touched;
+    if (this.#copy === null && touched === null) return base;
     const at = enter(this.draft, parent);
-    if (this.#hasOtherSecrets) checkKeys(latest, at);
-    let finalized = latest;
-    for (const [key, value] of this.#touched ?? []) {
-      if (this.#hasOtherSecrets && !Object.hasOwn(latest, key)) continue;
-      at.key = key;
-      const result = finalizer.value(value, at, Object.hasOwn(base, key) ? base[key] : undefined);
-      if (Object.is(result, latest[key])) continue;
-      // The draft may be used again at another position, so it must not change.
-      if (finalized === latest) finalized = copyOf(latest);
-      setProperty(finalized, key, result);
-    }
-    if (this.#hasOtherSecrets) finalizer.grow(growthOfProperties(base, finalized));
+    if (this.#hasOtherKeys && Array.isArray(this.#copy)) checkElements(this.#copy, at);
+    if (touched !== null) for (const [key, value] of touched) this.#finalizeProperty(key, value, finalizer, at);
+    const finalized = this.#copy ?? base;
+    if (this.#hasOtherKeys) finalizer.grow(growthOfProperties(base, finalized));
     return finalized;
+  }
+
+  /** The draft may be used again at another position. It does not change: `#touched` hides what is written here. */
+  #finalizeProperty(key: PropertyKey, value: unknown, finalizer: Finalizer, at: ValuePosition): void {
+    const base = this.#base;
+    at.key = key;
+    if (this.#hasOtherKeys) {
+      if (!Object.hasOwn(this.#copy ?? base, key)) return;
+      checkPrimitive(key, at);
+    }
+    const old = !this.#hasOtherKeys || Object.hasOwn(base, key) ? base[key] : undefined;
+    const result = finalizer.value(value, at, old);
+    if (!isObject(result) || (this.#copy === null && result === old)) return;
+    this.#copy ??= copyOf(base);
+    setProperty(this.#copy, key, result);
   }
 
   #write(key: PropertyKey, value: unknown): void {
@@ -172,7 +183,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     const latest = this.#copy ?? this.#base;
     const isPresent = Object.hasOwn(latest, key);
     if (isPresent && !isObject(value) && Object.is(value, latest[key])) return;
-    this.#hasOtherSecrets ||= isLength || !isPresent;
+    this.#hasOtherKeys ||= isLength || !isPresent;
     this.#copy ??= copyOf(latest);
     setProperty(this.#copy, key, value);
     if (!isLength) this.#touch(key, value);

@@ -12,6 +12,7 @@ export class DraftSet extends Set<unknown> implements DraftNode {
   readonly #deleted = new Set<unknown>();
   readonly #added = new Set<unknown>();
   #isCleared = false;
+  #isFinalized = false;
 
   constructor(transaction: DraftTransaction, base: Set<unknown>, depth: number) {
     super();
@@ -35,6 +36,10 @@ export class DraftSet extends Set<unknown> implements DraftNode {
 
   get depth(): number {
     return this.#depth;
+  }
+
+  get isFinalized(): boolean {
+    return this.#isFinalized;
   }
 
   get draft(): object {
@@ -156,6 +161,7 @@ export class DraftSet extends Set<unknown> implements DraftNode {
   }
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): Set<unknown> {
+    this.#isFinalized = true;
     const base = this.#base;
     const at = enter(this, parent);
     const isCleared = this.#isCleared;

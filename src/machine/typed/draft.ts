@@ -30,6 +30,7 @@ import {
   type PlainObject,
   rootPosition,
   setProperty,
+  shallowCopyOf,
   type ValuePosition,
 } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey, updateSize } from "../size.ts";
@@ -110,27 +111,33 @@ function open(transaction: DraftTransaction, value: object, depth: number): obje
 
 /** Copies the parts of a container. */
 interface Copier {
+  /** See `WriteOptions.isTrusted`. */
+  readonly isTrusted: boolean;
   value(value: unknown, at: ValuePosition | null): unknown;
   key(key: unknown, at: ValuePosition): unknown;
 }
 
 const PLAIN_COPIER: Copier = {
+  isTrusted: false,
   value: (value, at) => {
-    if (isObject(value)) return copyOf(value, at, PLAIN_COPIER);
+    if (isObject(value)) return copyOf(value, WITH_DRAFTS.contentOf(value), at, PLAIN_COPIER);
     checkPrimitive(value, at);
     return value;
   },
   key: (key, at) => PLAIN_COPIER.value(key, at),
 };
 
-function copyOf(value: object, parent: ValuePosition | null, copier: Copier): unknown {
-  const source = WITH_DRAFTS.contentOf(value);
+/** @param source the content of the value if that is a draft, and otherwise the value */
+function copyOf(value: object, source: object, parent: ValuePosition | null, copier: Copier): unknown {
   if (isPlainObject(source)) {
     const at = enter(value, parent);
-    const copy: PlainObject = {};
-    for (const key of keysOf(source, at)) {
+    const keys = copier.isTrusted ? Object.keys(source) : keysOf(source, at);
+    const copy = shallowCopyOf(source);
+    for (const key of keys) {
       at.key = key;
-      setProperty(copy, key, copier.value(source[key], at));
+      const item = copy[key];
+      const copied = copier.value(item, at);
+      if (isObject(item)) setProperty(copy, key, copied);
     }
     return copy;
   }
@@ -172,23 +179,23 @@ function copyOf(value: object, parent: ValuePosition | null, copier: Copier): un
 class Commit implements Finalizer {
   /** By how many bytes the state grows. Negative if it shrinks. */
   growth = 0;
+  readonly isTrusted: boolean;
   readonly #transaction: DraftTransaction | null;
-  readonly #finalized = new Set<DraftNode>();
   readonly #changes: CollectionChange[] = [];
-  /** The arguments of `updateSize` for each container that changes. */
-  readonly #resized: Parameters<typeof updateSize>[] = [];
+  /** The containers that stay in the state, and whose size changes. */
+  readonly #resized: { readonly container: Container; readonly growth: number }[] = [];
 
   /** @param transaction null for a new state */
   constructor(transaction: DraftTransaction | null) {
     this.#transaction = transaction;
+    this.isTrusted = transaction?.isTrusted === true;
   }
 
   finalize(node: DraftNode, at: ValuePosition | null): Container {
-    this.#finalized.add(node);
     const before = this.growth;
     const container = node.finalize(this, at);
     const growth = this.growth - before;
-    if (growth !== 0) this.#resized.push([container, growth]);
+    if (growth !== 0 && container === node.base) this.#resized.push({ container, growth });
     return container;
   }
 
@@ -206,7 +213,7 @@ class Commit implements Finalizer {
       if (this.#transaction?.sharesLeaves === true) return this.#replace(old, value);
       if (isObject(old) && isLeaf(old) && isSameLeaf(value, old)) return old;
     }
-    return this.#replace(old, copyOf(value, at, this));
+    return this.#replace(old, copyOf(value, node?.current() ?? value, at, this));
   }
 
   key(key: unknown, at: ValuePosition): unknown {
@@ -227,7 +234,7 @@ class Commit implements Finalizer {
   applyChanges(beforeChange?: (collection: Collection) => void): void {
     for (const { collection } of this.#changes) beforeChange?.(collection);
     for (const change of this.#changes) change.apply();
-    for (const resized of this.#resized) updateSize(...resized);
+    for (const { container, growth } of this.#resized) updateSize(container, growth);
   }
 
   /** Counts a new value. The values in it were counted when they were copied. */
@@ -242,6 +249,6 @@ class Commit implements Finalizer {
    */
   #canMoveTo(node: DraftNode, at: ValuePosition | null): boolean {
     const depth = at === null ? 0 : at.depth;
-    return node.transaction === this.#transaction && !this.#finalized.has(node) && depth < node.depth;
+    return node.transaction === this.#transaction && !node.isFinalized && depth < node.depth;
   }
 }

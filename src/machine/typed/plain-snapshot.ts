@@ -1,12 +1,13 @@
 /**
  * Writes a plain state as pieces of bytes, and reads it again. The first value is the root, without the content of its
  * Maps and Sets. The content of each follows, in the order in which they were found: its size, then its entries or
- * members, again without the content of the Maps and Sets in them. A piece starts with its number.
+ * members, again without the content of the Maps and Sets in them. A piece starts with its number. It has the text of
+ * an object's key only once, see `WriteOptions.keyNumbers`.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Collection, isObject } from "../../platform/codec/plain-value.ts";
-import { readValue, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
+import { readValue, type SnapshotReading, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 
 /** The space for the last value of a piece, which may exceed its size. */
 const LAST_VALUE_BYTES = 8 * 1024;
@@ -33,6 +34,10 @@ export class PlainSnapshot implements IterableIterator<Uint8Array> {
   /** Copies of the Maps and Sets that have changed since; null for those that were written already. */
   readonly #copies = new Map<Collection, CollectionCopy | null>();
   readonly #onEnd: () => void;
+  readonly #keyNumbers = new Map<string, number>();
+  #pieceNumber = 0;
+  /** It starts small, because most states are far smaller than a piece. */
+  #piece = new ByteWriter().count(0);
 
   constructor(root: unknown, maxPieceBytes: number, onEnd: () => void) {
     this.#pieces = this.#write(root);
@@ -65,38 +70,32 @@ export class PlainSnapshot implements IterableIterator<Uint8Array> {
   }
 
   *#write(root: unknown): Generator<Uint8Array, undefined> {
-    let pieces = 0;
-    let piece: ByteWriter | null = null;
-    for (const write of this.#items(root)) {
-      if (piece === null) {
-        // Most states are far smaller than a piece.
-        piece = pieces === 0 ? new ByteWriter() : new ByteWriter(this.#maxPieceBytes + LAST_VALUE_BYTES);
-        piece.count(pieces++);
-      }
-      write(piece);
-      if (piece.length < this.#maxPieceBytes) continue;
-      yield piece.finish();
-      piece = null;
-    }
-    if (piece !== null) yield piece.finish();
-  }
-
-  /** Yields functions that write one item each, so that a piece can end after any of them. */
-  *#items(root: unknown): Generator<(piece: ByteWriter) => void, undefined> {
     const found: Collection[] = [];
-    const options: WriteOptions = { onDetached: (collection) => found.push(collection) };
-    const write = (piece: ByteWriter, value: unknown): void => writeValue(piece, value, options);
-    yield (piece) => write(piece, root);
+    const onDetached = (collection: Collection): void => void found.push(collection);
+    const options: WriteOptions = { onDetached, keyNumbers: this.#keyNumbers, isTrusted: true };
+    writeValue(this.#piece, root, options);
     for (const collection of found) {
-      yield (piece) => piece.count(this.#copies.get(collection)?.keys.length ?? collection.size);
+      if (this.#isFull) yield this.#takePiece();
+      this.#piece.count(this.#copies.get(collection)?.keys.length ?? collection.size);
       for (const [key, value] of this.#entriesOf(collection)) {
-        yield (piece) => {
-          write(piece, key);
-          if (collection instanceof Map) write(piece, value);
-        };
+        if (this.#isFull) yield this.#takePiece();
+        writeValue(this.#piece, key, options);
+        if (collection instanceof Map) writeValue(this.#piece, value, options);
       }
       this.#copies.set(collection, null);
     }
+    yield this.#piece.finish();
+  }
+
+  get #isFull(): boolean {
+    return this.#piece.length >= this.#maxPieceBytes;
+  }
+
+  #takePiece(): Uint8Array {
+    const full = this.#piece.finish();
+    this.#piece = new ByteWriter(this.#maxPieceBytes + LAST_VALUE_BYTES).count(++this.#pieceNumber);
+    this.#keyNumbers.clear();
+    return full;
   }
 
   /** Yields the entries of a Map or Set. If it changes in between, continues with those of the copy. */
@@ -135,6 +134,10 @@ interface Found {
 /** Reads a state from the pieces of a `PlainSnapshot`. */
 export class PlainStateReader {
   readonly #found: Found[] = [];
+  readonly #reading: SnapshotReading = {
+    onDetached: (collection, depth) => void this.#found.push({ collection, depth }),
+    keys: [],
+  };
   #root: unknown;
   #pieceCount = 0;
   /** How many of `#found` are complete or being filled. */
@@ -149,7 +152,8 @@ export class PlainStateReader {
     const number = reader.count();
     const expected = this.#pieceCount;
     if (number !== expected) throw new RangeError(`expected piece ${expected} of a state, not piece ${number}`);
-    if (number === 0) this.#root = this.#read(reader, 0);
+    this.#reading.keys.length = 0;
+    if (number === 0) this.#root = readValue(reader, this.#reading);
     while (reader.remaining > 0) this.#readNext(reader);
     this.#pieceCount++;
   }
@@ -164,12 +168,6 @@ export class PlainStateReader {
     return this.#root;
   }
 
-  #read(reader: ByteReader, depth: number): unknown {
-    const onCollection = (collection: Collection, itemDepth: number): void =>
-      void this.#found.push({ collection, depth: itemDepth });
-    return readValue(reader, onCollection, depth);
-  }
-
   #readNext(reader: ByteReader): void {
     if (this.#missingItems === 0) {
       if (this.#startedCount === this.#found.length) throw new RangeError(`${reader.remaining} bytes too many`);
@@ -180,10 +178,11 @@ export class PlainStateReader {
     const found = this.#found[this.#startedCount - 1];
     if (found === undefined) return;
     this.#missingItems--;
-    const key = this.#read(reader, found.depth);
-    const { collection } = found;
-    if (isObject(key) || collection.has(key)) throw new RangeError("a Map or Set has an invalid key");
-    if (collection instanceof Map) collection.set(key, this.#read(reader, found.depth));
+    const { collection, depth } = found;
+    const { size } = collection;
+    const key = readValue(reader, this.#reading, depth);
+    if (collection instanceof Map) collection.set(key, readValue(reader, this.#reading, depth));
     else collection.add(key);
+    if (isObject(key) || collection.size === size) throw new RangeError("a Map or Set has an invalid key");
   }
 }

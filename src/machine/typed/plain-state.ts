@@ -7,11 +7,11 @@ import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from 
 import { MAX_PIECE_BYTES } from "../pieces.ts";
 import { sizeOf } from "../size.ts";
 import { hashChange } from "./change-hash.ts";
-import { openDraft, plainCopy, stateCopy } from "./draft.ts";
+import { openDraft, stateCopy } from "./draft.ts";
 import type { DraftOptions } from "./draft-node.ts";
 import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } from "./plain-snapshot.ts";
 
-interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves"> {
+interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves" | "isTrusted"> {
   /** Receives the growth of `bytes` before the changes take effect, and may throw to drop them. */
   readonly admit?: (growth: number) => void;
   /** Receives the hash of the changes before that, see `change-hash.ts`. */
@@ -53,13 +53,12 @@ export class PlainState<S> {
    * Runs a function that may change the state. All changes take effect when it returns. If it throws, nothing has
    * changed.
    *
-   * @returns a copy of the function's result
-   * @throws TypeError if the function is asynchronous, or returns or stores a value that can't be stored; and any error
-   * of the function
+   * @returns the function's result. Drafts in it can't be used any more
+   * @throws TypeError if the function stores a value that can't be stored; and any error of the function
    */
-  change<T>(run: (draft: S) => T, { admit, onHash, sharesLeaves }: ChangeOptions = {}): T {
+  change<T>(run: (draft: S) => T, { admit, onHash, sharesLeaves, isTrusted }: ChangeOptions = {}): T {
     this.#checkIdle();
-    const draft = openDraft(this.#root, { readonly: false, sharesLeaves });
+    const draft = openDraft(this.#root, { readonly: false, sharesLeaves, isTrusted });
     try {
       const result = this.#run("change", run, draft.root);
       this.#root = draft.commit(
@@ -79,9 +78,8 @@ export class PlainState<S> {
   /**
    * Runs a function that reads the state.
    *
-   * @returns a copy of the function's result
-   * @throws TypeError if the function is asynchronous, tries to change the state, or returns a value that can't be
-   * stored; and any error of the function
+   * @returns the function's result. Drafts in it can't be used any more
+   * @throws TypeError if the function tries to change the state; and any error of the function
    */
   read<T>(run: (state: S) => T): T {
     const draft = openDraft(this.#root, { readonly: true });
@@ -108,9 +106,7 @@ export class PlainState<S> {
     const before = this.#running;
     this.#running = kind;
     try {
-      const result = run(state);
-      checkSynchronous(result, kind === "change" ? "a command" : "a query");
-      return plainCopy(result, "result");
+      return run(state);
     } finally {
       this.#running = before;
     }

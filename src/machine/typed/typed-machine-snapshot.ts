@@ -74,7 +74,8 @@ function userStatePieces({ definition: { name, snapshot }, userState }: TypedMac
   if (snapshot === undefined) return userState.snapshot();
   try {
     const bytes: unknown = userState.read((state) => snapshot.save(state as never));
-    if (bytes instanceof Uint8Array) return splitSnapshot(bytes);
+    checkSynchronous(bytes, '"snapshot.save"');
+    if (bytes instanceof Uint8Array) return splitSnapshot(new Uint8Array(bytes)); // The program may reuse its array.
     throw new TypeError(`"snapshot.save" of "${name}" has to return a Uint8Array`);
   } catch (cause) {
     const remedy = 'The log grows until its "snapshot.save" is corrected.';

@@ -44,7 +44,7 @@ export interface TypedMachineOptions {
   readonly checkDeterminism: boolean;
   /** If true, the outcomes of commands are compared with those in the log, see `outcomes.ts`. */
   readonly checkOutcomes?: boolean;
-  /** If true, the functions are known not to write to built-in objects, so that is not checked. */
+  /** If true, the functions are known to write to no built-in object and to create no accessor: neither is checked. */
   readonly isTrusted?: boolean;
 }
 
@@ -141,7 +141,9 @@ export class TypedMachine implements StateMachine {
     const context = { caller: sender.caller, account: sender.account, revision: changes.lastRevision };
     return this.#answer(call, (args) =>
       userState.read((state) =>
-        encodeRejection(() => encodeResult(this.#guard(() => query(state as never, args as never, context as never)))),
+        encodeRejection(() =>
+          this.#encodeResult(this.#guard(() => query(state as never, args as never, context as never))),
+        ),
       ),
     );
   }
@@ -317,7 +319,8 @@ export class TypedMachine implements StateMachine {
       const message = `Version ${definition.version} of "${definition.name}" has no command "${shorten(name, MAX_NAME_SHOWN)}".`;
       return rejected("NO_SUCH_COMMAND", message);
     }
-    const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
+    const { isTrusted = false } = this.#options;
+    const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision, isTrusted);
     const key = keyOf(definition, args) ?? "";
     let bytesBefore: number | null = null;
     const admit = (growth: number): void => {
@@ -337,7 +340,7 @@ export class TypedMachine implements StateMachine {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never));
           // Only the draft has changed so far. Measuring takes a tenth of the time of a command.
           if (effects.account !== null || context.quota.hasCharges) bytesBefore = this.#bytesOf(key);
-          const encoded = encodeResult(value);
+          const encoded = this.#encodeResult(value);
           outcome?.add(value);
           return encoded;
         }),
@@ -345,6 +348,7 @@ export class TypedMachine implements StateMachine {
         admit,
         onHash: outcome && ((hash) => outcome.addChanges(hash, effects)),
         sharesLeaves: definition.sharesLeaves,
+        isTrusted,
       },
     );
     effects.end();
@@ -387,6 +391,12 @@ export class TypedMachine implements StateMachine {
     this.#onChange(null);
   }
 
+  /** @throws TypeError if the value is a promise; TooManyBytes */
+  #encodeResult(value: unknown): Uint8Array {
+    checkSynchronous(value, "a command or query");
+    return encodeCallResult({ type: "done", value }, this.#options.isTrusted === true ? AS_TRUSTED_ANSWER : AS_ANSWER);
+  }
+
   /** Runs a function of the user. */
   #runUserCode<T>(run: () => T): T {
     return this.#options.checkDeterminism ? runDeterministic(() => this.#guard(run)) : this.#guard(run);
@@ -404,13 +414,8 @@ export class TypedMachine implements StateMachine {
 }
 
 const MAX_NAME_SHOWN = 100;
-const AS_ANSWER = { ...WITH_DRAFTS, maxBytes: MAX_ANSWER_BYTES };
-
-/** @throws TypeError if the value is a promise; TooManyBytes */
-function encodeResult(value: unknown): Uint8Array {
-  checkSynchronous(value, "a command or query");
-  return encodeCallResult({ type: "done", value }, AS_ANSWER);
-}
+const AS_ANSWER = { contentOf: WITH_DRAFTS.contentOf, maxBytes: MAX_ANSWER_BYTES, isTrusted: false };
+const AS_TRUSTED_ANSWER = { ...AS_ANSWER, isTrusted: true };
 
 const rejected = (code: string, message: string): Uint8Array =>
   encodeCallResult({ type: "rejected", code, message, details: undefined });

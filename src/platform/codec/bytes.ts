@@ -9,7 +9,7 @@ const MAX_ASCII = 0x7f;
 const MAX_UTF8_BYTES_PER_UNIT = 3;
 
 /** Up to this length, a loop encodes text faster than `TextEncoder`. */
-const MAX_LOOP_LENGTH = 24;
+const MAX_LOOP_LENGTH = 64;
 /** Up to this length, text is encoded in place: short-lived arrays cause long pauses for garbage collection. */
 const MAX_IN_PLACE_LENGTH = 4_096;
 /** Up to this size, checking for ASCII and decoding that is faster than `TextDecoder`. */
@@ -312,7 +312,8 @@ export class ByteReader {
   }
 
   f64(): number {
-    floatBytes.set(this.raw(8));
+    const at = this.#advance(8);
+    for (let i = 0; i < 8; i++) floatBytes[i] = this.#bytes[at + i] ?? 0;
     return floatView.getFloat64(0, true);
   }
 
@@ -344,9 +345,12 @@ export class ByteReader {
     return textAt(this.#bytes, at, at + length);
   }
 
-  /** Reads a `shortText` that has probably been read before, such as a name: returns the same string, not a new one. */
-  knownText(): string {
-    const length = this.count();
+  /**
+   * Reads a `shortText` that has probably been read before, such as a name: returns the same string, not a new one.
+   *
+   * @param length is passed if the text has no length before it, as for `rawText`
+   */
+  knownText(length = this.count()): string {
     if (length === 0) return "";
     if (length > MAX_KNOWN_TEXT_BYTES) return this.rawText(length);
     const at = this.#advance(length);

@@ -86,13 +86,16 @@ export function checkPrimitive(value: unknown, position: ValuePosition | null): 
   }
 }
 
+/** Takes five times as long as `instanceof`, so that is tested first. */
 const prototypeOf: (value: object) => unknown = Object.getPrototypeOf;
 
 // Additional properties of an array, Map, Set or Date are ignored.
 export const isArray = (value: object): value is unknown[] =>
   Array.isArray(value) && prototypeOf(value) === Array.prototype;
-export const isMap = (value: object): value is Map<unknown, unknown> => prototypeOf(value) === Map.prototype;
-export const isSet = (value: object): value is Set<unknown> => prototypeOf(value) === Set.prototype;
+export const isMap = (value: object): value is Map<unknown, unknown> =>
+  value instanceof Map && prototypeOf(value) === Map.prototype;
+export const isSet = (value: object): value is Set<unknown> =>
+  value instanceof Set && prototypeOf(value) === Set.prototype;
 export function isPlainObject(value: object): value is PlainObject {
   const prototype = prototypeOf(value);
   return prototype === Object.prototype || prototype === null;
@@ -126,6 +129,10 @@ export function setProperty(object: PlainObject, key: PropertyKey, value: unknow
   else Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
 }
 
+/** Where objects of many kinds pass, `Object.assign` is ten times as fast as a spread. But it would set a prototype. */
+export const shallowCopyOf = (object: PlainObject): PlainObject =>
+  Object.hasOwn(object, "__proto__") ? { ...object } : Object.assign({}, object);
+
 /** Describes an object that is not a plain value, for error messages. */
 export function describeObject(value: object): string {
   if (value instanceof Promise) return "a Promise";
@@ -157,13 +164,15 @@ export const VIEW_TYPES: readonly ViewType[] = [
   Float64Array,
 ];
 
-export const viewTypeIndex = (view: ArrayBufferView): number => VIEW_TYPES.findIndex((type) => view instanceof type);
+export const viewTypeIndex = (view: ArrayBufferView): number =>
+  view instanceof Uint8Array ? 0 : VIEW_TYPES.findIndex((type) => view instanceof type);
 
 export const dateAt = (time: number): Date => new Date(time);
 /** The original `Date`. Fake timers in tests replace the global one, but their dates still have this constructor. */
 const realDate = dateAt(0).constructor;
 export const isDate = (value: object): value is Date => value instanceof realDate && value.constructor === realDate;
-const isBuffer = (value: object): value is ArrayBuffer => prototypeOf(value) === ArrayBuffer.prototype;
+const isBuffer = (value: object): value is ArrayBuffer =>
+  value instanceof ArrayBuffer && prototypeOf(value) === ArrayBuffer.prototype;
 export const isLeaf = (value: object): value is Leaf =>
   ArrayBuffer.isView(value) ? viewTypeIndex(value) >= 0 : isDate(value) || isBuffer(value);
 
@@ -199,7 +208,7 @@ export function copyOfPlain(value: unknown): unknown {
     return copy;
   }
   if (isPlainObject(value)) {
-    const copy = { ...value };
+    const copy = shallowCopyOf(value);
     for (const key of Object.keys(copy)) if (isObject(copy[key])) setProperty(copy, key, copyOfPlain(copy[key]));
     return copy;
   }

@@ -74,13 +74,24 @@ const Tag = {
 } as const;
 const SHORT_TEXT_END = Tag.smallInteger - Tag.shortText;
 const SMALL_INTEGER_END = 128;
+/** Text up to this size is often one of a few words, such as "waiting". All values with it then share one string. */
+const MAX_WORD_BYTES = 12;
+/** Their numbers take one byte. */
+const MAX_NUMBERED_KEYS = 127;
 
 export interface WriteOptions {
   /**
    * Receives every Map and Set in a value, in their order. Their content is not written: the caller stores it
-   * separately. Only for values of a state, which are known to be plain.
+   * separately.
    */
   readonly onDetached?: (collection: Collection) => void;
+  /**
+   * The keys of objects that were written before, with their numbers from 1. Such a key is written as its number.
+   * Another one follows a 0, and is added if there is room.
+   */
+  readonly keyNumbers?: Map<string, number>;
+  /** If true, objects are known to have no accessors, and only valid keys. Checking that takes as long as writing. */
+  readonly isTrusted?: boolean;
   /** Returns what is written for an object, such as the content of a draft. */
   readonly contentOf?: (value: object) => object;
   /** Writing stops with `TooManyBytes` after the first part with which the writer exceeds this length. */
@@ -110,7 +121,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
 /** Like `decodeValue`, for a state: without limits, because it must remain readable. */
 export function decodeState(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
-  const value = read(reader, { onDetached: undefined, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
+  const value = read(reader, { snapshot: null, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
   reader.end();
   return value;
 }
@@ -205,13 +216,22 @@ function writeObject(writer: ByteWriter, object: object, at: ValuePosition | nul
 }
 
 function writePlainObject(writer: ByteWriter, object: PlainObject, here: ValuePosition, options: WriteOptions): void {
-  const keys = options.onDetached === undefined ? keysOf(object, here) : Object.keys(object);
+  const keys = options.isTrusted === true ? Object.keys(object) : keysOf(object, here);
   writer.u8(Tag.object).count(keys.length);
   for (const key of keys) {
     here.key = key;
-    writer.shortText(key);
+    if (options.keyNumbers === undefined) writer.shortText(key);
+    else writeNumberedKey(writer, key, options.keyNumbers);
     write(writer, object[key], here, options);
   }
+}
+
+function writeNumberedKey(writer: ByteWriter, key: string, numbers: Map<string, number>): void {
+  const number = numbers.get(key);
+  writer.u8(number ?? 0);
+  if (number !== undefined) return;
+  writer.shortText(key);
+  if (numbers.size < MAX_NUMBERED_KEYS) numbers.set(key, numbers.size + 1);
 }
 
 function writeCollection(writer: ByteWriter, collection: Collection, here: ValuePosition, options: WriteOptions): void {
@@ -244,7 +264,7 @@ function writeLeaf(writer: ByteWriter, leaf: Leaf): void {
 
 /** The remaining limits while a value is decoded, so that a small message can't take a large amount of memory. */
 interface DecodingState {
-  readonly onDetached: OnDetachedRead | undefined;
+  readonly snapshot: SnapshotReading | null;
   /** Containers, dates and byte arrays. Each takes up to 300 bytes of memory, but as few as two bytes in a message. */
   objects: number;
   /** Numeric Map keys and Set members. A bigint counts as `KEYS_PER_BIGINT`. */
@@ -271,27 +291,32 @@ const ELEMENTS_PER_PART = 8;
 /** Colliding bigints take several times as long. */
 const KEYS_PER_BIGINT = 16;
 
-/** Receives every detached Map and Set, which the caller has to fill, and the depth of its items. */
-type OnDetachedRead = (collection: Collection, depth: number) => void;
+/** The counterparts of the `WriteOptions` with which the values of a snapshot are written. */
+export interface SnapshotReading {
+  /** Receives every detached Map and Set, which the caller has to fill, and the depth of its items. */
+  onDetached(collection: Collection, depth: number): void;
+  /** The keys that have numbers, in their order. */
+  readonly keys: string[];
+}
 
 /**
  * Reads a value. It does not share memory with the bytes.
  *
- * @param onDetached required if the value was written with detached Maps and Sets, and forbidden otherwise
+ * @param snapshot required if the value was written with `onDetached` and `keyNumbers`, and forbidden otherwise
  * @param depth how many containers the value is nested in
  * @throws RangeError, TypeError if the bytes are not an encoded value
  */
-export function readValue(reader: ByteReader, onDetached?: OnDetachedRead, depth = 0): unknown {
+export function readValue(reader: ByteReader, snapshot: SnapshotReading | null = null, depth = 0): unknown {
   // A state has no limit, because it must remain readable.
-  const objects = onDetached === undefined ? maxObjects(reader) : NO_LIMIT;
-  return read(reader, { onDetached, objects, numericKeys: NO_LIMIT, parts: NO_LIMIT }, depth);
+  const objects = snapshot === null ? maxObjects(reader) : NO_LIMIT;
+  return read(reader, { snapshot, objects, numericKeys: NO_LIMIT, parts: NO_LIMIT }, depth);
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
 export function readUntrusted(reader: ByteReader, isFromUser = false): unknown {
   const numericKeys = isFromUser ? MAX_USER_NUMERIC_KEYS : MAX_NUMERIC_KEYS;
   const parts = isFromUser ? MAX_USER_PARTS : NO_LIMIT;
-  return read(reader, { onDetached: undefined, objects: maxObjects(reader), numericKeys, parts }, 0);
+  return read(reader, { snapshot: null, objects: maxObjects(reader), numericKeys, parts }, 0);
 }
 
 const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.floor(remaining / BYTES_PER_OBJECT);
@@ -299,7 +324,8 @@ const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.flo
 function read(reader: ByteReader, state: DecodingState, depth: number): unknown {
   const tag = reader.u8();
   if (tag >= Tag.smallInteger) return tag - Tag.smallInteger;
-  if (tag >= Tag.shortText) return reader.rawText(tag - Tag.shortText);
+  if (tag > Tag.shortText + MAX_WORD_BYTES) return reader.rawText(tag - Tag.shortText);
+  if (tag >= Tag.shortText) return reader.knownText(tag - Tag.shortText);
   switch (tag) {
     case Tag.undefined:
       return undefined;
@@ -354,44 +380,57 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   if (tag === Tag.buffer) return readBuffer(reader);
   if (tag === Tag.view) return readView(reader);
   if (outerDepth >= MAX_DEPTH) throw new RangeError(`a container is nested in ${MAX_DEPTH} others`);
-  const { onDetached } = state;
+  const { snapshot } = state;
   const depth = outerDepth + 1;
   const isDetached = tag === Tag.detachedMap || tag === Tag.detachedSet;
   const isCollection = isDetached || tag === Tag.map || tag === Tag.set;
-  if (isCollection && isDetached !== (onDetached !== undefined)) {
+  if (isCollection && isDetached !== (snapshot !== null)) {
     throw new RangeError(`unexpected value with tag ${tag}`);
   }
-  const item = (): unknown => read(reader, state, depth);
   switch (tag) {
     case Tag.array: {
       const array: unknown[] = [];
-      for (let left = readCount(reader, state, ELEMENTS_PER_PART); left > 0; left--) array.push(item());
+      for (let left = readCount(reader, state, ELEMENTS_PER_PART); left > 0; left--)
+        array.push(read(reader, state, depth));
       return array;
     }
     case Tag.object: {
       const object: PlainObject = {};
-      for (let left = readCount(reader, state, 1); left > 0; left--) setProperty(object, reader.knownText(), item());
+      for (let left = readCount(reader, state, 1); left > 0; left--) {
+        const key = snapshot === null ? reader.knownText() : readNumberedKey(reader, snapshot.keys);
+        setProperty(object, key, read(reader, state, depth));
+      }
       return object;
     }
     case Tag.map: {
       const map = new Map<unknown, unknown>();
-      for (let left = readCount(reader, state, 1); left > 0; left--) map.set(checkKey(item(), state), item());
+      for (let left = readCount(reader, state, 1); left > 0; left--)
+        map.set(checkKey(read(reader, state, depth), state), read(reader, state, depth));
       return map;
     }
     case Tag.set: {
       const set = new Set<unknown>();
-      for (let left = readCount(reader, state, 1); left > 0; left--) set.add(checkKey(item(), state));
+      for (let left = readCount(reader, state, 1); left > 0; left--)
+        set.add(checkKey(read(reader, state, depth), state));
       return set;
     }
     case Tag.detachedMap:
     case Tag.detachedSet: {
       const collection: Collection = tag === Tag.detachedMap ? new Map() : new Set();
-      onDetached?.(collection, depth);
+      snapshot?.onDetached(collection, depth);
       return collection;
     }
     default:
       throw new RangeError(`unknown value with tag ${tag}`);
   }
+}
+
+function readNumberedKey(reader: ByteReader, keys: string[]): string {
+  const number = reader.u8();
+  const key = number === 0 ? reader.knownText() : keys[number - 1];
+  if (key === undefined) throw new RangeError(`no key has the number ${number}`);
+  if (number === 0 && keys.length < MAX_NUMBERED_KEYS) keys.push(key);
+  return key;
 }
 
 function readBigint(reader: ByteReader): bigint {
@@ -408,6 +447,8 @@ function readView(reader: ByteReader): ArrayBufferView {
   const index = reader.u8();
   const type = VIEW_TYPES[index];
   if (type === undefined) throw new RangeError(`unknown type of typed arrays: ${index}`);
+  // A small array has no separate allocation, until its buffer is used.
+  if (type === Uint8Array) return new Uint8Array(reader.raw(reader.count()));
   const buffer = readBuffer(reader);
   try {
     return new type(buffer);

@@ -67,7 +67,7 @@ test("a snapshot contains the state at the time it was taken, however that chang
   fc.assert(
     fc.property(stateRoot, pieceBytes, fc.array(action, { maxLength: 30 }), (root, bytes, actions) => {
       let state = new PlainState(root, bytes);
-      let model = copyAsTree(state.read((one) => one));
+      let model = copyAsTree(state.root);
       const open: OpenSnapshot[] = [];
       const readPieces = ({ pieces, read }: OpenSnapshot, count: number): void => {
         for (let left = count; left > 0; left--) {
@@ -150,6 +150,14 @@ function copiesIn(run: () => void): number {
   }
   return copies;
 }
+
+test("a piece has the text of a key once, and objects may have any number of other keys", () => {
+  const records = new Map(Array.from({ length: 1_000 }, (_, i) => [i, { createdAt: i, [`own${i}`]: true }]));
+  const pieces = [...new PlainState(records, 4_000).snapshot()];
+  assert.ok(pieces.length > 2);
+  for (const piece of pieces) assert.is(Buffer.from(piece).toString("latin1").split("createdAt").length, 2);
+  assert.equal(readFrom(pieces), records);
+});
 
 test("after a snapshot was read or closed, changes do not copy Maps", () => {
   const state = new PlainState({ map: new Map([[0, 0]]), maps: [] as Map<number, number>[] }, 1);
@@ -262,7 +270,7 @@ test("a piece with a changed byte gives a valid state or is rejected", () =>
       const damaged = pieces[which % pieces.length] as Uint8Array;
       damaged[at % damaged.byteLength] = byte;
       try {
-        assertTree(new PlainState(readFrom(pieces) as Containers).read((one) => one));
+        assertTree(new PlainState(readFrom(pieces) as Containers).root);
       } catch (error) {
         const isExpected = error instanceof RangeError || error instanceof TypeError;
         assert.ok(isExpected && !/stack/.test(error.message), `${error}`);

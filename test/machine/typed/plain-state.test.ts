@@ -88,47 +88,6 @@ test("a draft can't be used after its command or query has ended", () => {
   }
 });
 
-test("the result of a command or query is a copy, so changing it does not change the state", () => {
-  const state = new PlainState({ list: [{ n: 1 }], map: new Map([["k", new Set([1])]]) });
-  const whole = state.read((root) => root);
-  const part = state.change((draft) => ({ first: draft.list[0], map: draft.map }));
-  whole.list.push({ n: 2 });
-  whole.map.clear();
-  part.map.get("k")?.add(2);
-  if (part.first !== undefined) part.first.n = 5;
-  assert.is(
-    state.read((root) => formatValue(root)),
-    '{"list":[{"n":1}],"map":Map(1){"k"=>Set(1){1}}}',
-  );
-});
-
-test("a command whose result can't be stored, or is a promise, fails and changes nothing", () => {
-  const state = new PlainState({ n: 1 });
-  const returns = (value: () => unknown) => (draft: { n: number }) => {
-    draft.n = 2;
-    return value();
-  };
-  for (const [value, message] of [
-    [() => [Symbol("s")], "result[0]: a symbol can't be stored"],
-    [async () => 1, "a command must be synchronous"],
-    [() => Promise.reject(new Error("boom")), "a command must be synchronous"],
-    [() => ({ then: () => {} }), "a command must be synchronous"],
-  ] as const) {
-    assert.is(
-      messageOf(() => state.change(returns(value))),
-      message,
-    );
-  }
-  assert.is(
-    messageOf(() => state.read(async () => 1)),
-    "a query must be synchronous",
-  );
-  assert.is(
-    state.read((root) => root.n),
-    1,
-  );
-});
-
 test("commands and queries can't call commands", () => {
   const state = new PlainState({ n: 1 });
   const increment = (): void => state.change((draft) => void draft.n++);

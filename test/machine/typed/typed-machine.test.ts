@@ -50,7 +50,7 @@ const bank = defineMachine({
       context.setTimer("audit", 1_000, "audit");
       if (left < -100) throw new Rejection("INSUFFICIENT_FUNDS", { left, opened: state.opened });
       if (amount === 13) throw new TypeError("a bug");
-      return { left, token: context.fencingToken() };
+      return { left, token: amount === 17 ? Symbol("s") : context.fencingToken() };
     },
     audit(state, _args: undefined, context) {
       state.opened.push(`audited at ${context.loggedAt}`);
@@ -151,6 +151,10 @@ test("a command that throws changes nothing, whether it is a rejection or a bug"
   assert.is(result.type === "rejected" && result.code, "INSUFFICIENT_FUNDS");
   assert.equal(result.type === "rejected" && result.details, { left: -505, opened: ["ann"] });
   assert.throws(() => fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 13 }), /a bug/);
+  assert.throws(
+    () => fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 17 }),
+    /token: a symbol can't be stored/,
+  );
   assert.throws(() => fixture.do("bank", "later"), /synchronous/);
   assert.throws(() => fixture.do("bank", "clock"), /context\.elapsedMs .* context\.timeMs/);
   assert.equal(piecesOf(fixture.machines), before);

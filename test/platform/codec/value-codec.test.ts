@@ -272,12 +272,16 @@ test("detached Maps and Sets are encoded without their content, and decoded empt
   const set = new Set([1]);
   const written: unknown[] = [];
   const writer = new ByteWriter();
-  writeValue(writer, { map, list: [set, 5] }, { onDetached: (collection) => written.push(collection) });
+  writeValue(writer, { map, list: [set, 5] }, { onDetached: (one) => written.push(one), keyNumbers: new Map() });
   assert.equal(written, [map, set]);
   const bytes = writer.finish();
   assertInvalid(decodeValue, bytes);
   const read: [unknown, number][] = [];
-  const value = readValue(new ByteReader(bytes), (collection, depth) => void read.push([collection, depth]), 10);
+  const value = readValue(
+    new ByteReader(bytes),
+    { onDetached: (one, depth) => void read.push([one, depth]), keys: [] },
+    10,
+  );
   assert.is(formatValue(value), '{"map":Map(0){},"list":[Set(0){},5]}');
   assert.equal(read, [
     [new Map(), 12],
@@ -287,7 +291,7 @@ test("detached Maps and Sets are encoded without their content, and decoded empt
   assert.is(read[0]?.[0], readMap);
   assert.is(read[1]?.[0], list[0]);
   const whole = encodeValue(map);
-  assertInvalid((some) => readValue(new ByteReader(some), () => {}), whole);
+  assertInvalid((some) => readValue(new ByteReader(some), { onDetached: () => {}, keys: [] }), whole);
 });
 
 /** Returns the bytes of a collection with `count` equal members. */
