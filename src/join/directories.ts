@@ -1,18 +1,20 @@
 /** Starts directories as a configuration describes them. */
 
 import { type Config, hostOf, portOf } from "../platform/config/index.ts";
+import { deriveLimits } from "../platform/limits.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { type DirectoryOptions, type RunningDirectory, startDirectory } from "../server/directory/index.ts";
 
 /** @throws ConclaveError as `startDirectory` */
 export function startConfiguredDirectory(
-  { cluster, nodes, allowedOrigins, limits }: Config,
+  { cluster, nodes, allowedOrigins, limits: settings }: Config,
   directory: Config["directories"][number],
   environment: Environment,
   onEvent: DirectoryOptions["onEvent"],
 ): Promise<RunningDirectory> {
   const { url } = directory;
   const address = { url, host: hostOf(directory), port: portOf(url) };
+  const limits = deriveLimits(settings);
   return startDirectory({ ...address, environment, cluster, members: nodes, allowedOrigins, limits, onEvent });
 }
 

@@ -30,7 +30,7 @@ export async function startOnThisThread(
   let onServerClose = async (): Promise<void> => {};
   const node = await startConfiguredNode({
     ...hooks,
-    config: { ...config, limits: hooks.limits ?? config.limits, quotaBytes: hooks.quotaBytes ?? config.quotaBytes },
+    config: { ...config, quotaBytes: hooks.quotaBytes ?? config.quotaBytes },
     id: options.id,
     url: options.url,
     host: options.host,

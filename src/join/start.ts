@@ -2,6 +2,7 @@
 
 import * as path from "node:path";
 import { type Config, hostOf, portOf } from "../platform/config/index.ts";
+import { deriveLimits, type Limits } from "../platform/limits.ts";
 import type { Network } from "../platform/runtime/environment.ts";
 import type { DirectoryOptions } from "../server/directory/index.ts";
 import { type NodeOptions, type RunningNode, resolveAddress, startNode } from "../server/index.ts";
@@ -30,6 +31,8 @@ type PassedOptions =
 export interface ConfiguredNodeOptions
   extends Pick<NodeOptions, PassedOptions | "url" | "joinUrls" | "forceNewCluster" | "restore" | "clockOffsetMs"> {
   readonly config: Config;
+  /** Replaces the configured limits. */
+  readonly limits?: Limits | undefined;
   /** The node keeps its data in the folder of this one that is named after its id. */
   readonly dataDir: string;
   /** The address on which to listen, if it is not the configured one. */
@@ -83,7 +86,7 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },
       maxClockDrift: config.maxClockDrift,
       quotaBytes: config.quotaBytes,
-      limits: config.limits,
+      limits: options.limits ?? deriveLimits(config.limits),
     });
     const close = async (): Promise<void> => {
       await node.close();

@@ -1,23 +1,33 @@
 /** All limits with their defaults. Sizes are in bytes, times in milliseconds. */
 
-/** Limits on memory, disk space and traffic. Sizes are in bytes, times in milliseconds. */
-export interface Limits {
+/** The limits that a configuration can set. Sizes are in bytes, times in milliseconds. */
+export interface LimitSettings {
   /** The longest key that clients and leaders accept. */
   readonly maxKeyBytes: number;
   /** The largest value that clients and leaders accept. */
   readonly maxValueBytes: number;
   /** The largest message on a link. Must be larger than the largest command. */
   readonly maxMessageBytes: number;
-  /** The most unsent bytes on one link. A link with more is closed, because the other side reads too slowly. */
-  readonly maxSendBufferBytes: number;
-  /** The most messages in the mailbox of one actor. Messages from one link may take an eighth of the free space. */
-  readonly maxMailboxSize: number;
   /** The most links that one process accepts. */
   readonly maxConnections: number;
   /** The most sessions in the replicated state. */
   readonly maxSessions: number;
   /** How long a session lasts without a link to its client. */
   readonly sessionTimeoutMs: number;
+  /** The most requests of watches that wait on one node for a change. Further ones are rejected with `BUSY`. */
+  readonly maxWatches: number;
+  /** A command that would wait longer than this until it is applied is rejected with `BUSY`. */
+  readonly maxProposalWaitMs: number;
+  /** The most bytes of the log on disk. Before it reaches this size, a snapshot is taken and the log is compacted. */
+  readonly maxLogBytes: number;
+}
+
+/** All limits of a node. `deriveLimits` returns them; tests and the simulator choose lower ones. */
+export interface Limits extends LimitSettings {
+  /** The most unsent bytes on one link. A link with more is closed, because the other side reads too slowly. */
+  readonly maxSendBufferBytes: number;
+  /** The most messages in the mailbox of one actor. Messages from one link may take an eighth of the free space. */
+  readonly maxMailboxSize: number;
   /** The most unanswered commands of one session. */
   readonly maxSessionWindow: number;
   /** The most uncommitted proposals of a leader, and their bytes. Further ones are rejected with `BUSY`. */
@@ -26,15 +36,11 @@ export interface Limits {
   /** The share of these that one link may use. */
   readonly maxLinkProposals: number;
   readonly maxLinkProposalBytes: number;
-  /** A command that would wait longer than this until it is applied is rejected with `BUSY`. */
-  readonly maxProposalWaitMs: number;
   /**
    * The most reads on one node that wait until they may be served, and the most that are being served. Further ones are
    * rejected with `BUSY`.
    */
   readonly maxReads: number;
-  /** The most requests of watches that wait on one node for a change. Further ones are rejected with `BUSY`. */
-  readonly maxPolls: number;
   /** The most bytes of requests in each of these groups: waiting reads, reads being served, and watches. */
   readonly maxReadBytes: number;
   /** The share of these that one link may use. */
@@ -47,8 +53,6 @@ export interface Limits {
   readonly maxAppendBytesInFlight: number;
   /** The most bytes of log entries in memory. */
   readonly maxLogCacheBytes: number;
-  /** The most bytes of the log on disk. Before it reaches this size, a snapshot is taken and the log is compacted. */
-  readonly maxLogBytes: number;
   /** The size from which on a log file is followed by a new one. Compaction removes whole files. */
   readonly maxSegmentBytes: number;
 }
@@ -85,8 +89,10 @@ export const maxClientBatchBytes = (count: number): number => MAX_CLIENT_BATCH_B
 /** At least the bytes that a message and a batch add to the commands in it. */
 const HEADROOM_BYTES = 64 * KiB;
 
-/** The log must consist of at least this many files, so that compaction can remove some in time. */
-const MIN_SEGMENTS = 4;
+/** The log consists of at least this many files, so that compaction can remove some in time. */
+const MIN_SEGMENTS = 8;
+/** The lowest `maxLogBytes`: each of its files has at least one block. */
+export const MIN_LOG_BYTES = MIN_SEGMENTS * 4 * KiB;
 
 /** Returns the size of the largest command: a compare-and-swap has a key and two values. */
 export const maxCommandBytes = ({
@@ -95,75 +101,42 @@ export const maxCommandBytes = ({
 }: Pick<Limits, "maxKeyBytes" | "maxValueBytes">): number =>
   Math.max(maxKeyBytes + 2 * maxValueBytes, MAX_CLIENT_BATCH_BYTES);
 
-/**
- * Returns a limit that is too low for the others, the lowest value that it may have, and why; null if there is none.
- */
-export function findLowLimit(
-  limits: Limits,
-): { readonly limit: keyof Limits; readonly min: number; readonly reason: string } | null {
-  const { maxMessageBytes, maxAppendBytesInFlight, maxSegmentBytes } = limits;
-  const maxClientBytes = MAX_CLIENT_WINDOW_BYTES + MAX_CLIENT_WINDOW * BATCH_OVERHEAD_BYTES;
-  const clientReason = "one client may have that much unanswered";
-  const rules = [
-    {
-      limit: "maxMessageBytes",
-      min: maxCommandBytes(limits) + HEADROOM_BYTES,
-      reason: "the largest command must fit into a message",
-    },
-    { limit: "maxSendBufferBytes", min: 2 * maxMessageBytes, reason: "two messages must fit" },
-    {
-      limit: "maxSendBufferBytes",
-      min: 4 * maxAppendBytesInFlight,
-      reason: "entries in flight to a follower must fit several times, because they may be sent again",
-    },
-    { limit: "maxSessionWindow", min: MAX_CLIENT_WINDOW, reason: clientReason },
-    {
-      limit: "maxLogBytes",
-      min: MIN_SEGMENTS * maxSegmentBytes,
-      reason: "the log is compacted by removing whole files",
-    },
-    { limit: "maxLinkProposals", min: MAX_CLIENT_WINDOW, reason: clientReason },
-    { limit: "maxLinkProposalBytes", min: maxClientBytes, reason: clientReason },
-    { limit: "maxLinkReads", min: MAX_CLIENT_READS, reason: clientReason },
-    { limit: "maxLinkReadBytes", min: maxClientBytes, reason: clientReason },
-  ] as const;
-  return rules.find(({ limit, min }) => limits[limit] < min) ?? null;
-}
+/** Returns the lowest `maxMessageBytes` with which the largest command fits into a message. */
+export const minMessageBytes = (settings: LimitSettings): number => maxCommandBytes(settings) + HEADROOM_BYTES;
 
-/**
- * The limits of a configuration that does not set any.
- *
- * @example
- * ```ts
- * import { DEFAULT_LIMITS } from "conclave";
- *
- * console.log(DEFAULT_LIMITS.maxKeyBytes, DEFAULT_LIMITS.maxValueBytes); // 1024 1048576
- * ```
- */
-export const DEFAULT_LIMITS: Limits = {
+/** The settings of a configuration that has none. */
+export const DEFAULT_LIMIT_SETTINGS: LimitSettings = {
   maxKeyBytes: KiB,
   maxValueBytes: MiB,
   maxMessageBytes: 8 * MiB,
-  maxSendBufferBytes: 64 * MiB,
-  maxMailboxSize: 65_536,
   maxConnections: 20_000,
   maxSessions: 100_000,
   sessionTimeoutMs: 60_000,
-  maxSessionWindow: 4_096,
-  maxProposals: 16_384,
-  maxProposalBytes: 64 * MiB,
-  maxLinkProposals: 2_048,
-  maxLinkProposalBytes: 8 * MiB,
+  maxWatches: 16_384,
   maxProposalWaitMs: 2_000,
-  maxReads: 65_536,
-  maxPolls: 16_384,
-  maxReadBytes: 64 * MiB,
-  maxLinkReads: 8_192,
-  maxLinkReadBytes: 8 * MiB,
+  maxLogBytes: 64 * MiB,
+};
+
+/** Adds the limits that follow from the settings, or from what one client may have unanswered. */
+export const deriveLimits = (settings: LimitSettings): Limits => ({
+  ...settings,
+  // Two messages must fit, and several times the entries in flight to a follower, which may be sent again.
+  maxSendBufferBytes: Math.max(64 * MiB, 2 * settings.maxMessageBytes),
+  maxMailboxSize: 65_536,
+  maxSessionWindow: 2 * MAX_CLIENT_WINDOW,
+  maxProposals: 8 * MAX_CLIENT_WINDOW,
+  maxProposalBytes: 16 * MAX_CLIENT_WINDOW_BYTES,
+  maxLinkProposals: MAX_CLIENT_WINDOW,
+  maxLinkProposalBytes: 2 * MAX_CLIENT_WINDOW_BYTES,
+  maxReads: 256 * MAX_CLIENT_READS,
+  maxReadBytes: 16 * MAX_CLIENT_WINDOW_BYTES,
+  maxLinkReads: 32 * MAX_CLIENT_READS,
+  maxLinkReadBytes: 2 * MAX_CLIENT_WINDOW_BYTES,
   maxAppendBytes: MiB,
   maxAppendsInFlight: 64,
   maxAppendBytesInFlight: 4 * MiB,
   maxLogCacheBytes: 4 * MiB,
-  maxLogBytes: 64 * MiB,
-  maxSegmentBytes: 8 * MiB,
-};
+  maxSegmentBytes: Math.min(8 * MiB, Math.ceil(settings.maxLogBytes / MIN_SEGMENTS)),
+});
+
+export const DEFAULT_LIMITS: Limits = deriveLimits(DEFAULT_LIMIT_SETTINGS);

@@ -137,7 +137,7 @@ test("polls that are cancelled or have lost their connection no longer count tow
       while (hasCode(answer, "BUSY")) answer = await again(); // The node may not have noticed the lost link yet.
       assert.equal(answer, { type: "polled", result: null });
     },
-    { limits: { maxPolls: 4 } }, // One connection may use half of them.
+    { limits: { maxWatches: 4 } }, // One connection may use half of them.
   ));
 
 test.run();

@@ -1,7 +1,7 @@
 /** The schema of `cluster.config.json`, with defaults, and the rules that concern several fields. */
 
 import * as v from "valibot";
-import { DEFAULT_LIMITS, findLowLimit, type Limits, MIN_QUOTA_BYTES } from "../limits.ts";
+import { DEFAULT_LIMIT_SETTINGS, type LimitSettings, MIN_LOG_BYTES, minMessageBytes, MIN_QUOTA_BYTES } from "../limits.ts";
 import { suggestName } from "../options.ts";
 
 /** An object without unknown keys. The message for one suggests the key that was meant. */
@@ -43,8 +43,8 @@ const priority = v.pipe(
 
 const limits = object(
   Object.fromEntries(
-    Object.entries(DEFAULT_LIMITS).map(([key, value]) => [key, v.optional(positive, value)]),
-  ) as Record<keyof Limits, v.OptionalSchema<typeof positive, number>>,
+    Object.entries(DEFAULT_LIMIT_SETTINGS).map(([key, value]) => [key, v.optional(positive, value)]),
+  ) as Record<keyof LimitSettings, v.OptionalSchema<typeof positive, number>>,
 );
 
 export const configSchema = object({
@@ -120,7 +120,7 @@ export interface Config {
   readonly maxClockDrift: number | null;
   readonly quotaBytes: number | null;
   readonly allowedOrigins: readonly string[];
-  readonly limits: Limits;
+  readonly limits: LimitSettings;
 }
 
 /** The shortest election timeout, in heartbeats. Two heartbeats may then be lost without an election. */
@@ -202,8 +202,12 @@ function findTimingProblem({ heartbeatMs, electionTimeoutMinMs, electionTimeoutM
 }
 
 function findLimitProblem({ limits }: Config): Problem | null {
-  const problem = findLowLimit(limits);
-  if (problem === null) return null;
+  const rules = [
+    { limit: "maxMessageBytes", min: minMessageBytes(limits), reason: "the largest command must fit into a message" },
+    { limit: "maxLogBytes", min: MIN_LOG_BYTES, reason: "the log is compacted by removing whole files" },
+  ] as const;
+  const problem = rules.find(({ limit, min }) => limits[limit] < min);
+  if (problem === undefined) return null;
   const { limit, min, reason } = problem;
   return { field: `limits.${limit}`, message: `must be at least ${min}, not ${limits[limit]}: ${reason}` };
 }

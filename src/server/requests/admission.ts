@@ -90,7 +90,7 @@ export class Admission {
     });
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
-    this.polls = new Backlog({ clock, name: "watches", maxCount: limits.maxPolls, maxBytes });
+    this.polls = new Backlog({ clock, name: "watches", maxCount: limits.maxWatches, maxBytes });
     this.#diskWrites = new Backlog({ clock, name: "writes to the leader's disk", maxBytes: limits.maxProposalBytes });
   }
 

@@ -5,6 +5,7 @@ import { type Command, Option } from "commander";
 import { machineOf } from "../../features/machines.ts";
 import { bootstrap, bootstrapReplicas } from "../../join/bootstrap.ts";
 import { invalidArgument } from "../../platform/errors.ts";
+import { deriveLimits } from "../../platform/limits.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { forceStoppedNode, resolveAddress } from "../../server/index.ts";
 import {
@@ -63,7 +64,8 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
   if (forceNewCluster !== undefined) {
     if (restore) throw invalidArgument("Use either --force-new-cluster, or --restore or CONCLAVE_RESTORE.");
-    const { cluster, limits, nodes: members } = config;
+    const { cluster, nodes: members } = config;
+    const limits = deriveLimits(config.limits);
     const node = { id, members, dataDir: path.resolve(dataDir, id) };
     const { url } = await resolveAddress({ ...node, disk: realEnvironment.disk });
     const onEvent = logger(id, { logFormat: "pretty", logLevel: "info" });

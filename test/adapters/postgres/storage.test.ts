@@ -120,7 +120,7 @@ test.slow(
   async () => {
     const { start, server, sql } = await createStore();
     await using bouncer = await server.startPgBouncer({ default_pool_size: "1" });
-    const config = { limits: { maxLogBytes: 4 << 20, maxSegmentBytes: 1 << 20 } };
+    const config = { limits: { maxLogBytes: 4 << 20 } };
     const first = await start({ config }, bouncer.url);
     await using second = await start({ config }, bouncer.url);
     const textOf = (i: number): string => `${i}`.padEnd(200_000, "x");

@@ -51,7 +51,7 @@ const is =
 test("a cluster survives kills, catches up from a snapshot, and is restored from a backup", async () => {
   const [wine, project] = await install();
   const main = path.join(project, "node_modules", "conclave", "dist", "cli", "main.js");
-  const cluster = await prepare({ directories: [], limits: { maxSegmentBytes: 4_096, maxLogBytes: 16_384 } });
+  const cluster = await prepare({ directories: [], limits: { maxLogBytes: 32_768 } });
   // As Windows PowerShell writes it.
   writeFileSync(cluster.configFile, `\uFEFF${readFileSync(cluster.configFile, "utf8")}\r\n`, "utf16le");
   const start = (id: string, ...args: string[]) => cluster.startNode(id, args, wine.command(main, "node"));

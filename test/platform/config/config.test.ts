@@ -14,7 +14,7 @@ import {
 } from "../../../src/platform/config/index.ts";
 import { JSON_SCHEMA_FILE, jsonSchemaText } from "../../../src/platform/config/json-schema.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
+import { DEFAULT_LIMIT_SETTINGS, deriveLimits } from "../../../src/platform/limits.ts";
 import { createSecret } from "../../../src/platform/security/secret.ts";
 import { suite } from "../../support/suite.ts";
 
@@ -66,13 +66,19 @@ test("fields that a configuration does not contain have default values", () => {
   assert.is(config.electionTimeoutMinMs, 2_500);
   assert.is(config.electionTimeoutMaxMs, 3_000);
   assert.equal(config.allowedOrigins, []);
-  assert.equal(config.limits, DEFAULT_LIMITS);
+  assert.equal(config.limits, DEFAULT_LIMIT_SETTINGS);
 });
 
 test("fields of a configuration replace the defaults, and a changed limit does not affect the others", () => {
-  const config = parseConfig(valid({ heartbeatMs: 20, limits: { maxReads: 7 } }), FILE);
+  const config = parseConfig(valid({ heartbeatMs: 20, limits: { maxWatches: 7 } }), FILE);
   assert.is(config.heartbeatMs, 20);
-  assert.equal(config.limits, { ...DEFAULT_LIMITS, maxReads: 7 });
+  assert.equal(config.limits, { ...DEFAULT_LIMIT_SETTINGS, maxWatches: 7 });
+});
+
+test("the other limits follow the settings: two messages fit into a send buffer, and several files into the log", () => {
+  const { limits } = parseConfig(valid({ limits: { maxMessageBytes: 50_000_000, maxLogBytes: 80_000 } }), FILE);
+  const { maxSendBufferBytes, maxSegmentBytes } = deriveLimits(limits);
+  assert.equal([maxSendBufferBytes, maxSegmentBytes], [100_000_000, 10_000]);
 });
 
 test("a cluster needs no directories", () =>
@@ -104,7 +110,7 @@ const INVALID: readonly (readonly [string, unknown, string, RegExp])[] = [
   ["an empty host", valid({ nodes: [{ ...node("n1", 1), host: "" }] }), "nodes[0].host", /leave it out/],
   ["a heartbeat of zero", valid({ heartbeatMs: 0 }), "heartbeatMs", /must be at least 1, not 0/],
   ["half a millisecond", valid({ heartbeatMs: 0.5 }), "heartbeatMs", /whole number/],
-  ["a negative limit", valid({ limits: { maxReads: -1 } }), "limits.maxReads", /at least 1/],
+  ["a negative limit", valid({ limits: { maxWatches: -1 } }), "limits.maxWatches", /at least 1/],
   [
     "messages too small for a compare-and-swap with two values",
     valid({ limits: { maxValueBytes: 2_000_000, maxMessageBytes: 4_000_000 } }),
@@ -117,48 +123,7 @@ const INVALID: readonly (readonly [string, unknown, string, RegExp])[] = [
     "limits.maxMessageBytes",
     /must be at least 589824, not 500000/,
   ],
-  [
-    "a send buffer too small for messages",
-    valid({ limits: { maxSendBufferBytes: 8_388_608 } }),
-    "limits.maxSendBufferBytes",
-    /must be at least 16777216, not 8388608: two messages/,
-  ],
-  [
-    "a send buffer too small for the entries in flight to a follower",
-    valid({ limits: { maxAppendBytesInFlight: 33_554_432 } }),
-    "limits.maxSendBufferBytes",
-    /must be at least 134217728, .*sent again/,
-  ],
-  [
-    "fewer proposals per link than one client may have",
-    valid({ limits: { maxLinkProposals: 100 } }),
-    "limits.maxLinkProposals",
-    /must be at least 2048, not 100: one client may have that much unanswered/,
-  ],
-  [
-    "fewer bytes of proposals per link than one client may have",
-    valid({ limits: { maxLinkProposalBytes: 4_194_304 } }),
-    "limits.maxLinkProposalBytes",
-    /must be at least 4325376/,
-  ],
-  [
-    "fewer reads per link than one client may have",
-    valid({ limits: { maxLinkReads: 255 } }),
-    "limits.maxLinkReads",
-    /256/,
-  ],
-  [
-    "fewer bytes of reads per link than one client may have",
-    valid({ limits: { maxLinkReadBytes: 1_000_000 } }),
-    "limits.maxLinkReadBytes",
-    /must be at least 4325376/,
-  ],
-  [
-    "fewer commands per session than a client may have",
-    valid({ limits: { maxSessionWindow: 100 } }),
-    "limits.maxSessionWindow",
-    /2048/,
-  ],
+  ["a tiny log", valid({ limits: { maxLogBytes: 1_000 } }), "limits.maxLogBytes", /must be at least 32768/],
   ["a repeated id", valid({ nodes: [node("n1", 1), node("n1", 2)] }), "nodes[1].id", /"n1" is already used/],
   [
     "a repeated port",
@@ -241,7 +206,7 @@ test("the JSON schema contains all fields and all limits", () => {
     Object.keys(schema.properties).sort(),
     Object.keys({ $schema: "", ...parseConfig(valid(), FILE) }).sort(),
   );
-  assert.equal(Object.keys(schema.properties["limits"]?.properties ?? {}), Object.keys(DEFAULT_LIMITS));
+  assert.equal(Object.keys(schema.properties["limits"]?.properties ?? {}), Object.keys(DEFAULT_LIMIT_SETTINGS));
 });
 
 test("the host and the port to bind are those of the URL, unless another host is given", () => {

@@ -180,7 +180,7 @@ test.virtual(
       assert.equal(await Promise.all(poll(ANN, 5)), new Array(5).fill("done"));
       assert.is((await Promise.all(ofEve)).filter((outcome) => outcome === "done").length, 9);
     },
-    { maxPolls: 100 },
+    { maxWatches: 100 },
   ),
 );
 

@@ -137,7 +137,7 @@ test("no poll waits forever behind others, however fast entries are applied", ()
 
 test("polls are limited in number and bytes, and those that have ended no longer count", () => {
   const [second, third] = [createPeer("second"), createPeer("third")];
-  const few = bench({ maxPolls: 2 });
+  const few = bench({ maxWatches: 2 });
   few.add("a", 1);
   few.run();
   few.add("b", 9, { peer: second });
@@ -158,7 +158,7 @@ test("polls are limited in number and bytes, and those that have ended no longer
 });
 
 test("one connection leaves half of the polls to others", () => {
-  const node = bench({ maxPolls: 10 });
+  const node = bench({ maxWatches: 10 });
   for (let i = 0; i < 5; i++) node.add(`${i}`, 9);
   assert.throws(() => node.add("5", 9), /Too many watches of this connection/);
   node.add("other", 9, { peer: createPeer("other") });
@@ -224,7 +224,7 @@ function benchWithTopics() {
       report = listener;
     },
   };
-  const node = bench({ maxPolls: 100 }, changes);
+  const node = bench({ maxWatches: 100 }, changes);
   return Object.assign(node, {
     change: (topic: string | null): void => {
       node.applyTo(node.context.replica.appliedIndex + 1);

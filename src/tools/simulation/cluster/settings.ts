@@ -111,7 +111,8 @@ export function pickSettings(prng: Prng): ClusterSettings {
   if (prng.chance(LONG_RUN_CHANCE)) return { ...settings, ...LONG_RUN };
   if (!prng.chance(DEFAULTS_CHANCE)) return settings;
   const config = parseConfig({ cluster: CLUSTER, nodes: [{ id: "n1", url: getUrl("n1") }] }, "the defaults");
-  const { limits, maxClockDrift } = config;
+  const { maxClockDrift } = config;
+  const limits = DEFAULT_LIMITS;
   const timeScale = config.electionTimeoutMaxMs / TIMING.electionTimeoutMaxMs;
   return { ...settings, timing: config, timeScale, limits, maxClockDrift, directories: [], hasDefaults: true };
 }
