@@ -1,8 +1,10 @@
 /** Backups: the whole content of a cluster in a file. */
 
 import { dirname } from "node:path";
+import type { BackupPart } from "./client/backups.ts";
+import type { BackupOptions } from "./client/options.ts";
 import { BACKUP_OPTIONS } from "./client/options.ts";
-import type { BackupOptions, BackupPart, ClusterAdmin } from "./client.ts";
+import type { ClusterAdmin } from "./client.ts";
 import { machineOf } from "./features/machines.ts";
 import { Replica, type StateMachine } from "./machine/index.ts";
 import { ConclaveError, hasCode, messageOf } from "./platform/errors.ts";

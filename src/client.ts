@@ -19,13 +19,11 @@ import { checkOptions } from "./platform/options.ts";
 import type { ClientEnvironment } from "./platform/runtime/environment.ts";
 import { hasSecurityOptions } from "./platform/security/security.ts";
 
-export type { BackupPart } from "./client/backups.ts";
 export type { ClusterAdmin, NodeReport } from "./client/cluster-admin.ts";
-export type { LeaderInfo, LinkFailure } from "./client/leader-tracker.ts";
-export type { ChangesOptions, Emission, MachineClient } from "./client/machine-client.ts";
-export type { BackupOptions } from "./client/options.ts";
-export type { Presence, PresenceChange, PresenceOptions, PresentMember } from "./client/presence.ts";
-export type { SubscribeOptions, Subscription } from "./client/topics.ts";
+export type { LeaderInfo } from "./client/leader-tracker.ts";
+export type { Emission, MachineClient } from "./client/machine-client.ts";
+export type { Presence, PresenceChange, PresentMember } from "./client/presence.ts";
+export type { Subscription } from "./client/topics.ts";
 export {
   type Actor,
   type ActorClient,
@@ -33,28 +31,17 @@ export {
   type ActorOptions,
   defineActor,
 } from "./features/actors/definition.ts";
-export type { AwakeActorStatus } from "./features/actors/messages.ts";
-export type { ActorProcess, ActorsStatus, SetAsideCall } from "./features/actors/status.ts";
-export type { BarrierOptions } from "./features/barrier/client.ts";
+export type { ActorsStatus, SetAsideCall } from "./features/actors/status.ts";
 export * from "./features/base-exports.ts";
 export type { Client } from "./features/client.ts";
 export type { AccessTokenOptions, ConnectOptions } from "./features/options.ts";
 export type { QueueEvent } from "./features/queue/events.ts";
-export type { AckOptions, Job, MoveToDelayedOptions, NackOptions } from "./features/queue/job.ts";
-export type {
-  BulkJob,
-  GetJobsOptions,
-  JobOptions,
-  NewJobOptions,
-  PushOptions,
-  QueueOptions,
-  ScheduleOptions,
-} from "./features/queue/options.ts";
-export type { DeduplicationOptions } from "./features/queue/producers.ts";
+export type { Job } from "./features/queue/job.ts";
+export type { BulkJob, JobOptions, PushOptions, QueueOptions, ScheduleOptions } from "./features/queue/options.ts";
 export type { JobCounts, QueueStatus } from "./features/queue/queries.ts";
 export type { Queue, Schedule } from "./features/queue/queue.ts";
 export type { JobInfo, ListedJob } from "./features/queue/reader.ts";
-export type { Backoff, JobState, KeepJobs } from "./features/queue/records.ts";
+export type { JobState } from "./features/queue/records.ts";
 export { type QueueWorker, UnrecoverableError, type WorkOptions } from "./features/queue/worker.ts";
 export type { TraceContexts } from "./platform/runtime/tracing.ts";
 export type { Access, Grant } from "./platform/security/rights.ts";

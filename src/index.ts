@@ -21,7 +21,6 @@ export {
   type ClusterNode,
   type JoinOptions,
   join,
-  type NodeStorage,
   type OneHostOptions,
   type ReplicaOptions,
   type StorageOptions,
@@ -29,31 +28,17 @@ export {
 export {
   type AnyMachine,
   type ApplyContext,
-  type Attachments,
-  type ChangeListener,
-  type Changes,
   type CommandContext,
   defineChanges,
   defineMachine,
   type Machine,
   type MachineOptions,
-  type MachineVersion,
-  type Quota,
+  type QueryContext,
   Rejection,
-  type SnapshotFormat,
-  type StandardSchema,
   type StateMachine,
-  type SupportedMachine,
-  type TimerOptions,
-  type Timers,
-  type Upgrade,
 } from "./machine/index.ts";
-export { DEFAULT_LIMITS, type Limits } from "./platform/limits.ts";
-export type { Disk, Environment } from "./platform/runtime/environment.ts";
+export type { Environment } from "./platform/runtime/environment.ts";
 export { realEnvironment } from "./platform/runtime/real-environment.ts";
-export type { SecurityOptions } from "./platform/security/create-security.ts";
 export type { TlsFiles } from "./platform/security/encryption.ts";
 export { createSecret } from "./platform/security/secret.ts";
-export type { Security } from "./platform/security/security.ts";
-export type { Member, NodeEvent, Timing } from "./server/index.ts";
-export type { VerifiedBackup } from "./storage/index.ts";
+export type { NodeEvent } from "./server/index.ts";

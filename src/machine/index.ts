@@ -54,6 +54,7 @@ export {
   type AnyMachine,
   type Changes,
   type CommandContext,
+  type QueryContext,
   defineChanges,
   defineMachine,
   type Machine,

@@ -1,7 +1,7 @@
 /** Backups by a client, while messages are lost and nodes fail. */
 
 import * as assert from "uvu/assert";
-import type { BackupPart } from "../../src/client.ts";
+import type { BackupPart } from "../../src/client/backups.ts";
 import type { Answer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";

@@ -1,7 +1,8 @@
 /** How a client finds the leader, with reports from directories and nodes. */
 
 import * as assert from "uvu/assert";
-import { type Client, ConclaveError, connect, type LeaderInfo, type LinkFailure } from "../../src/client.ts";
+import type { LinkFailure } from "../../src/client/leader-tracker.ts";
+import { type Client, ConclaveError, connect, type LeaderInfo } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import type { ClientEnvironment } from "../../src/platform/runtime/environment.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";

@@ -1,8 +1,9 @@
 /** Presence, with whole clusters in memory, and with a process that is killed. */
 
 import * as assert from "uvu/assert";
+import type { PresenceOptions } from "../../src/client/presence.ts";
 import { MemberLists } from "../../src/client/presence.ts";
-import type { Client, Presence, PresenceOptions } from "../../src/client.ts";
+import type { Client, Presence } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import type { Clock } from "../../src/platform/runtime/environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";

@@ -1,7 +1,8 @@
 /** Publish/subscribe, with whole clusters in memory, and over real sockets where keys are involved. */
 
 import * as assert from "uvu/assert";
-import type { Client, SubscribeOptions } from "../../src/client.ts";
+import type { SubscribeOptions } from "../../src/client/topics.ts";
+import type { Client } from "../../src/client.ts";
 import { defineMachine } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";

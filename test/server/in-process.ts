@@ -9,19 +9,18 @@ import {
   ConclaveError,
   type ConnectOptions,
   connect,
-  DEFAULT_LIMITS,
   type Environment,
-  type Limits,
-  type Member,
   type NodeEvent,
   realEnvironment,
   type StateMachine,
-  type Timing,
 } from "../../src/index.ts";
 import type { ReplayOptions } from "../../src/machine/index.ts";
+import type { Limits } from "../../src/platform/limits.ts";
+import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import type { DirectoryEvent } from "../../src/server/directory/index.ts";
 import { type RunningDirectory, startDirectory } from "../../src/server/directory/index.ts";
+import type { Member, Timing } from "../../src/server/index.ts";
 import { type RunningNode, startNode } from "../../src/server/index.ts";
 import { type ActorEvent, type ActorRef, ActorSystem } from "../../src/transport/mailbox/index.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";

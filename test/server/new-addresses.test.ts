@@ -1,7 +1,7 @@
 /** Members whose URLs are not those in the log any more. */
 
 import * as assert from "uvu/assert";
-import type { Member } from "../../src/index.ts";
+import type { Member } from "../../src/server/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";

@@ -2,8 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { DEFAULT_LIMITS, realEnvironment } from "../../src/index.ts";
+import { realEnvironment } from "../../src/index.ts";
 import { Replica } from "../../src/machine/index.ts";
+import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";
 import type { NodeDelivery, WakeUp } from "../../src/server/delivery-handler.ts";

@@ -1,7 +1,8 @@
 /** Clusters with the same name and members never merge, and the wrong one stops. */
 
 import * as assert from "uvu/assert";
-import { bootstrap, DEFAULT_LIMITS, hasCode, type NodeEvent, realEnvironment } from "../../src/index.ts";
+import { bootstrap, hasCode, type NodeEvent, realEnvironment } from "../../src/index.ts";
+import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { startDirectory } from "../../src/server/directory/index.ts";
 import { readIdentity } from "../../src/storage/index.ts";

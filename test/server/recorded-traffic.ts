@@ -2,8 +2,9 @@
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { connect, DEFAULT_LIMITS } from "../../src/index.ts";
+import { connect } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
+import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import type { Environment, Network } from "../../src/platform/runtime/environment.ts";
 import { startDirectory } from "../../src/server/directory/index.ts";
 import { startNode } from "../../src/server/index.ts";

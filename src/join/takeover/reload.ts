@@ -1,6 +1,7 @@
 /** Lets the singletons and workers of a reloaded module replace those of its earlier loads. */
 
-import type { Client, ElectOptions, LeaderContext, QueueOptions } from "../../client.ts";
+import type { Client, LeaderContext, QueueOptions } from "../../client.ts";
+import type { ElectOptions } from "../../features/lock/client.ts";
 import { ELECT_OPTIONS } from "../../features/lock/client.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";

@@ -1,7 +1,13 @@
 /** The schema of `cluster.config.json`, with defaults, and the rules that concern several fields. */
 
 import * as v from "valibot";
-import { DEFAULT_LIMIT_SETTINGS, type LimitSettings, MIN_LOG_BYTES, minMessageBytes, MIN_QUOTA_BYTES } from "../limits.ts";
+import {
+  DEFAULT_LIMIT_SETTINGS,
+  type LimitSettings,
+  MIN_LOG_BYTES,
+  MIN_QUOTA_BYTES,
+  minMessageBytes,
+} from "../limits.ts";
 import { suggestName } from "../options.ts";
 
 /** An object without unknown keys. The message for one suggests the key that was meant. */

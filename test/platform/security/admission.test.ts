@@ -7,10 +7,11 @@ import { connect as connectTcp, type NetConnectOpts } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { connect, type JoinOptions, join, realEnvironment, type SecurityOptions } from "../../../src/index.ts";
+import { connect, type JoinOptions, join, realEnvironment } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { admit, type Channel, normalAddress } from "../../../src/platform/security/admission.ts";
 import { WITHOUT_SECRETS } from "../../../src/platform/security/authenticator.ts";
+import type { SecurityOptions } from "../../../src/platform/security/create-security.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
@@ -119,7 +120,7 @@ const UPGRADE = [
   "Upgrade: websocket",
   "Connection: Upgrade",
   "Sec-WebSocket-Version: 13",
-  "Sec-WebSocket-Secret: dGhlIHNhbXBsZSBub25jZQ==",
+  "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
 ];
 
 /** Returns the HTTP status of a WebSocket, of a page that requires a right, and of one that requires none. */

@@ -3,14 +3,9 @@
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import {
-  DEFAULT_LIMITS,
-  defineChanges,
-  defineMachine,
-  realEnvironment,
-  type StateMachine,
-} from "../../../src/index.ts";
+import { defineChanges, defineMachine, realEnvironment, type StateMachine } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
@@ -180,7 +175,7 @@ test("a secret that is limited to a prefix can't use a state machine of bytes, w
     const { client } = await cluster.start("n1", { machine: new Register() });
     await client.command(Uint8Array.of(7));
     const node = cluster.ref(cluster.system(limited({ keys: ["a/"], locks: [""] })), "n1");
-    for (const changes of [{ keys: ["a/"] }, { secrets: [] }, { keys: ["a/"], machine: "locks" }]) {
+    for (const changes of [{ keys: ["a/"] }, { keys: [] }, { keys: ["a/"], machine: "locks" }]) {
       const query = target({ type: "bytes", name: "", ...changes });
       const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
       const answer = await node.ask({ ...options, queries: encodeList([query]) }, ASK).catch(() => null);
@@ -226,7 +221,7 @@ test("an admin secret that is limited to the key-value store can't read all mach
   }));
 
 test("no machine can have the name that stands for the key-value store in the limits of secrets", () => {
-  assert.throws(() => defineMachine({ name: "secrets", version: 1, state: () => ({}), commands: {} }), /another name/);
+  assert.throws(() => defineMachine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test.run();

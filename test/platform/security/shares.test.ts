@@ -2,7 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { encodeQuery } from "../../../src/features/key-value/payloads.ts";
-import { type Client, type DEFAULT_LIMITS, defineMachine, type JoinOptions } from "../../../src/index.ts";
+import { type Client, defineMachine, type JoinOptions } from "../../../src/index.ts";
+import type { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { Shares } from "../../../src/platform/security/shares.ts";
 import { Account } from "../../../src/transport/mailbox/accounts.ts";
 import { eventually, ManualClock } from "../../support/network.ts";

@@ -6,7 +6,7 @@
 import * as assert from "uvu/assert";
 import { Client } from "../../../src/features/client.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { DEFAULT_LIMITS } from "../../../src/index.ts";
+import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import type { Environment, Network, Socket } from "../../../src/platform/runtime/environment.ts";
 import { startNode } from "../../../src/server/index.ts";
 import { SimulatedNetwork } from "../../../src/tools/simulation/engine/network.ts";

@@ -1,6 +1,7 @@
 /** The `txn` command: several operations that take effect together. */
 
-import type { Comparison, OperationResult, TransactionOperation } from "../../../client.ts";
+import type { Comparison, TransactionOperation } from "../../../client.ts";
+import type { OperationResult } from "../../../features/key-value/transactions.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import { type ConsoleCommand, parseInteger } from "./command.ts";
