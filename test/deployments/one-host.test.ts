@@ -34,7 +34,7 @@ const APP = `
     response.end(JSON.stringify(answer));
   }).listen(Number(process.env.PORT), "127.0.0.1");
   process.once("SIGINT", () => server.close(() => node.close().then(() => process.exit())));
-  node.client.runSingleton("ticker", async ({ signal, token }) => {
+  node.client.runSingleton("ticker", async ({ signal, fencingToken: token }) => {
     for (; !signal.aborted; await sleep(20)) appendFileSync("ticks", token + " " + process.pid + "\\n");
   });`;
 

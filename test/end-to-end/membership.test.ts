@@ -124,8 +124,8 @@ test.slow("a node that restarts with a new address remains a member, and the oth
   ),
 );
 
-/** The size of the large store. `CONCLAVE_SECRETS=1000000` takes minutes. */
-const KEYS = Number(process.env["CONCLAVE_SECRETS"] ?? 40_000);
+/** The size of the large store. `CONCLAVE_TEST_KEYS=1000000` takes minutes. */
+const KEYS = Number(process.env["CONCLAVE_TEST_KEYS"] ?? 40_000);
 /** The log is smaller than the store, so that a new node needs a snapshot. */
 const SMALL_LOG = { limits: { maxLogBytes: KEYS * 100 } };
 

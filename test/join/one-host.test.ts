@@ -67,8 +67,8 @@ function joinSeparately(dataDir: string, options: OneHostOptions = {}): Promise<
 
 /** Joins as a module does each time it is loaded. */
 function load(dataDir: string, options: OneHostOptions = {}): Promise<ClusterNode> {
-  const secret = Symbol.for("conclave.oneHost");
-  if (Reflect.get(globalThis, secret)?.constructor !== Map) Reflect.deleteProperty(globalThis, secret);
+  const key = Symbol.for("conclave.oneHost");
+  if (Reflect.get(globalThis, key)?.constructor !== Map) Reflect.deleteProperty(globalThis, key);
   return join({ oneHost: true, dataDir, ...options });
 }
 

@@ -69,7 +69,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
   "users connect with tokens of another issuer, which the program checks": async () => {
     const create = createAuthority("issuer");
     const authenticate = async (token: string): Promise<Grant | null> =>
-      token === "token-of-ann" ? { right: "read", subject: "ann", allow: { secret: ["a"] } } : null;
+      token === "token-of-ann" ? { right: "read", subject: "ann", allow: { keys: ["a"] } } : null;
     await withPair(
       (id) => ({ secret: [SECRET], tls: create(id), authenticate }),
       async ({ nodes, ports }) => {

@@ -46,7 +46,7 @@ test("a secret that is limited to a prefix can use only the secrets and changes 
     const watch = limited.watch("a/");
     const change = watch.next();
     await limited.put("a/1", "2");
-    assert.is((await change).value?.secret, "a/1");
+    assert.is((await change).value?.key, "a/1");
     await watch.return?.();
     const attempts: Record<string, () => Promise<unknown>> = {
       get: () => limited.get("b/secret"),
@@ -107,7 +107,7 @@ const recipesWith = (client: Client, name: string): Readonly<Record<string, () =
     await using _registration = await client.register(name, { address: "ws://here" });
     assert.is((await client.instances(name)).length, 1);
   },
-  keyv: () => keyvStore(client, { space: name }).set("secret", "value"),
+  keyv: () => keyvStore(client, { space: name }).set("key", "value"),
   "rate window": () => new RateLimitStore(client, { prefix: name }).increment("secret"),
   counter: () => client.counter(name).add(),
   settings: () => client.settings<{ theme: string }>(name).set("theme", "dark"),
@@ -160,10 +160,10 @@ test("of several commands that are sent together, only those fail that the secre
     await start("n1");
     const limited = await connect({ secret: secretFor({ right: "write", allow: { keys: ["a/"] } }) });
     await limited.put("a/0", "0");
-    const secrets = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
-    const codes = await Promise.all(secrets.map((secret) => limited.put(secret, "1").then(() => "done", codeOfError)));
+    const keys = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
+    const codes = await Promise.all(keys.map((key) => limited.put(key, "1").then(() => "done", codeOfError)));
     assert.equal(codes, ["done", "done", "FORBIDDEN", "done", "FORBIDDEN", "done"]);
-    const reads = await Promise.all(secrets.map((secret) => limited.get(secret).then(() => "done", codeOfError)));
+    const reads = await Promise.all(keys.map((key) => limited.get(key).then(() => "done", codeOfError)));
     assert.equal(reads, codes);
   }));
 
@@ -198,7 +198,7 @@ test("a client that fetches tokens stays connected while the secret of the clust
     const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
     let issuer = SECRET;
     const secret = async (): Promise<string> =>
-      deriveSecret(parseSecret(issuer), { right: "write", allow: { secrets: names } });
+      deriveSecret(parseSecret(issuer), { right: "write", allow: { keys: names } });
     let node = await start("n1");
     const client = await connect({ accessToken: secret, timeoutMs: 60_000 });
     await client.put(names[0] ?? "", "1");
@@ -209,7 +209,7 @@ test("a client that fetches tokens stays connected while the secret of the clust
       await client.put(names[0] ?? "", "2");
     }
     assert.throws(() =>
-      deriveSecret(parseSecret(SECRET), { right: "read", allow: { secrets: [...names, "x".repeat(9_000)] } }),
+      deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),
     );
   }));
 

@@ -98,7 +98,7 @@ test("a node in a thread calls the functions of its program, and its client need
   });
   await node.client.put("a", "1", LONG);
   await events.when("its election", ({ type }) => type === "leader-elected");
-  await using client = await connect({ nodes: [url], secret: "valid" });
+  await using client = await connect({ nodes: [url], accessToken: "valid" });
   assert.is((await client.get("a", LONG))?.value, "1");
   assert.is(await codeOf(client.put("a", "2", LONG)), "FORBIDDEN");
 });

@@ -1,4 +1,4 @@
-/** Authentication with secrets, on Node, Deno and Bun. Browsers have tokens instead (`token-authenticator.ts`). */
+/** Authentication with secrets, on Node, Deno and Bun. Browsers have access tokens instead (`token-authenticator.ts`). */
 
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";

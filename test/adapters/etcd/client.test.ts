@@ -36,7 +36,7 @@ test("everything that etcd does not have is missing in the types, and fails at o
   }
   assert.is(
     missing.toSorted().join(" "),
-    "actor actors barrier cluster command leader machine machines messenger on presence publish query queryMachine queue subscribe token",
+    "accessToken actor actors barrier cluster command leader machine machines messenger on presence publish query queryMachine queue subscribe",
   );
   // @ts-expect-error the types have no queues
   const readQueue = (): unknown => etcd.queue;

@@ -11,7 +11,7 @@ import { type Feature, notSupported } from "../feature.ts";
 import { seats } from "./machines.ts";
 
 export const tokens: Feature = {
-  title: "[`token`](../platform/security/tokens.md), and the rights of keys",
+  title: "[`accessToken`](../platform/security/tokens.md), and the rights of secrets",
   ifMissing: notSupported((client) => client.accessToken({ subject: "ann", expiresInMs: 60_000 })),
   addTests(test) {
     test(

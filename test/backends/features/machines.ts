@@ -28,7 +28,7 @@ const ONE_TO_30 = Array.from({ length: 30 }, (_, i) => i + 1);
 const ascending = (a: number, b: number): number => a - b;
 
 export const actors: Feature = {
-  title: "[`actor`](actors), with scheduled calls",
+  title: "[`defineActor`](actors), with scheduled calls",
   ifMissing: notSupported(
     (client) => client.actor(room, "lobby"),
     (client) => client.actors,
@@ -107,7 +107,7 @@ export const seats = defineMachine({
 });
 
 export const machines: Feature = {
-  title: "[`machine`](../machine), with timers",
+  title: "[`defineMachine`](../machine), with timers",
   ifMissing: notSupported((client) => client.machine(seats)),
   addTests(test) {
     const options = { setup: { machines: [seats] } };

@@ -197,7 +197,7 @@ test("a watch of an election waits until the cluster is available, longer than t
     const leader = nextOf(observer.watchElection("chief"));
     for (let i = 0; i < 3; i++) assert.match(await codeOf(observer.get("key")), /NO_LEADER|TIMEOUT/);
     cluster.heal();
-    assert.equal(await leader, { token: first.fencingToken, value: "a" });
+    assert.equal(await leader, { fencingToken: first.fencingToken, value: "a" });
     const end = new AbortController();
     cluster.partition(["client"], cluster.ids);
     const aborted = codeOf(observer.watchElection("chief", { signal: end.signal }).next());
@@ -229,7 +229,7 @@ test("runSingleton runs a function in one process, and in another one if that is
     assert.is(await next, undefined);
     assert.is(await disconnected, "ABORTED");
     cluster.heal();
-    assert.is(await b.runSingleton("job", ({ fencingToken: token }) => token > 0), true);
+    assert.is(await b.runSingleton("job", ({ fencingToken }) => fencingToken > 0), true);
     const fail = (): string => {
       throw new Error("failed");
     };

@@ -289,7 +289,7 @@ listening("listening on a port in use fails with ADDRESS_IN_USE, and the message
 const badAddresses: Record<string, { readonly options: Partial<ListenOptions>; readonly message: RegExp }> = {
   "an address of another host": { options: { host: "192.0.2.1" }, message: /192\.0\.2\.1.*Set `host` to/ },
   "a host name without an address": { options: { host: "name.invalid" }, message: /name\.invalid.*set `host` to/i },
-  "a URL with wss://": { options: { isSecure: true }, message: /no key for TLS.*CONCLAVE_SECRET.*as `server`/ },
+  "a URL with wss://": { options: { isSecure: true }, message: /no secret for TLS.*CONCLAVE_SECRET.*as `server`/ },
 };
 
 for (const [name, { options, message }] of Object.entries(badAddresses)) {

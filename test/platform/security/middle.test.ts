@@ -221,7 +221,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
       socket.on("error", () => {}).once("data", () => connections++);
     });
     const port = await listenOn(server.unref());
-    assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { secret: "token-of-ann", tls: { ca } }), "NO_LEADER");
+    assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { accessToken: "token-of-ann", tls: { ca } }), "NO_LEADER");
     assert.is(connections, 0);
   },
 
@@ -236,7 +236,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
         peers: { n1: `wss://127.0.0.1:${port}/conclave` },
         dataDir: folder,
         server,
-        secrets: [],
+        secret: [],
       };
       assert.is(await codeOf(join({ ...options, tls: { ...files, requestCertificates: true } })), "INVALID_ARGUMENT");
     },

@@ -106,23 +106,19 @@ test("a secret file may have CRLF and a byte order mark, in UTF-8 or UTF-16", as
 });
 
 test("options of a node that would have no effect are errors", async () => {
-  const [secrets, server, proxies] = [[SECRET], createServer(), ["10.0.0.5"]];
+  const [secret, server, proxies] = [SECRET, createServer(), ["10.0.0.5"]];
   const cases: readonly (readonly [Partial<JoinOptions>, string, RegExp])[] = [
     [{ authenticate: async () => null }, "SECRET_REQUIRED", /`authenticate` has no effect/],
     [{ authenticate: async () => null, insecure: true }, "SECRET_REQUIRED", /`authenticate` has no effect/],
     [{ server, proxies }, "SECRET_REQUIRED", /`proxies` has no effect/],
-    [{ secret: secrets, proxies }, "INVALID_ARGUMENT", /only has an effect with a `server`/],
-    [
-      { secret: secrets, proxies, server: https.createServer() },
-      "INVALID_ARGUMENT",
-      /only has an effect with a `server`/,
-    ],
-    [{ secret: secrets, server, proxies, insecure: true }, "INVALID_ARGUMENT", /`proxies` has no effect/],
-    [{ secret: secrets, server, proxies: ["10.0.0.0/8"] }, "INVALID_ARGUMENT", /IP addresses/],
-    [{ secret: secrets, server, proxies: ["nginx"] }, "INVALID_ARGUMENT", /IP addresses/],
-    [{ secret: secrets, tls: {} }, "INVALID_ARGUMENT", /names no file/],
+    [{ secret, proxies }, "INVALID_ARGUMENT", /only has an effect with a `server`/],
+    [{ secret, proxies, server: https.createServer() }, "INVALID_ARGUMENT", /only has an effect with a `server`/],
+    [{ secret, server, proxies, insecure: true }, "INVALID_ARGUMENT", /`proxies` has no effect/],
+    [{ secret, server, proxies: ["10.0.0.0/8"] }, "INVALID_ARGUMENT", /IP addresses/],
+    [{ secret, server, proxies: ["nginx"] }, "INVALID_ARGUMENT", /IP addresses/],
+    [{ secret, tls: {} }, "INVALID_ARGUMENT", /names no file/],
     [{ insecure: "false" as never }, "INVALID_ARGUMENT", /insecure/],
-    [{ secret: [undefined as never] }, "INVALID_ARGUMENT", /secrets/],
+    [{ secret: [undefined as never] }, "INVALID_ARGUMENT", /"secret"/],
     [{ secret: [SECRET, "none"], host: "0.0.0.0" }, "SECRET_REQUIRED", /Remove "none"/],
     [{ secret: ["none"], host: "0.0.0.0" }, "SECRET_REQUIRED", /Set CONCLAVE_SECRET/],
     [{ secret: [secretFor({ right: "read" })], server }, "LISTEN_FAILED", /secret of a client/],
@@ -156,9 +152,18 @@ test("the secret of a client takes effect in an environment without security", a
   assert.match(client.accessToken({ expiresInMs: 1 }), /^conclave-access-/);
 });
 
+test("connect takes either a secret or an access token, and a malformed secret is not sent as a token", async () => {
+  await rejects(connect({ nodes: [URL_OF_NODE], secret: SECRET, accessToken: "a" }), "INVALID_ARGUMENT", /both/);
+  await rejects(connect({ nodes: [URL_OF_NODE], secret: SECRET.slice(-40) }), "SECRET_INVALID", /begins with/);
+});
+
 test("the secret of a cluster is never sent as a token, and neither is an empty text", async () => {
   for (const token of [SECRET, `"${SECRET}"`, "", undefined as never]) {
-    await rejects(connect({ nodes: [URL_OF_NODE], accessToken: async () => token }), "SECRET_INVALID", /client\.token/);
+    await rejects(
+      connect({ nodes: [URL_OF_NODE], accessToken: async () => token }),
+      "SECRET_INVALID",
+      /client\.accessToken/,
+    );
   }
   for (const secret of [SECRET, ""]) assert.is(await codeOf(createClientEnvironment({ secret })), "SECRET_INVALID");
 });
@@ -204,7 +209,7 @@ else {
         start({ insecure: true, tls }),
         ...(tls.requestCertificates ? UNUSED_MUTUAL : ([code, text] as const)),
       );
-      await rejects(connect({ nodes: [URL_OF_NODE], secret: "token", tls }), code, text);
+      await rejects(connect({ nodes: [URL_OF_NODE], accessToken: "token", tls }), code, text);
     }
     const tls = { cert, key, ca };
     await rejects(start({ insecure: true, tls: { ...tls, requestCertificates: true } }), ...UNUSED_MUTUAL);
@@ -265,9 +270,9 @@ else {
 
 test("an empty list of secrets does not replace CONCLAVE_SECRET, and a declared proxy never gets all rights", async () => {
   await withVariables({ CONCLAVE_SECRET: SECRET }, () =>
-    rejects(start({ secret: [] }), "SECRET_INVALID", /`secrets` is empty/),
+    rejects(start({ secret: [] }), "SECRET_INVALID", /`secret` is empty/),
   );
-  const options = { secrets: [SECRET, "none"], server: createServer(), proxies: ["127.0.0.1"] };
+  const options = { secret: [SECRET, "none"], server: createServer(), proxies: ["127.0.0.1"] };
   await rejects(start(options), "INVALID_ARGUMENT", /`proxies` has no effect while "none"/);
 });
 

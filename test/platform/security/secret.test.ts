@@ -65,7 +65,7 @@ test("a derived secret without an id gets a random one, with which it can be rev
 test("a text that is not a whole secret is rejected with SECRET_INVALID, and the error does not repeat it", () => {
   const secret = createSecret();
   const derived = deriveSecret(parseSecret(secret), { right: "read" });
-  for (const text of ["", "secret", secret.slice(0, -1), `${secret}A`, derived.slice(0, -9), derived.slice(0, 40)]) {
+  for (const text of ["", "hunter2", secret.slice(0, -1), `${secret}A`, derived.slice(0, -9), derived.slice(0, 40)]) {
     try {
       parseSecret(text);
       assert.unreachable(text);

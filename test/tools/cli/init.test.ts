@@ -264,7 +264,7 @@ withTool(
 function missingIn(actual: unknown, expected: unknown, at = ""): string[] {
   if (typeof expected !== "object" || expected === null) return actual === expected ? [] : [at];
   const values = Object(actual);
-  return Object.entries(expected).flatMap(([secret, value]) => missingIn(values[secret], value, `${at}/${secret}`));
+  return Object.entries(expected).flatMap(([key, value]) => missingIn(values[key], value, `${at}/${key}`));
 }
 
 const compose = [["docker", "compose"], ["docker-compose"]].find(

@@ -15,7 +15,7 @@ const LOCK_COLUMNS = "name | kind | held by | since | fencing token | waiting";
 test("locks shows which process holds each lock since when, and holders also shows those that wait", () =>
   withPrompt(async ({ client, run }, connect) => {
     assert.equal(await run("locks"), ["No locks are held."]);
-    const ann = await connect({ accessToken: tokenFor("ann", { locks: ["invoices"] }) });
+    const ann = await connect({ secret: tokenFor("ann", { locks: ["invoices"] }) });
     const lock = await client.lock("invoices");
     await client.elect("reporter", { value: { port: 80 } });
     for (let i = 0; i < 2; i++) await client.semaphore("uploads", { permits: 3 });
@@ -43,7 +43,7 @@ test("locks shows which process holds each lock since when, and holders also sho
 test("a token sees the processes of holders only with the verb manage, and only its own names", () =>
   withPrompt(async ({ client }, connect) => {
     for (const name of ["a/1", "b/1", "c/1"]) await client.lock(name);
-    const user = await connect({ accessToken: tokenFor("ann", { locks: { write: ["a/"], manage: ["b/"] } }) });
+    const user = await connect({ secret: tokenFor("ann", { locks: { write: ["a/"], manage: ["b/"] } }) });
     assert.equal(await user.run("locks"), [
       LOCK_COLUMNS,
       'a/1 | lock | needs the verb "manage" | – | 1 | 0',
@@ -136,7 +136,7 @@ test("the Tab key completes commands, options and names, but no name with contro
     assert.equal(await complete("holders a\\ "), ["a\\ b ", "a\\ c "]);
     assert.equal(await complete("holders b "), []);
     assert.equal(await complete("actors "), ["room "]);
-    const user = await connect({ accessToken: tokenFor("ann", { keys: ["a"] }) });
+    const user = await connect({ secret: tokenFor("ann", { keys: ["a"] }) });
     assert.equal(await user.complete("holders "), []);
   }));
 

@@ -24,13 +24,14 @@ export const ESCAPES = "\u001b]0;x\u0007\u009b2J\r\n\u202e";
 export const ESCAPED = "\\x1b]0;x\\x07\\x9b2J\\x0d\\n\\u202e";
 const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}`, "g");
 
-type Connect = (options?: ConnectOptions & { readonly secret?: string }) => Promise<Prompt>;
+type Connect = (options?: ConnectOptions) => Promise<Prompt>;
 
 export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<void>): Promise<void> =>
   withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
-    const connect: Connect = async ({ secret = SECRET, ...options } = {}) => {
-      const client = await cluster.connect({ secret, ...options });
+    const connect: Connect = async (options = {}) => {
+      const secret = options.secret ?? SECRET;
+      const client = await cluster.connect({ ...options, secret });
       const identity = identityOf(parseSecret(secret).grants.map(parseGrant));
       const { signal } = new AbortController();
       const context = { client, identity, clock: standardClock, disk: new MemoryDisk(), nodes: [], signal, print() {} };

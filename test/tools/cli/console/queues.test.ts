@@ -130,7 +130,7 @@ test("names, data and reasons never control the terminal, and a list leaves out 
 test("a token lists only its queues, and changes jobs only with the verb manage", () =>
   withPrompt(async ({ client }, connect) => {
     for (const name of ["a/1", "b/1", "c/1"]) await fail(client.queue(name), ["ann"]);
-    const { run } = await connect({ accessToken: tokenFor("ann", { queues: { read: ["a/"], manage: ["b/"] } }) });
+    const { run } = await connect({ secret: tokenFor("ann", { queues: { read: ["a/"], manage: ["b/"] } }) });
     assert.equal(
       (await run("queues")).map((line) => line.split(" ")[0]),
       ["queue", "a/1", "b/1"],
