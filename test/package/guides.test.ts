@@ -211,6 +211,7 @@ if (SKIP_REASON === null) {
           const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
             .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)
             .replaceAll(/https?:\/\/10\.0\.0\.\d:2379/g, `${etcd?.urls[0]}`)
+            .replaceAll("await join()", "await join({ oneHost: true })") // Otherwise it warns in a container.
             .replaceAll("wss://example.org", `ws://127.0.0.1:${port}`)
             .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
           const file = path.join(cwd, "program.mjs");
