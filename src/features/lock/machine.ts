@@ -9,7 +9,7 @@ import { stateCopy } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
 import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS } from "../shared/arguments.ts";
-import { full, invalid, joinNames, nameOf } from "../shared/checks.ts";
+import { full, invalid, isName, joinNames, MAX_NAME_LENGTH, NAME_RULE, nameOf } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 
 export type LockChange =
@@ -90,7 +90,9 @@ export const MAX_OWNERS_SHOWN = 1_000;
 /** Observers can decode the values of `MAX_HOLDERS_SHOWN` holders, however many objects they consist of. */
 const MAX_VALUE_BYTES = 16 * 1024;
 
-const OWNER = { name: NAME, owner: NAME };
+/** A name that the user has chosen, and the kind of its lock. */
+const KEY = matching<string>((key) => isName(key, MAX_NAME_LENGTH + ":semaphore".length), NAME_RULE);
+const OWNER = { name: KEY, owner: NAME };
 /** The time of a lock without a lease. Nothing renews it, so the limits of leases do not apply. */
 const DURATION = integer(1, Number.MAX_SAFE_INTEGER);
 const VALUE = matching<unknown>(isStorable, `plain data of at most ${MAX_VALUE_BYTES} bytes`);
@@ -126,7 +128,7 @@ export const locks = defineMachine({
     extend: args({ ...OWNER, ttlMs: DURATION }),
     release: args(OWNER),
     update: args({ ...OWNER, value: VALUE }),
-    inspect: args({ name: NAME }),
+    inspect: args({ name: KEY }),
     list: args({ name: PREFIX, ...PAGE }),
     owners: args({ name: PREFIX, ...PAGE, count: integer(1, MAX_OWNERS_SHOWN) }),
   },
