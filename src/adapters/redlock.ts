@@ -131,8 +131,8 @@ export class ExecutionError extends Error {
 export class Lock {
   readonly redlock: Redlock;
   readonly resources: string[];
-  /** A fencing token: larger than that of every earlier lock. A store that remembers the largest token can reject late writes. */
-  readonly token: number;
+  /** Larger than that of every earlier lock. A store that remembers the largest token can reject late writes. */
+  readonly fencingToken: number;
   /** A text that no other lock has. */
   readonly value: string;
   /** The time of day at which the lock expires, in milliseconds; 0 after its release. */
@@ -149,7 +149,7 @@ export class Lock {
     this.redlock = redlock;
     this.resources = resources;
     this.owners = owners;
-    this.token = token;
+    this.fencingToken = token;
     this.value = String(token);
   }
 

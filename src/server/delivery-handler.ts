@@ -216,7 +216,7 @@ export class DeliveryHandler {
       type: "admin-request",
       request,
       peer: hello.name,
-      secret: nameOf(identity),
+      caller: nameOf(identity),
       remoteAddress,
     });
   }

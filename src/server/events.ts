@@ -34,7 +34,7 @@ export interface AdminEvent {
   readonly request: "change" | "transfer" | "revoke-secret" | "suspend-machine" | "take-snapshot" | "start-cluster";
   readonly peer: string;
   /** The subject or id of the secret. */
-  readonly secret: string;
+  readonly caller: string;
   readonly remoteAddress: string | null;
 }
 

@@ -62,7 +62,7 @@ test("a suspected leader is connected again in the second round, if no other one
 
 test("the reason for which a link was closed is kept, and reported once", () => {
   const { step, link } = start();
-  const closing = { code: 4000, reason: "the key was revoked", byUs: false };
+  const closing = { code: 4000, reason: "the secret was revoked", byUs: false };
   link("d");
   assert.equal(step({ type: "link-failed", url: "d", closing }), ["link-failed"]);
   step({ type: "link-lost", url: "d" });

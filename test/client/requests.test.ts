@@ -158,7 +158,7 @@ test("a snapshot that is taken after its backup was aborted is released", () =>
     assert.equal(await n1.released.first(1), [5]);
   }));
 
-test("a call of a machine ends at once if the key does not allow to read its version", () =>
+test("a call of a machine ends at once if the secret does not allow to read its version", () =>
   withFakes(async ({ client, n1 }) => {
     n1.readScript = [failing(scriptedError("FORBIDDEN")), silent];
     const { add } = (await client()).machine(counter);

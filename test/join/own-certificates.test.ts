@@ -79,7 +79,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
         await using ann = await connect({ ...options, tls, accessToken: "token-of-ann" });
         assert.is((await ann.get("a"))?.value, "1");
         assert.is(await codeOf(ann.put("a", "2")), "FORBIDDEN");
-        await using other = await connect({ ...options, tls, secret: "invented" });
+        await using other = await connect({ ...options, tls, accessToken: "invented" });
         assert.is(await codeAfterRejection(other), "WRONG_SECRET");
       },
     );

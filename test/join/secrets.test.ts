@@ -33,7 +33,7 @@ test("a read secret can read and watch, and not change anything", () =>
     assert.is((await admin.get("a"))?.value, "1");
   }));
 
-test("a secret that is limited to a prefix can use only the secrets and changes below it", () =>
+test("a secret that is limited to a prefix can use only the keys and changes below it", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     await admin.put("b/secret", "1");
@@ -242,8 +242,8 @@ test("the log names the secrets that were denied something, and those that have 
     const from = { remoteAddress: "127.0.0.1" };
     const reason = 'This requires the right "write", and the secret has "read".';
     assert.equal(found, [
-      { type: "access-denied", actor: "node", peer: "client:reports", secret: "reports", ...from, reason, count: 1 },
-      { type: "admin-request", request: "revoke-secret", peer: "client:ann", secret: "ann", ...from },
+      { type: "access-denied", actor: "node", peer: "client:reports", caller: "reports", ...from, reason, count: 1 },
+      { type: "admin-request", request: "revoke-secret", peer: "client:ann", caller: "ann", ...from },
     ]);
   }));
 

@@ -52,7 +52,7 @@ export type ActorEvent =
       readonly actor: string;
       readonly peer: string;
       /** The subject or id of the secret. */
-      readonly secret: string;
+      readonly caller: string;
       readonly remoteAddress: string | null;
       readonly reason: string;
       /** The number of messages that were rejected on this link, or on all of a limited secret. */
@@ -309,7 +309,7 @@ export class ActorSystem {
       type: "access-denied",
       actor,
       peer: hello.name,
-      secret: nameOf(identity),
+      caller: nameOf(identity),
       remoteAddress,
       reason,
       count,

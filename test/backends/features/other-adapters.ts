@@ -85,8 +85,8 @@ export const redlock: Feature = {
       );
       await lock.extend(60_000);
       await lock.release();
-      const next = await other.using(["b", "c"], 60_000, async (_signal, { lock: { token } }) => token);
-      assert.ok(next > lock.token);
+      const next = await other.using(["b", "c"], 60_000, async (_signal, { lock }) => lock.fencingToken);
+      assert.ok(next > lock.fencingToken);
     });
   },
 };

@@ -322,10 +322,10 @@ test("without a process that runs the actors, a call times out and says so", () 
       });
   }));
 
-test("a call of a type that the key does not allow fails before its deadline, and works once a key allows it", () =>
+test("a call of a type that the secret does not allow fails before its deadline, and works once a key allows it", () =>
   withNode({ actors: [room] }, async (client) => {
     let isAllowed = false;
-    const forbid = () => Promise.reject(new ConclaveError("FORBIDDEN", "The key does not allow this type."));
+    const forbid = () => Promise.reject(new ConclaveError("FORBIDDEN", "The secret does not allow this type."));
     const machine = client.machine(actors);
     const caller = new Actors({
       environment: await createClientEnvironment({}),

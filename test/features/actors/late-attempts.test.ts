@@ -215,7 +215,7 @@ test("a call that can't be repeated has an unknown outcome, because its first at
   await using cluster = await testCluster({ nodes: 1, actors: [counter] });
   let attempts = 0;
   const caller = await createCaller(cluster.client, async () => {
-    if (++attempts > 1) throw new ConclaveError("FORBIDDEN", "The key was revoked.");
+    if (++attempts > 1) throw new ConclaveError("FORBIDDEN", "The secret was revoked.");
     return 1;
   });
   assert.is(await codeOf(caller.get(counter, "a", {}).add()), "UNKNOWN_OUTCOME");

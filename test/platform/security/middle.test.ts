@@ -221,7 +221,10 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
       socket.on("error", () => {}).once("data", () => connections++);
     });
     const port = await listenOn(server.unref());
-    assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { accessToken: "token-of-ann", tls: { ca } }), "NO_LEADER");
+    assert.is(
+      await codeThrough(`wss://127.0.0.1:${port}`, { secret: undefined, accessToken: "token-of-ann", tls: { ca } }),
+      "NO_LEADER",
+    );
     assert.is(connections, 0);
   },
 

@@ -165,7 +165,11 @@ test("the secret of a cluster is never sent as a token, and neither is an empty 
       /client\.accessToken/,
     );
   }
-  for (const secret of [SECRET, ""]) assert.is(await codeOf(createClientEnvironment({ secret })), "SECRET_INVALID");
+  for (const accessToken of [SECRET, ""]) {
+    assert.is(await codeOf(createClientEnvironment({ accessToken })), "SECRET_INVALID");
+    assert.is(await codeOf(connect({ nodes: [URL_OF_NODE], accessToken })), "SECRET_INVALID");
+  }
+  assert.is(await codeOf(createClientEnvironment({ secret: SECRET })), "INVALID_ARGUMENT");
 });
 
 test("a browser rejects the options `tls` and `insecure`", async () => {

@@ -202,7 +202,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "list-ignores-prefix",
-    rule: "A list of actors has only those with the prefix that the key allows.",
+    rule: "A list of actors has only those with the prefix that the secret allows.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [{ file: "features/actors/machine.ts", find: "if (!id.startsWith(prefix)) continue;", replace: "" }],
