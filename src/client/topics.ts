@@ -4,13 +4,13 @@
 
 import { decodeFromUser, decodeUntrusted, encodeValue, MAX_USER_NUMERIC_KEYS } from "../platform/codec/value-codec.ts";
 import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
+import { MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
   MAX_MEMBER_BYTES,
-  MAX_TOPIC_LENGTH,
   type MessageKind,
   SUBSCRIPTIONS,
   subscriberProtocol,

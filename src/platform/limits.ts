@@ -140,3 +140,6 @@ export const deriveLimits = (settings: LimitSettings): Limits => ({
 });
 
 export const DEFAULT_LIMITS: Limits = deriveLimits(DEFAULT_LIMIT_SETTINGS);
+
+/** The longest name of a topic, in UTF-16 units. */
+export const MAX_TOPIC_LENGTH = 512;

@@ -4,8 +4,8 @@ import type { CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { MAX_TOPIC_LENGTH } from "../../transport/protocol/topics.ts";
 import type { GetMachine } from "./machine-calls.ts";
 
 /**

@@ -8,10 +8,9 @@ import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors
 import { checkOptions } from "../../platform/options.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { MAX_BULK_SIZE } from "./arguments.ts";
+import { MAX_BULK_SIZE, QUEUE_ARGS } from "./arguments.ts";
 import { encodeData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
-import { queues } from "./machine.ts";
 import {
   BULK_JOB,
   type BulkJob,
@@ -85,7 +84,7 @@ export class Pusher {
     try {
       checkOptions("a job", given, BULK_JOB);
       const job = this.#toNewJob("a job", given.data, given);
-      validateArgs(queues, "push", { ...this.#limits, ...job });
+      validateArgs({ name: "queues", key: "queue", args: QUEUE_ARGS }, "push", { ...this.#limits, ...job });
       return [job, encodeValue(job).byteLength];
     } catch (cause) {
       const code = cause instanceof ConclaveError ? cause.code : "INVALID_ARGUMENT";

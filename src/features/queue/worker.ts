@@ -15,23 +15,7 @@ import { type Job, type TakenJob, toReason } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { Thrown } from "./threads/protocol.ts";
-
-/**
- * Thrown by the function of a worker for a job that must not be tried again. Any error with this name has that effect.
- *
- * @example
- * ```ts
- * import { UnrecoverableError } from "conclave/client";
- *
- * const worker = client.queue<string>("mails").work(({ data }) => {
- *   if (!data.includes("@")) throw new UnrecoverableError("not an address");
- * });
- * await worker.close();
- * ```
- */
-export class UnrecoverableError extends Error {
-  override readonly name = "UnrecoverableError";
-}
+import { UnrecoverableError } from "./unrecoverable.ts";
 
 /** Options of `work`. */
 export interface WorkOptions<T> {

@@ -7,6 +7,7 @@
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
+import { MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { findMissingScope, scopeOf } from "../../platform/security/rights.ts";
@@ -25,7 +26,6 @@ import {
   HOSTING,
   isSending,
   MAX_MEMBER_BYTES,
-  MAX_TOPIC_LENGTH,
   type MessageKind,
   NO_VALUE,
   subscriberProtocol,

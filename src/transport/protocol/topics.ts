@@ -23,8 +23,6 @@ import { type Codec, NO_ANSWER, type Protocol } from "../mailbox/index.ts";
 /** The name of the actor, both on nodes and on clients. */
 export const TOPICS_ACTOR = "topics";
 
-/** The longest name of a topic, in UTF-16 units. */
-export const MAX_TOPIC_LENGTH = 512;
 /** The largest value of a member. All values of a topic are sent to each client that requests its members. */
 export const MAX_MEMBER_BYTES = 1024;
 
