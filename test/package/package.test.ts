@@ -48,7 +48,7 @@ if (SKIP_REASON !== null) {
   slow("the package contains only code, types and documentation", async () => {
     const files = filesIn((await installed).package);
     const isDocumentation = (file: string): boolean =>
-      /\.(md|png|svg)$|^(scripts\/examples|src\/tools\/cli\/monitoring)\/|^scripts\/bench\/.*\.json$/.test(file);
+      /\.(md|png|svg)$|^(scripts\/examples|src\/tools\/cli\/monitoring)\//.test(file);
     assert.equal(
       files.filter((file) => !file.startsWith("dist/") && !isDocumentation(file)),
       ["LICENSE", "package.json"],
