@@ -105,7 +105,7 @@ test("two candidates on a slow network do not split the vote", async () => {
 });
 
 /** Returns the time until the others have the leadership, lock, singleton and actors of the leader. */
-async function measureTakeover(end: (leader: Program) => void): Promise<number> {
+async function measureTakeover(end: (leader: Program, programs: Programs) => void): Promise<number> {
   const programs = await Programs.start(3, SEED);
   const leader = leaderOf(programs);
   const { name } = leader.process;
@@ -114,7 +114,7 @@ async function measureTakeover(end: (leader: Program) => void): Promise<number> 
   await programs.holdEverything(leader, leader);
   await programs.wait(callActors());
   const startMs = programs.nowMs;
-  end(leader);
+  end(leader, programs);
   await programs.wait(Promise.all([client.lock(name), client.runSingleton(`singleton of ${name}`, () => {})]));
   await programs.wait(callActors());
   await programs.until(() => programs.leader !== undefined && programs.leader !== leader);
@@ -126,6 +126,19 @@ test("others take everything over at once after close, and after 8 to 10 s after
   assert.ok(closedMs < 200, `${closedMs} ms`);
   const crashedMs = await measureTakeover(({ process }) => process.kill(true));
   assert.ok(crashedMs > 7_900 && crashedMs < 10_300, `${crashedMs} ms`);
+});
+
+test("a leader that loses its host is replaced after 2.5 to 3 s, and others take the rest over after 8 to 10 s", async () => {
+  const losePower = ({ process }: Program, { network }: Programs): void => {
+    network.hostDown(process.name);
+    process.kill(false);
+  };
+  const programs = await Programs.start(3, SEED);
+  losePower(leaderOf(programs), programs);
+  const electedMs = await programs.until(() => programs.leader !== undefined);
+  assert.ok(electedMs > 2_400 && electedMs < 3_100, `${electedMs} ms`);
+  const takenMs = await measureTakeover(losePower);
+  assert.ok(takenMs > 7_900 && takenMs < 10_300, `${takenMs} ms`);
 });
 
 test("a leader that closes hands over at once, even if the first follower that it asks has just crashed", async () => {

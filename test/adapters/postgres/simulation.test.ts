@@ -41,6 +41,45 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
     simulate(host, new Prng(seed)));
 }
 
+test("a replica takes over at once after a close or a crash, and about 3.5 s after the holder is cut off", async (host) => {
+  const measure = async (end: (node: ClusterNode, replica: Replica) => unknown): Promise<number> => {
+    const { start } = createCluster(host);
+    const first = await start();
+    const [next] = await start();
+    await add(next);
+    const startMs = performance.now();
+    await end(...first);
+    await add(next);
+    return performance.now() - startMs;
+  };
+  const closedMs = await measure((node) => node.close());
+  const crashedMs = await measure((_, replica) => replica.kill());
+  const cutOffMs = await measure((_, replica) => (replica.getLoss = () => "silence"));
+  assert.ok(Math.max(closedMs, crashedMs) < 500, `${closedMs} ms, ${crashedMs} ms`);
+  assert.ok(cutOffMs > 2_500 && cutOffMs < 4_000, `${cutOffMs} ms`);
+});
+
+test("while the database answers only reads, as with a full disk, calls wait, and then take effect once", async (host) => {
+  const { start } = createCluster(host);
+  const all = [await start(), await start()];
+  for (const [, replica] of all) replica.getLoss = (kind) => (kind === undefined ? null : "request");
+  const added = Promise.all(all.map(([node]) => add(node)));
+  assert.is(await Promise.race([added, sleep(15_000)]), undefined);
+  for (const [, replica] of all) replica.getLoss = () => null;
+  assert.equal((await added).sort(), [1, 2]);
+});
+
+test("an idle cluster commits two or three times a second", async (host) => {
+  const { database, start } = createCluster(host);
+  await start();
+  await start();
+  await sleep(2_000);
+  const before = database.commits.length;
+  await sleep(10_000);
+  const count = database.commits.length - before;
+  assert.ok(count >= 20 && count <= 30, `${count} commits in 10 s`);
+});
+
 test("a new holder that is blocked before it tells its term does not count as a loss", async (host) => {
   const { start } = createCluster(host);
   const [first] = await start();
