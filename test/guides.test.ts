@@ -4,8 +4,9 @@ import { globSync, readFileSync, statSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import manifest from "../package.json" with { type: "json" };
+import { parseConfig } from "../src/platform/config/index.ts";
 import { ERROR_CODES } from "../src/platform/errors.ts";
-import { DEFAULT_LIMITS } from "../src/platform/limits.ts";
+import { DEFAULT_LIMIT_SETTINGS } from "../src/platform/limits.ts";
 import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
 import { findDeadLinks, MARKDOWN } from "./support/links.ts";
 import { suite } from "./support/suite.ts";
@@ -68,11 +69,18 @@ test("the guide to errors has a remedy for each code, or says that a program doe
   assert.equal(codes.sort(), Object.keys(ERROR_CODES).sort());
 });
 
-test("the guide to limits has their defaults", () => {
+test("the guide to limits lists those that a configuration can set, with their defaults", () => {
   const units: Readonly<Record<string, number>> = { "": 1, KiB: 2 ** 10, MiB: 2 ** 20 };
   const rows = [...textOf("src/platform/limits.md").matchAll(/^\| `(\w+)` \| ([\d,]+) ?(\w*) \|/gm)];
   const shown = rows.map(([, name, count = "", unit = ""]) => [name, +count.replaceAll(",", "") * (units[unit] ?? 0)]);
-  assert.equal({ ...DEFAULT_LIMITS, ...Object.fromEntries(shown) }, DEFAULT_LIMITS);
+  assert.equal(Object.fromEntries(shown), DEFAULT_LIMIT_SETTINGS);
+});
+
+test("every configuration in a guide is valid", () => {
+  for (const guide of GUIDES) {
+    for (const json of matchesIn(textOf(guide), /^```json\n(\{\s+"cluster"[^`]+)```/gm))
+      parseConfig(JSON.parse(json), guide);
+  }
 });
 
 test("the guide to the command line lists every command", () => {
