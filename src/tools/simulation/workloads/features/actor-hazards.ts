@@ -6,7 +6,7 @@ import { defineActor } from "../../../../features/actors/definition.ts";
 import type { TakenCalls } from "../../../../features/actors/due-actors.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
-import { type FeatureContext, isExpected } from "./feature.ts";
+import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 
 /** The process that runs the methods. */
@@ -38,13 +38,16 @@ export class Hazards {
   /** The host that has taken the poison last, and the hosts that it has ended. */
   #poisonedHost = "";
   readonly #crashedHosts = new Set<string>();
+  /** The highest fencing token with which each slow actor has run, by its id. */
+  readonly #tokens = new Map<string, number>();
 
   constructor(context: FeatureContext) {
     this.#context = context;
     context.log.on("actors", (event, machine) => this.#applied(event, machine));
   }
 
-  define({ sleep }: Worker, host: HazardHost = { lease: null, isClosing: false }) {
+  define(worker: Worker, host: HazardHost = { lease: null, isClosing: false }) {
+    const { sleep } = worker;
     return defineActor({
       name: TYPE,
       state: () => ({ hasPoison: false, isStuck: false }),
@@ -70,9 +73,13 @@ export class Hazards {
         },
         plan: ({ schedule }, durationMs: number): void => void schedule(0, "work", durationMs),
         work: (_context, durationMs: number) => sleep(durationMs),
-        think: async ({ id, signal }, durationMs: number): Promise<void> => {
+        think: async ({ id, fencingToken, signal }, durationMs: number): Promise<void> => {
           const { lease } = host;
+          this.#tokens.set(id, Math.max(fencingToken, this.#tokens.get(id) ?? 0));
           await sleep(durationMs);
+          if (this.#tokens.get(id) !== fencingToken && !signal.aborted && hasAllowedClock(this.#context, worker)) {
+            this.#report(`a method of ${TYPE}/${id} is not aborted, although a later owner runs the actor`);
+          }
           if (hasCode(signal.reason, "LOST") && lease?.isHeld === true) {
             this.#report(`a method of ${TYPE}/${id} is aborted, although its host has its lease`);
           }

@@ -8,7 +8,7 @@ import { Rejection } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
-import { type FeatureContext, isExpected } from "./feature.ts";
+import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
 
 interface WalletState {
   cents: number;
@@ -90,7 +90,8 @@ export class Wallets {
   }
 
   /** Returns the type for the process of a worker. */
-  define({ prng, sleep }: Worker) {
+  define(worker: Worker) {
+    const { prng, sleep } = worker;
     return defineActor({
       name: TYPE,
       state: createState,
@@ -137,7 +138,11 @@ export class Wallets {
           }
           return null;
         },
-        note({ state }: Context, call: string): string {
+        note: ({ state, signal }: Context, call: string): string => {
+          // A former owner may still have an earlier attempt.
+          if (this.#isRejected(call) && !signal.aborted && hasAllowedClock(this.#context, worker)) {
+            this.#report(`the call ${call} of a wallet was rejected for a cycle, and runs`);
+          }
           state.pair[0].count++;
           return call;
         },
@@ -189,10 +194,14 @@ export class Wallets {
   finish(): void {
     const sum = [...this.#saved.values()].reduce((sum, { cents }) => sum + cents, 0);
     if (sum !== 0) this.#report(`all transfers have arrived, and the sum of the wallets has changed by ${sum}`);
-    // A method that runs again may repeat the call.
-    const wrong = [...this.#rejected].find((call) => this.#noted.has(call) && this.#visits.get(call) === 1);
+    const wrong = [...this.#noted].find((call) => this.#isRejected(call));
     if (wrong !== undefined)
       this.#report(`the call ${wrong} of a wallet was rejected for a cycle, and has taken effect`);
+  }
+
+  /** A method that runs again may repeat the call. */
+  #isRejected(call: string): boolean {
+    return this.#rejected.has(call) && this.#visits.get(call) === 1;
   }
 
   #checkSave({ name, actor: saved, results }: SaveRequest): void {
