@@ -2,7 +2,7 @@
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
-import { readdirSync, statSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { Option } from "commander";
@@ -21,8 +21,8 @@ const values = createCommand("npm run bench:actors --")
   .addOption(
     new Option(
       "--only <part>",
-      "only the calls per second, the time without answers after a kill, or actors that sleep",
-    ).choices(["speed", "failures", "sleeping"]),
+      "only the calls per second, small changes of a large state, the time without answers after a kill, or actors that sleep",
+    ).choices(["speed", "changes", "failures", "sleeping"]),
   )
   .option("--seconds <n>", "the duration of each measurement of speed", integer(1, 1_000), 3)
   .option("--failures <n>", "how often a process with 10,000 awake actors is killed", integer(1, 1_000), 5)
@@ -45,6 +45,31 @@ const counter = defineActor({
   state: () => ({ sum: 0 }),
   methods: { add: ({ state }) => ++state.sum, sum: ({ state }) => state.sum, process: () => process.pid },
   idleAfterMs: Number(values.idle),
+});
+
+const noteOf = (i: number) => ({ author: `user ${i}`, text: Math.random().toString(36).repeat(3) });
+const notes = () => Array.from({ length: 1_900 }, (_, i) => [`note ${i}`, noteOf(i)] as const);
+
+/** Each of the four parts has about 125 KB. */
+const createLarge = () => ({
+  object: Object.fromEntries(notes()),
+  array: notes().map(([, note]) => note),
+  map: new Map(notes()),
+  text: JSON.stringify(notes()).slice(0, 125_000),
+});
+
+const CHANGES: Readonly<Record<string, (state: ReturnType<typeof createLarge>, i: number) => unknown>> = {
+  "a field of an object": ({ object }, i) => Object.assign(object, { [`note ${i}`]: noteOf(i) }),
+  "push and shift": ({ array }, i) => array.push(noteOf(i)) && array.shift(),
+  "an entry of a Map": ({ map }, i) => map.delete(`note ${i}`) && map.set(`note ${i}`, noteOf(i)),
+  "a word within a text": (state, i) =>
+    Object.assign(state, { text: `${state.text.slice(0, 500 * i)}word ${state.text.slice(500 * i)}` }),
+};
+
+const large = defineActor({
+  name: "large",
+  state: createLarge,
+  methods: { change: ({ state }, kind: string, i: number) => void CHANGES[kind]?.(state, i) },
 });
 
 const grouped = (value: number): string => Math.round(value).toLocaleString("en-US");
@@ -132,6 +157,23 @@ async function measureSpeed(bench: ActorBench, seconds: number): Promise<string>
   return table([["processes", "actors", "saved", "calls/s", "p50 ms", "p99 ms"], ...rows]);
 }
 
+/** Measures the bytes that each node writes for a small change of an actor with 500 KB, and the time of that call. */
+async function measureChanges(bench: ActorBench): Promise<string> {
+  await bench.addProcess();
+  const actor = (bench.clients[0] as Client).actor(large, "1");
+  const written = (): number => bytesIn(path.join(folder, "data")) / bench.nodes.length;
+  const count = 30;
+  const rows: string[][] = [];
+  for (const kind of Object.keys(CHANGES)) {
+    for (let i = 0; i < 5; i++) await actor.change(kind, count + i);
+    const [before, startMs] = [written(), performance.now()];
+    for (let i = 0; i < count; i++) await actor.change(kind, i);
+    const ms = (performance.now() - startMs) / count;
+    rows.push([kind, grouped((written() - before) / count), ms.toFixed(1)]);
+  }
+  return table([["change of 500 KB", "bytes on each disk", "ms"], ...rows]);
+}
+
 /** Kills a process that runs `AWAKE` actors, and measures the time until all of them have answered again. */
 async function measureFailures(bench: ActorBench, times: number): Promise<string> {
   const pausesMs: number[] = [];
@@ -188,10 +230,12 @@ async function measureSleeping(bench: ActorBench, count: number): Promise<string
   ]);
 }
 
+/** Returns the size of the files in a folder, without the zeros that a log has written in advance. */
 const bytesIn = (directory: string): number =>
-  readdirSync(directory, { recursive: true, encoding: "utf8" })
-    .map((file) => statSync(path.join(directory, file)))
-    .reduce((sum, stat) => sum + (stat.isFile() ? stat.size : 0), 0);
+  readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map(({ parentPath, name }) => readFileSync(path.join(parentPath, name)).findLastIndex((byte) => byte !== 0) + 1)
+    .reduce((sum, bytes) => sum + bytes, 0);
 
 const folder = path.join(os.tmpdir(), `conclave-bench-actors-${process.pid}`);
 
@@ -203,7 +247,7 @@ async function main(): Promise<void> {
       cluster,
       directories: first ? [first.url] : [],
       nodes: nodes.map(({ url }) => url),
-      actors: [counter],
+      actors: [counter, large],
     });
     process.once("disconnect", () => process.exit());
     process.send?.("ready");
@@ -212,6 +256,7 @@ async function main(): Promise<void> {
   console.log(`node ${process.versions.node}, ${os.availableParallelism()} x ${os.cpus()[0]?.model}`);
   const measurements = {
     speed: (bench: ActorBench) => measureSpeed(bench, values.seconds),
+    changes: measureChanges,
     failures: (bench: ActorBench) => measureFailures(bench, values.failures),
     sleeping: (bench: ActorBench) => measureSleeping(bench, values.sleeping),
   };

@@ -2,7 +2,8 @@
  * The state of an awake actor: it is loaded once, and saved after the calls that change it.
  *
  * While a save is in progress, the next calls already run, and their changes are saved together. No caller gets an
- * answer, and no subscriber a message, before everything that it depends on is saved.
+ * answer, and no subscriber a message, before everything that it depends on is saved. A save has only what has changed
+ * since the last one: see `changes.ts`.
  *
  * Each call gets a copy of the state that equals the decoded one, and that no earlier call can reach. So a method can't
  * tell whether its actor has slept.
@@ -18,13 +19,14 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { translateRejection } from "../shared/rejections.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-order.ts";
+import { describeChange } from "./changes.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, InvalidCall, MOVED } from "./messages.ts";
 import type { OvertakenCall } from "./saved-calls.ts";
 import { encodeState, readState, writeState } from "./saved-state.ts";
 import type { Receipt } from "./sent-calls.ts";
-import { type ActorTimer, isSentCall, type SentCall } from "./state.ts";
+import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "./state.ts";
 
 export interface ActorStoreOptions {
   readonly environment: ClientEnvironment;
@@ -79,7 +81,8 @@ export class ActorStore {
   #revision = 0;
   /** The state as it was saved last, for methods that interleave. Null if the actor has none. */
   #savedBytes: Uint8Array | null = null;
-  #savedTimers: readonly ActorTimer[] = [];
+  /** The base of the next save. Its state differs from `#savedBytes` if another version has saved it. */
+  #stored: SavedActor | null = null;
   #hasChanged = false;
   /** The account of the calls that are not saved yet. Each save has one, so that it fails only for its own share. */
   account: string | null = null;
@@ -126,7 +129,7 @@ export class ActorStore {
     );
     this.#revision = revision;
     this.#savedBytes = actor && readState(definition, name, actor);
-    this.#savedTimers = actor?.timers ?? [];
+    this.#stored = actor;
     this.rollBack();
     this.hasLoaded = true;
   }
@@ -136,7 +139,7 @@ export class ActorStore {
     this.#isDestroyed = this.#savedBytes === null;
     this.#bytes = this.#savedBytes ?? this.#bytes;
     this.#state = null;
-    this.timers = this.#savedTimers;
+    this.timers = this.#stored?.timers ?? [];
     this.#hasChanged = false;
     this.#unsavedBytes = 0;
     this.isRejected = false;
@@ -271,7 +274,7 @@ export class ActorStore {
       token,
       revision: this.#revision,
       saveId,
-      actor,
+      actor: actor && describeChange(this.#stored, actor),
       results,
       account: this.account,
       timeMs: environment.clock.timeMs(),
@@ -285,7 +288,7 @@ export class ActorStore {
       try {
         this.#revision = await machine().save(request);
         this.#savedBytes = actor === null ? null : state;
-        this.#savedTimers = actor?.timers ?? [];
+        this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });
         return;
       } catch (error) {
         // After an unknown outcome, the machine recognizes the same save.

@@ -18,7 +18,7 @@ import {
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
 import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
-import { KEPT_SLOTS, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
+import { type ActorTimer, KEPT_SLOTS, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;
 /** The most scheduled calls of one actor. */
@@ -79,7 +79,16 @@ export const ACTOR_ARGS = {
     revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
     saveId: COUNT,
     actor: v.nullable(
-      fields({ version: VERSION, state: BYTES, previous: v.optional(BYTES), timers: list(TIMER, MAX_TIMERS) }),
+      fields({
+        version: VERSION,
+        baseId: v.optional(COUNT),
+        state: BYTES,
+        previous: v.optional(BYTES),
+        timers: list(
+          v.lazy((timer) => (typeof timer === "number" ? COUNT : TIMER)) as v.GenericSchema<ActorTimer | number>,
+          MAX_TIMERS,
+        ),
+      }),
     ),
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),

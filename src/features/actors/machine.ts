@@ -12,6 +12,7 @@ import type { Access } from "../../platform/security/rights.ts";
 import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
 import { full } from "../shared/checks.ts";
 import { ACTOR_ARGS, MAX_TYPES } from "./arguments.ts";
+import { type ActorChange, applyChange, sizeOfActor } from "./changes.ts";
 import {
   addDueCall,
   countCrashes,
@@ -54,6 +55,7 @@ import {
   type State,
   slotOf,
   splitName,
+  toSaved,
 } from "./state.ts";
 import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
@@ -71,7 +73,7 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   /** The revision that the host has loaded or saved last; 0 if there is none. */
   readonly revision: number;
   /** Null deletes the actor. */
-  readonly actor: Pick<SavedActor, "version" | "state" | "previous" | "timers"> | null;
+  readonly actor: ActorChange | null;
   /** The time of day at the host, from which the times of new timers are measured. */
   readonly timeMs: number;
   /** The account of the limited secret whose calls have made the changes, if any. Their growth counts for it. */
@@ -217,7 +219,7 @@ export const actors = defineMachine({
      * of the calls is not new.
      */
     save(state, request: SaveRequest, context): number {
-      const { name, token, revision, saveId, actor, results, sent, receipts } = request;
+      const { name, token, revision, saveId, results, sent, receipts } = request;
       const [type, id] = splitName(name);
       const present = state.types.get(type);
       const slot = present?.slots.get(slotOf(id));
@@ -234,6 +236,7 @@ export const actors = defineMachine({
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
+      const actor = request.actor && applyChange(name, before, request.actor);
       for (const call of request.overtaken ?? []) saveOvertaken(state, name, call, context);
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
@@ -242,13 +245,14 @@ export const actors = defineMachine({
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
-      else if (sizeOf(actor) <= sizeOf(before)) context.useReserve(); // For the results.
+      else if (actor === null || (before !== undefined && sizeOfActor(actor) <= sizeOfActor(before)))
+        context.useReserve(); // For the results.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         slot.actors.delete(id);
         saveDeletion(state, name, save, context);
-      } else slot.actors.set(id, { ...actor, ...save });
+      } else slot.actors.set(id, toSaved(actor, save));
       for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
       if (actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
       return save.revision;
@@ -408,10 +412,3 @@ function findDeleted({ young, old }: State, name: string): LastSave | undefined 
   const [type, id] = splitName(name);
   return young.deleted.get(type)?.get(id) ?? old.deleted.get(type)?.get(id);
 }
-
-/** Returns a size by which two saves of an actor can be compared. */
-const sizeOf = (actor: SaveRequest["actor"] | undefined): number =>
-  actor?.timers.reduce(
-    (sum, { args }) => sum + 1 + args.byteLength,
-    1 + actor.state.byteLength + (actor.previous?.byteLength ?? 0),
-  ) ?? 0;

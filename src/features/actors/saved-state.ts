@@ -7,12 +7,9 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { encode } from "./call-context.ts";
 import type { AnyActor } from "./definition.ts";
-import type { SavedActor } from "./state.ts";
+import { type ActorContent, MAX_STATE_BYTES } from "./state.ts";
 
-type SavedState = Pick<SavedActor, "version" | "state" | "previous">;
-
-/** The largest encoded state. */
-const MAX_STATE_BYTES = 1024 * 1024;
+type SavedState = Omit<ActorContent, "timers">;
 
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array =>

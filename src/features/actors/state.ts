@@ -72,7 +72,8 @@ export interface LastSave {
   readonly saveId: number;
 }
 
-export interface SavedActor extends LastSave {
+/** What an actor saves. */
+export interface ActorContent {
   /** The version of the type that has saved the state. */
   readonly version: number;
   readonly state: Uint8Array;
@@ -80,6 +81,8 @@ export interface SavedActor extends LastSave {
   readonly previous?: Uint8Array | undefined;
   readonly timers: readonly ActorTimer[];
 }
+
+export interface SavedActor extends ActorContent, LastSave {}
 
 /** The actors in a slot. */
 export interface Slot {
@@ -180,6 +183,8 @@ export interface OwnedSlot {
   readonly kept?: readonly number[] | undefined;
 }
 
+/** The largest encoded state. */
+export const MAX_STATE_BYTES = 1024 * 1024;
 /** The number of slots of each type. */
 export const SLOTS = 256;
 /** The number of slots for actors that are kept. */
@@ -228,6 +233,14 @@ export function decodeSlots({ hosts, slots }: SlotChange): SlotOwner[] {
     decoded.push({ slot, owner: hosts[owner] ?? null, token, isMoving: isMoving === 1 });
   }
   return decoded;
+}
+
+export function toSaved(
+  { version, state, previous, timers }: ActorContent,
+  { revision, saveId }: LastSave,
+): SavedActor {
+  const saved = { version, state, timers, revision, saveId };
+  return previous === undefined ? saved : { ...saved, previous };
 }
 
 export function findActor({ types }: State, name: string): SavedActor | undefined {

@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/due-actors.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
+import { createPatch } from "../../../src/features/actors/patch.ts";
 import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
 import { MAX_FAILURES } from "../../../src/features/actors/sent-calls.ts";
 import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
@@ -126,6 +127,22 @@ test("a save that is sent twice takes effect once, also after later saves and af
   assert.equal(machine.query("load", { name: "room/lobby" }), { actor: null, revision: 2 });
   assert.throws(() => machine.command("save", first), /LOST/);
   assert.is(machine.command("save", saveRequest(machine, { revision: 2 })), 3);
+});
+
+test("a change is applied only to the save from which it was computed", () => {
+  const machine = newMachine();
+  const state = createPatch(Uint8Array.of(1), Uint8Array.of(1, 2));
+  const change = (baseId: number, timers: number[] = [], patch = state) =>
+    save(machine, [], { saveId: 9, actor: { version: 1, baseId, state: patch, timers } });
+  assert.throws(() => change(1), /LOST/, "there is no state");
+  save(machine, [], { saveId: 1 });
+  assert.throws(() => change(2), /LOST/, "the revision fits, as it may after a restore");
+  assert.throws(() => change(1, [0]), /INVALID_ARGUMENT/);
+  assert.throws(() => change(1, [], state.subarray(1)), /INVALID_ARGUMENT/);
+  change(1);
+  const repeated = { revision: 1, saveId: 9, actor: { version: 1, baseId: 1, state, timers: [] } };
+  assert.is(machine.command("save", saveRequest(machine, repeated)), 2);
+  assert.equal(machine.query("load", { name }).actor?.state, Uint8Array.of(1, 2));
 });
 
 test("a call takes effect once, whichever process repeats it", () => {

@@ -15,4 +15,11 @@ test.slow("bench/actors.ts creates actors that sleep, and prints their memory an
   assert.match(stdout, /^1,000 +\d+ +\d+, \d+, \d+ +\d+ +[\d.]+$/m);
 });
 
+test.slow("bench/actors.ts prints the bytes that a node writes for small changes of a large actor: below 1,000", () => {
+  const [command, script] = scriptCommand("bench/actors.ts");
+  const { status, stdout, stderr } = spawnSync(command, [...script, "--only", "changes"], { encoding: "utf8" });
+  assert.is(status, 0, stderr);
+  assert.is(stdout.match(/^[\w ]+ {2}\d{2,3} +[\d.]+$/gm)?.length, 4, stdout);
+});
+
 test.run();

@@ -1,4 +1,4 @@
-/** Mutants of the hosts of actors: their crashes, handovers and versions. */
+/** Mutants of the hosts of actors: their crashes, handovers, versions and patches. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -86,5 +86,33 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [{ file: "features/actors/saved-state.ts", find: "saved.previous !== undefined", replace: "false" }],
+  },
+  {
+    name: "patch-to-earlier-state",
+    rule: "A save has the changes since the save before it.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/actor-store.ts",
+        find: "this.#stored = actor && toSaved(actor, {",
+        replace: "this.#stored = actor && toSaved({ ...actor, state: this.#stored?.state ?? state }, {",
+      },
+    ],
+  },
+  {
+    name: "patch-to-converted-state",
+    rule: "After an upgrade, a save has the changes to the state that the cluster has, not to the converted one.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/actor-store.ts",
+        find: "this.#stored = actor;",
+        replace: "this.#stored = actor && { ...actor, state: this.#savedBytes ?? actor.state };",
+      },
+    ],
   },
 ];

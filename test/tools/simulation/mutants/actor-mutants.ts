@@ -365,7 +365,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/actor-store.ts",
-        find: "this.timers = this.#savedTimers;",
+        find: "this.timers = this.#stored?.timers ?? [];",
         replace: "this.timers = [];",
       },
     ],

@@ -2,10 +2,13 @@
 
 import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
+import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 
 export interface JournalState {
   /** The number of calls before `calls`. Saved calls are dropped, so that the state stays small. */
   dropped: number;
+  /** Never changes. It lies between the parts that do, so that saves are patches with several changes. */
+  readonly filler: string;
   readonly calls: string[];
 }
 
@@ -44,7 +47,23 @@ const IDLE_MS = 300;
 export const HANG_MS = 1_000;
 const CALLS_KEPT = 4;
 
-const createState = (): JournalState => ({ dropped: 0, calls: [] });
+const FILLER = Array.from({ length: 100 }, (_, i) => i).join();
+
+const createState = (): JournalState => ({ dropped: 0, filler: FILLER, calls: [] });
+
+/** Returns the state with its keys in the order of a version, so that each has another encoding. */
+const convert = ({ dropped, filler, calls }: JournalState, version: number): JournalState =>
+  version === 1 ? { dropped, filler, calls } : { calls, filler, dropped };
+
+/** Returns null if the bytes are not a state. */
+export function readJournal(bytes: Uint8Array): JournalState | null {
+  try {
+    const state = decodeValue(bytes) as JournalState;
+    return state.filler === FILLER && state.dropped >= 0 && Array.isArray(state.calls) ? state : null;
+  } catch {
+    return null;
+  }
+}
 
 /** The type as its own methods call it. */
 const OTHER = defineActor({
@@ -66,8 +85,8 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
     name: TYPE,
     version,
     state: createState,
-    upgrade: (old: JournalState) => old,
-    ...(hasDowngrade && { downgrade: (state: JournalState) => state }),
+    upgrade: (old: JournalState) => convert(old, version),
+    ...(hasDowngrade && { downgrade: (state: JournalState) => convert(state, 1) }),
     methods: {
       async add(context, call: string, durationMs: number) {
         onRun(context, call);

@@ -4,16 +4,21 @@ import type { HostRequest, SaveRequest } from "../../../../features/actors/machi
 import {
   decodeSlots,
   keptSlotOf,
+  type SavedActor,
   type SlotChange,
   type SlotOwner,
   slotOf,
   splitName,
 } from "../../../../features/actors/state.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
-import { DESTROYED_ID, type Entry, type JournalState, NAMES } from "./actor-journal.ts";
+import { DESTROYED_ID, type Entry, type JournalState, NAMES, readJournal } from "./actor-journal.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+
+/** Returns an actor as the machine has it. A save has only its changes. */
+export const loadActor = (machine: MachineReader, name: string): SavedActor | null =>
+  (machine.query("load", { name }) as { actor: SavedActor | null }).actor;
 
 export class ActorLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
@@ -62,14 +67,14 @@ export class ActorLog implements GrantLog {
   }
 
   /** Returns true if a state agrees with the saved calls, as far as both go. */
-  agrees(name: string, { dropped, calls }: JournalState): boolean {
+  agrees(name: string, { dropped, calls }: Omit<JournalState, "filler">): boolean {
     const saved = this.getCalls(name);
     return dropped <= saved.length && calls.every((call, i) => (saved[dropped + i] ?? call) === call);
   }
 
   #applied(event: ObservedMachineEvent, machine: MachineReader): void {
     if (event.type === "command" && event.name === "save") {
-      if (event.result.type === "done") this.#checkSave(event.args as SaveRequest);
+      if (event.result.type === "done") this.#checkSave(event.args as SaveRequest, machine);
       return;
     }
     if (event.type === "command" && event.name === "closeCall") return;
@@ -108,8 +113,9 @@ export class ActorLog implements GrantLog {
   }
 
   /** A save comes from the owner, keeps all earlier calls, and adds none that has taken effect before. */
-  #checkSave({ name, token, saveId, actor, results }: SaveRequest): void {
+  #checkSave({ name, token, saveId, results }: SaveRequest, machine: MachineReader): void {
     if (!NAMES.includes(name)) return;
+    const actor = loadActor(machine, name);
     if (!this.isHolder(name, token))
       this.#report(`${name} is saved with token ${token}, which is not that of its owner`);
     this.#isConverted ||= actor !== null && actor.version > 1 && actor.previous === undefined;
@@ -121,7 +127,12 @@ export class ActorLog implements GrantLog {
       if (position === 0) this.#journals.delete(name);
       this.#add(name, call, position);
     }
-    const state = actor === null ? { dropped: 0, calls: [] } : (decodeValue(actor.state) as JournalState);
+    const state = actor === null ? { dropped: 0, calls: [] } : readJournal(actor.state);
+    const previous = actor?.previous === undefined ? state : readJournal(actor.previous);
+    if (state === null || `${previous?.dropped} ${previous?.calls}` !== `${state.dropped} ${state.calls}`) {
+      this.#report(`a save of ${name} damages its state`);
+      return;
+    }
     const length = this.getLength(name);
     if (!this.agrees(name, state) || state.dropped + state.calls.length < length) {
       this.#report(`a save of ${name} drops some of its ${length} calls: ${JSON.stringify(state)}`);

@@ -3,11 +3,12 @@
 import type { Actors } from "../../../../features/actors/client.ts";
 import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
-import { splitName } from "../../../../features/actors/state.ts";
+import { type SavedActor, splitName } from "../../../../features/actors/state.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
+import { loadActor } from "./actor-log.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
 
 interface WalletState {
@@ -82,10 +83,10 @@ export class Wallets {
     this.#context = context;
     this.#isAcyclic = context.prng.chance(ACYCLIC_CHANCE);
     this.#hasResolvedCycle = this.#isAcyclic;
-    context.log.on("actors", (event) => {
+    context.log.on("actors", (event, machine) => {
       if (event.type !== "command" || event.name !== "save" || event.result.type !== "done") return;
       const request = event.args as SaveRequest;
-      if (WALLET_NAMES.includes(request.name)) this.#checkSave(request);
+      if (WALLET_NAMES.includes(request.name)) this.#checkSave(request, loadActor(machine, request.name));
     });
   }
 
@@ -204,7 +205,7 @@ export class Wallets {
     return this.#rejected.has(call) && this.#visits.get(call) === 1;
   }
 
-  #checkSave({ name, actor: saved, results }: SaveRequest): void {
+  #checkSave({ name, results }: SaveRequest, saved: SavedActor | null): void {
     if (saved === null) return;
     const [, id] = splitName(name);
     const state = decodeValue(saved.state) as WalletState;

@@ -1,0 +1,67 @@
+/**
+ * The content of a save: what has changed since the save before it, its base. The host describes that, and the machine
+ * restores the whole actor.
+ */
+
+import { Rejection } from "../../machine/typed/definition.ts";
+import { applyPatch, createPatch } from "./patch.ts";
+import { type ActorContent, type ActorTimer, MAX_STATE_BYTES, type SavedActor } from "./state.ts";
+
+export interface ActorChange extends Omit<ActorContent, "timers"> {
+  /** The `saveId` of the base. With it, `state` and `previous` are patches to those of the base. */
+  readonly baseId?: number | undefined;
+  /** A number is the position of a timer in the base. */
+  readonly timers: readonly (ActorTimer | number)[];
+}
+
+/** An actor up to this size is saved whole. */
+const SMALL_BYTES = 128;
+const EMPTY = new Uint8Array();
+
+/** Returns a size by which two saves of an actor can be compared. */
+export const sizeOfActor = ({ state, previous, timers }: ActorContent): number =>
+  timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + state.byteLength + (previous?.byteLength ?? 0));
+
+/** @param base the actor as the cluster has it; null if it has none */
+export function describeChange(base: SavedActor | null, actor: ActorContent): ActorChange {
+  const { version, state, previous, timers } = actor;
+  if (base === null || (timers.length === 0 && sizeOfActor(actor) <= SMALL_BYTES)) return actor;
+  return {
+    version,
+    baseId: base.saveId,
+    state: createPatch(base.state, state),
+    ...(previous !== undefined && { previous: createPatch(base.previous ?? EMPTY, previous) }),
+    timers: timers.map((timer) => (base.timers.includes(timer) ? base.timers.indexOf(timer) : timer)),
+  };
+}
+
+/**
+ * A revision does not identify a base: it can be used again after a deletion or a restore.
+ *
+ * @throws Rejection `LOST` if the change has another base; `INVALID_ARGUMENT`
+ */
+export function applyChange(name: string, base: SavedActor | undefined, change: ActorChange): ActorContent {
+  const { version, baseId, state, previous } = change;
+  if (baseId !== undefined && baseId !== base?.saveId) {
+    throw new Rejection("LOST", undefined, `"${name}" has another state than the one that was changed.`);
+  }
+  const invalid = (): never => {
+    throw new Rejection("INVALID_ARGUMENT", undefined, `The change of "${name}" does not fit its state.`);
+  };
+  const restore = (bytes: Uint8Array, before: Uint8Array = EMPTY): Uint8Array => {
+    try {
+      return applyPatch(before, bytes, MAX_STATE_BYTES);
+    } catch {
+      return invalid();
+    }
+  };
+  const findTimer = (i: number): ActorTimer => ({ ...((baseId === undefined ? null : base?.timers[i]) ?? invalid()) });
+  const timers = change.timers.map((timer) => (typeof timer === "number" ? findTimer(timer) : timer));
+  if (baseId === undefined) return { version, state, previous, timers };
+  return {
+    version,
+    state: restore(state, base?.state),
+    previous: previous && restore(previous, base?.previous),
+    timers,
+  };
+}
