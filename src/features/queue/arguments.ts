@@ -21,7 +21,7 @@ import {
 import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
 import { MAX_PRIORITY } from "./priorities.ts";
-import { JOB_STATES, jobIdOf, type KeepJobs, SCHEDULED } from "./records.ts";
+import { JOB_STATES, type JobData, jobIdOf, type KeepJobs, MAX_TEXT_LENGTH, SCHEDULED } from "./records.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const MAX_REASON_LENGTH = 1_000;
@@ -40,6 +40,10 @@ const oneOf = <const Names extends readonly string[]>(names: Names) =>
 const DURATION = number(0, Number.MAX_SAFE_INTEGER);
 const POSITIVE = integer(1, Number.MAX_SAFE_INTEGER);
 const PRIORITY = integer(0, MAX_PRIORITY);
+const DATA = matching<JobData>(
+  (data) => data instanceof Uint8Array || (typeof data === "string" && data.length <= MAX_TEXT_LENGTH),
+  `a Uint8Array, or a string with at most ${MAX_TEXT_LENGTH} characters`,
+);
 const REASON = v.optional(text(MAX_REASON_LENGTH));
 /** An object without properties, such as a Date, would pass as one without limits. */
 const KEEP = v.pipe(
@@ -62,7 +66,7 @@ const NEW_JOB = {
     (id) => isName(id) && !id.startsWith(SCHEDULED),
     `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
   ),
-  data: BYTES,
+  data: DATA,
   delayMs: DURATION,
   deduplication: v.optional(
     fields({
@@ -104,7 +108,7 @@ export const QUEUE_ARGS = {
     timeZone: v.optional(NAME),
     everyMs: v.optional(POSITIVE),
     missed: oneOf(MISSED_RUNS),
-    data: BYTES,
+    data: DATA,
     timeMs: COUNT,
     ...JOB_OPTIONS,
   }),

@@ -20,7 +20,7 @@ import { parseCron } from "../schedule/cron.ts";
 import { joinNames } from "../shared/checks.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
-import { encodeData } from "./data.ts";
+import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
 import { type Job, type QueueClientOptions, TakenJob } from "./job.ts";
 import type { queues } from "./machine.ts";
@@ -182,7 +182,7 @@ export class WorkQueue<T> implements Queue<T> {
     const repetition = toRepetition(options);
     const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
-    const job = { data: encodeData("data", data), ...jobOptions };
+    const job = { data: encodeJobData(data), ...jobOptions };
     const schedule = { queue: this.#name, id, ...repetition, missed: options.missed ?? "last", ...job };
     for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
       const timeMs: number = next(afterMs);

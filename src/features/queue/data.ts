@@ -9,7 +9,7 @@
 import { isLeaf, isObject, type PlainObject, setProperty } from "../../platform/codec/plain-value.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, convertArgument, messageOf } from "../../platform/errors.ts";
-import { MAX_DATA_BYTES } from "./records.ts";
+import { type JobData, MAX_DATA_BYTES, MAX_TEXT_LENGTH } from "./records.ts";
 
 const MARK = "\0";
 const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
@@ -18,16 +18,29 @@ const MAX_NUMERIC_KEYS = 16_384;
 const KEYS_PER_BIGINT = 16;
 
 /** @param name for errors, such as "data" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
-export function encodeData(name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array {
-  const bytes = convertArgument(`The ${name} can't be stored: `, () => {
+export const encodeData = (name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array =>
+  toBytes(name, toJson(name, value), maxBytes);
+
+/** Like `encodeData`, but returns short JSON as text. */
+export function encodeJobData(value: unknown): JobData {
+  const json = toJson("data", value);
+  return typeof json === "string" && json.length <= MAX_TEXT_LENGTH ? json : toBytes("data", json, MAX_DATA_BYTES);
+}
+
+/** Returns the JSON text of a value; or the bytes, if it needs more than that. */
+const toJson = (name: string, value: unknown): JobData | undefined =>
+  convertArgument(`The ${name} can't be stored: `, () => {
     if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`it is a ${typeof value}`);
     const converter = new Converter();
     const text = JSON.stringify(converter.convert(value, ""));
-    if (!converter.hasMarks) return encodeValue(text);
+    if (!converter.hasMarks) return text;
     const marked = encodeValue([text, ...converter.values]);
     decodeData(name, marked); // Fails if it has too many objects or numeric keys.
     return marked;
   });
+
+function toBytes(name: string, json: JobData | undefined, maxBytes: number): Uint8Array {
+  const bytes = typeof json === "object" ? json : encodeValue(json);
   checkSize(name, bytes.byteLength, maxBytes);
   return bytes;
 }
@@ -47,9 +60,9 @@ export function encodeResult(returned: unknown): EncodedResult {
 }
 
 /** @param name for errors, such as `data of job "7"` @throws ConclaveError `BAD_MESSAGE` */
-export function decodeData<T>(name: string, bytes: Uint8Array | undefined): T {
+export function decodeData<T>(name: string, data: JobData | undefined): T {
   try {
-    const decoded = bytes === undefined ? undefined : decodeUntrusted(bytes);
+    const decoded = typeof data === "object" ? decodeUntrusted(data) : data;
     if (decoded === undefined) return undefined as T;
     const [text, ...values] = Array.isArray(decoded) ? decoded : [decoded];
     if (typeof text !== "string") throw new TypeError("it has no JSON text");
@@ -60,9 +73,9 @@ export function decodeData<T>(name: string, bytes: Uint8Array | undefined): T {
 }
 
 /** Returns the data, and null; or undefined, and why it can't be read. */
-export function readData<T>(name: string, bytes: Uint8Array | undefined): readonly [data: T, problem: string | null] {
+export function readData<T>(name: string, data: JobData | undefined): readonly [data: T, problem: string | null] {
   try {
-    return [decodeData<T>(name, bytes), null];
+    return [decodeData<T>(name, data), null];
   } catch (error) {
     return [undefined as T, messageOf(error)];
   }

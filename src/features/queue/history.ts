@@ -10,11 +10,11 @@
  * busy queue does not empty the history of another.
  */
 
-import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
+import { shallowSizeOf, sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { joinNames, nameOf } from "../shared/checks.ts";
 import { append, firstOf, newOrderedSet, type OrderedSet, remove } from "../shared/ordered-set.ts";
-import type { FinishedJob, OfSerial } from "./records.ts";
+import type { FinishedJob, OfSerial, Policy } from "./records.ts";
 
 type Context = CommandContext<never>;
 export type ListKind = FinishedJob["state"] | "removed";
@@ -61,7 +61,7 @@ const MAX_STEPS = 200;
 const EXPIRY_INTERVAL_MS = 1_000;
 /** The memory of a job without its texts and data, of its options, and of a list with its timer. */
 const JOB_BYTES = 450;
-const OPTIONS_BYTES = 250;
+const OPTIONS_BYTES = 100;
 const LIST_BYTES = 1_200;
 
 export const newHistory = (): History => ({ jobs: new Map(), lists: new Map(), turns: newOrderedSet(), bytes: 0 });
@@ -87,9 +87,16 @@ export function findFinished({ jobs }: History, { queue, id, serial }: OfSerial)
 }
 
 /** Adds a job that has just finished, and applies its limits to its list. */
-export function remember(history: History, queue: string, id: string, job: FinishedJob, context: Context): void {
+export function remember(
+  history: History,
+  queue: string,
+  id: string,
+  job: FinishedJob,
+  policy: Policy,
+  context: Context,
+): void {
   const { state: kind, options } = job;
-  const own = kind === "completed" ? options?.removeOnComplete : options?.removeOnFail;
+  const own = kind === "completed" ? policy.removeOnComplete : policy.removeOnFail;
   if (own?.count === 0) keepOutcome(history, joinNames(queue, id), job, context);
   else {
     const list = add(history, joinNames(queue, id), job);
@@ -220,11 +227,22 @@ const listKeyOf = (key: string, job: FinishedJob): string => joinNames(nameOf(ke
 const timerOf = (listKey: string): string => `history ${listKey}`;
 
 function sizeOfJob(key: string, { data, result, progress, reason, resultError, options }: FinishedJob): number {
-  const { name, owner, account, schedule, deduplicationId } = options ?? {};
+  const { name, owner, policy, account, schedule, deduplicationId } = options ?? {};
   let bytes = JOB_BYTES + 2 * sizeOfText(key) + (options === undefined ? 0 : OPTIONS_BYTES);
-  for (const part of [data, result, progress]) if (part !== undefined) bytes += BINARY_BYTES + part.byteLength;
-  for (const text of [reason, resultError, name, owner, account, schedule, deduplicationId]) {
-    if (text !== undefined) bytes += sizeOfText(text);
+  for (const part of [
+    data,
+    result,
+    progress,
+    reason,
+    resultError,
+    name,
+    owner,
+    policy,
+    account,
+    schedule,
+    deduplicationId,
+  ]) {
+    bytes += shallowSizeOf(part);
   }
   return bytes;
 }

@@ -2,7 +2,14 @@
 
 import { full, joinNames } from "../shared/checks.ts";
 import { findFinished, forget, makeRoom } from "./history.ts";
-import type { OfJob, OpenJob, SentOptions, StoredOptions } from "./records.ts";
+import {
+  type JobData,
+  type OfJob,
+  type OpenJob,
+  type SentOptions,
+  type StoredOptions,
+  toStoredOptions,
+} from "./records.ts";
 import {
   addJob,
   bytesOf,
@@ -13,6 +20,7 @@ import {
   emitChange,
   enqueueAfter,
   getOrCreateQueue,
+  ownOptions,
   pendingSchedule,
   type QueueState,
   type State,
@@ -36,7 +44,7 @@ export interface DeduplicationOptions {
 
 export interface NewJob extends SentOptions {
   readonly id: string;
-  readonly data: Uint8Array;
+  readonly data: JobData;
   readonly delayMs: number;
   readonly deduplication?: DeduplicationOptions | undefined;
 }
@@ -75,7 +83,7 @@ export const producerCommands = {
     const queue = state.queues.get(name);
     const job = queue?.jobs.get(id);
     if (queue === undefined || job === undefined || job.state === "active") return false;
-    if (job.state === "waiting" && delayMs === 0) return true;
+    if (job.state === undefined && delayMs === 0) return true;
     unlist(queue, id, job, context);
     enqueueAfter(queue, id, job, delayMs, context);
     return true;
@@ -128,11 +136,11 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
   checkBytes("data", data);
   if (queue.jobs.has(id)) return { id, isDuplicate: true };
   const { account } = context;
-  const options: StoredOptions = {
+  const options = toStoredOptions({
     ...sent,
     ...(account !== null && { account }),
     ...(deduplication !== undefined && { deduplicationId: deduplication.id }),
-  };
+  });
   if (deduplication !== undefined) {
     const { id: key, ttlMs = 0, extend = false, replace = false } = deduplication;
     const present = queue.deduplications.get(key);
@@ -174,7 +182,7 @@ function replaceJob(
   if (isMoved) unlist(queue, id, job, context);
   queue.bytes += bytesOf(id, data) - bytesOf(id, job.data);
   job.data = data;
-  job.options = options;
+  job.options = ownOptions(queue, options);
   if (job.attempts !== undefined) Object.assign(job, NOT_STARTED);
   if (options.owner !== undefined) job.isWatched = true;
   if (isMoved) enqueueAfter(queue, id, job, delayMs, context);

@@ -9,7 +9,7 @@ import { checkOptions } from "../../platform/options.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { MAX_BULK_SIZE, QUEUE_ARGS } from "./arguments.ts";
-import { encodeData } from "./data.ts";
+import { encodeJobData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
 import {
   BULK_JOB,
@@ -99,7 +99,7 @@ export class Pusher {
     }
     return {
       id: toId(id),
-      data: encodeData("data", data),
+      data: encodeJobData(data),
       delayMs: toDuration(delayMs),
       ...toSentOptions(owner, options, this.#defaults),
       ...(deduplication && {

@@ -7,7 +7,16 @@ import { type PageRequest, pageOf } from "../shared/named-page.ts";
 import { firstOf, positionsAfter } from "../shared/ordered-set.ts";
 import { findFinished, orderOf, queuesOf } from "./history.ts";
 import { nextPriority } from "./priorities.ts";
-import { type FinishedJob, JOB_STATES, type JobState, type OfJob, type OfSerial, type OpenJob } from "./records.ts";
+import {
+  byteLengthOf,
+  type FinishedJob,
+  JOB_STATES,
+  type JobData,
+  type JobState,
+  type OfJob,
+  type OfSerial,
+  type OpenJob,
+} from "./records.ts";
 import type { State } from "./state.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -122,25 +131,26 @@ export function ownJob(
 }
 
 function viewOf(id: string, job: OpenJob | FinishedJob) {
-  const { serial, state, data, options, progress, reason, attempts = 0, createdAt, processedAt } = job;
+  const { serial, state = "waiting", data, options, progress, reason, attempts = 0, createdAt, processedAt } = job;
   const { dueAt, isWatched = false } = job as OpenJob;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   return {
-    ...{ id, serial, state, data, name: options?.name, priority: options?.priority ?? 0, isWatched },
+    ...{ id, serial, state: state as JobState, data, name: options?.name, priority: options?.priority ?? 0, isWatched },
     ...{ progress, result, resultError, reason, attemptsMade: state === "active" ? attempts - 1 : attempts },
     ...{ createdAt, dueAt: state === "delayed" ? dueAt : undefined, processedAt, finishedAt },
   };
 }
 
-function withoutLargeData(job: JobView): JobView {
-  const [data, progress, result] = [job.data, job.progress, job.result].map((data) =>
-    data !== undefined && data.byteLength <= MAX_BRIEF_BYTES ? data : undefined,
-  );
-  return { ...job, data, progress, result };
-}
+const ifBrief = <T extends JobData>(part: T | undefined): T | undefined =>
+  byteLengthOf(part ?? "") <= MAX_BRIEF_BYTES ? part : undefined;
+
+const withoutLargeData = (job: JobView): JobView => ({
+  ...job,
+  ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
+});
 
 const sizeOfView = ({ data, progress, result, reason }: JobView): number =>
-  (data?.byteLength ?? 0) + (progress?.byteLength ?? 0) + (result?.byteLength ?? 0) + (reason?.length ?? 0);
+  byteLengthOf(data ?? "") + (progress?.byteLength ?? 0) + (result?.byteLength ?? 0) + (reason?.length ?? 0);
 
 /** Yields the positions of a list: the newest of the finished jobs first, and the oldest of the others. */
 function* jobsAfter(

@@ -10,7 +10,7 @@ import { decodeData, readData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
 import type { GetJobsOptions } from "./options.ts";
 import type { Cursor, JobAnswer, JobRequest, JobView } from "./queries.ts";
-import { type JobState, jobTopic } from "./records.ts";
+import { type JobData, type JobState, jobTopic } from "./records.ts";
 
 /** A job as the cluster has stored it. Times are those of the leader, in milliseconds since 1970. */
 export interface JobInfo<T> {
@@ -77,7 +77,7 @@ export class JobReader<T> {
   }
 
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
-    let data: Uint8Array | undefined;
+    let data: JobData | undefined;
     for await (const job of this.#follow(id, false, signal)) {
       data = job.data ?? data; // A job that was removed has only its outcome.
       yield toJobInfo({ ...job, data });

@@ -1,5 +1,6 @@
 /** The records of jobs in the replicated state. Fields that a job does not need are left out, so that it stays small. */
 
+import { textBytes } from "../../platform/codec/bytes.ts";
 import { joinNames } from "../shared/checks.ts";
 
 export const JOB_STATES = ["waiting", "delayed", "active", "completed", "failed"] as const;
@@ -23,24 +24,41 @@ export interface KeepJobs {
   readonly ageMs?: number;
 }
 
-/** The options that a client sends with a job, see `JobOptions`. */
-export interface SentOptions {
-  readonly name?: string | undefined;
-  readonly priority?: number | undefined;
+/** The options that most jobs of a queue have in common, see `JobOptions`. */
+export interface Policy {
   readonly attempts?: number | undefined;
   readonly backoff?: Backoff | undefined;
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
+}
+
+/** The options that a client sends with a job. */
+export interface SentOptions extends Policy {
+  readonly name?: string | undefined;
+  readonly priority?: number | undefined;
   readonly owner?: string | undefined;
 }
 
-export interface StoredOptions extends SentOptions {
+export interface StoredOptions extends Omit<SentOptions, keyof Policy> {
+  /** A `Policy` as JSON. Default: that of the queue. */
+  readonly policy?: string;
   /** The account that has added the job, if its secret is limited. */
   readonly account?: string;
   /** The id of the schedule that has added it. */
   readonly schedule?: string;
   readonly deduplicationId?: string;
 }
+
+/** Returns the options of a job as they are stored, with their `policy`. */
+export function toStoredOptions(options: SentOptions & Omit<StoredOptions, "policy">): StoredOptions {
+  const { attempts, backoff, removeOnComplete, removeOnFail, ...own } = options;
+  return { ...own, policy: JSON.stringify({ attempts, backoff, removeOnComplete, removeOnFail }) };
+}
+
+/** The data of a job, see `data.ts`. Short JSON stays text: a `Uint8Array` takes over 200 bytes beside its content. */
+export type JobData = string | Uint8Array;
+
+export const byteLengthOf = (data: JobData): number => (typeof data === "string" ? textBytes(data) : data.byteLength);
 
 interface JobRecord {
   /** Distinguishes the job from earlier and later ones with the same id. */
@@ -57,10 +75,11 @@ interface JobRecord {
   reason?: string | undefined;
 }
 
-/** A job that has not finished. */
+/** A job that has not finished. Most waiting ones have four fields, which V8 stores in the object itself. */
 export interface OpenJob extends JobRecord {
-  state: "waiting" | "delayed" | "active";
-  data: Uint8Array;
+  /** Undefined while it waits. */
+  state?: "delayed" | "active" | undefined;
+  data: JobData;
   /** When its delay ends or has ended, if that is not `createdAt`. */
   dueAt?: number;
   taken?: { readonly taker: string; readonly token: number } | undefined;
@@ -83,7 +102,7 @@ export interface Outcome {
 /** It has at most 16 fields: the quota counts more as a dictionary. */
 export interface FinishedJob extends JobRecord, Outcome {
   /** Undefined if the job was removed, and only its outcome is kept. */
-  data: Uint8Array | undefined;
+  data: JobData | undefined;
   readonly finishedAt: number;
   /** The elapsed time of the cluster when it has finished, or when it was removed. */
   sinceMs: number;
@@ -129,3 +148,5 @@ export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULE
 /** The largest size of data, and of a result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
+/** The longest `JobData` that is text, in UTF-16 units. */
+export const MAX_TEXT_LENGTH = 1_024;

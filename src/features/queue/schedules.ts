@@ -6,7 +6,7 @@
 
 import { doneUntil, recordRun } from "../schedule/last-runs.ts";
 import { checkInteger, full, invalid, joinNames } from "../shared/checks.ts";
-import { jobIdOf, type OfJob, type SentOptions } from "./records.ts";
+import { jobIdOf, type OfJob, type SentOptions, toStoredOptions } from "./records.ts";
 import {
   addJob,
   type Context,
@@ -124,5 +124,6 @@ function addJobWhenDue(state: State, queue: QueueState, id: string, context: Con
   queue.schedules.set(id, { ...schedule, isAdded: true });
   recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
-  if (!queue.jobs.has(job)) addJob(state, queue, { id: job, data, delayMs: 0 }, { ...options, schedule: id }, context);
+  if (queue.jobs.has(job)) return;
+  addJob(state, queue, { id: job, data, delayMs: 0 }, toStoredOptions({ ...options, schedule: id }), context);
 }

@@ -9,6 +9,9 @@ import { type IdleTakers, newIdleTakers, notifyTakers, removeIdle } from "./idle
 import { addByPriority, newPriorities, type Priorities, removeByPriority } from "./priorities.ts";
 import {
   type Backoff,
+  byteLengthOf,
+  type JobData,
+  type JobState,
   jobIdOf,
   jobTopic,
   MAX_DATA_BYTES,
@@ -16,6 +19,7 @@ import {
   type OfTaker,
   type OpenJob,
   type Outcome,
+  type Policy,
   type SentOptions,
   type StoredOptions,
 } from "./records.ts";
@@ -33,7 +37,7 @@ export interface AssignedJob {
   readonly id: string;
   readonly serial: number;
   readonly name: string | undefined;
-  readonly data: Uint8Array;
+  readonly data: JobData;
   readonly backoff: Backoff | undefined;
   /** 1 for the first taker. */
   readonly attempt: number;
@@ -61,7 +65,7 @@ export type PendingSchedule = Repetition & {
 export interface ScheduleState {
   readonly repetition: Repetition;
   readonly missed: MissedRuns;
-  readonly data: Uint8Array;
+  readonly data: JobData;
   readonly options: SentOptions;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
@@ -96,6 +100,8 @@ export interface QueueState {
   readonly waiting: Priorities;
   readonly delayed: OrderedSet;
   readonly active: OrderedSet;
+  /** For jobs without a `policy` in their options: that of the first job since the queue was empty. */
+  policy: string;
   /** Jobs are not given to takers. */
   isPaused: boolean;
   readonly takers: Map<string, Taker>;
@@ -119,16 +125,22 @@ export type Context = CommandContext<QueueChange>;
 
 export const newState = (): State => ({ queues: new Map(), history: newHistory(), lastRuns: newLastRuns() });
 
-export function checkBytes(name: string, data: Uint8Array | undefined, maxBytes = MAX_DATA_BYTES): void {
-  if (data === undefined || data.byteLength <= maxBytes) return;
-  throw new Rejection(
-    "TOO_LARGE",
-    undefined,
-    `The ${name} has ${data.byteLength} bytes, and the limit is ${maxBytes}.`,
-  );
+export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA_BYTES): void {
+  const bytes = byteLengthOf(data);
+  if (bytes <= maxBytes) return;
+  throw new Rejection("TOO_LARGE", undefined, `The ${name} has ${bytes} bytes, and the limit is ${maxBytes}.`);
 }
 
-export const bytesOf = (id: string, data: Uint8Array): number => id.length + data.byteLength;
+export const bytesOf = (id: string, data: JobData): number => id.length + byteLengthOf(data);
+
+/** Returns the options that a job has to store itself; undefined if there are none. */
+export function ownOptions(queue: QueueState, options: StoredOptions): StoredOptions | undefined {
+  const { policy, ...others } = options;
+  if (policy !== queue.policy) return options;
+  return Object.keys(others).length > 0 ? others : undefined;
+}
+
+const policyOf = (queue: QueueState, { options }: OpenJob): Policy => JSON.parse(options?.policy ?? queue.policy);
 
 const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 
@@ -147,6 +159,7 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
     waiting: newPriorities(),
     delayed: newOrderedSet(),
     active: newOrderedSet(),
+    policy: "{}",
     isPaused: false,
     takers: new Map(),
     idle: newIdleTakers(),
@@ -167,19 +180,15 @@ export function deleteIfEmpty(state: State, queue: QueueState): void {
 export function addJob(
   state: State,
   queue: QueueState,
-  { id, data, delayMs }: { readonly id: string; readonly data: Uint8Array; readonly delayMs: number },
+  { id, data, delayMs }: { readonly id: string; readonly data: JobData; readonly delayMs: number },
   options: StoredOptions,
   context: Context,
 ): void {
   freeId(state.history, queue.name, id, context);
-  const job: OpenJob = {
-    serial: context.fencingToken(),
-    createdAt: context.loggedAt,
-    state: "waiting",
-    position: 0,
-    data,
-  };
-  if (Object.keys(options).length > 0) job.options = options;
+  if (queue.jobs.size === 0) queue.policy = options.policy ?? queue.policy;
+  const job: OpenJob = { serial: context.fencingToken(), createdAt: context.loggedAt, position: 0, data };
+  const own = ownOptions(queue, options);
+  if (own !== undefined) job.options = own;
   // Its owner may have no right to send a command.
   if (options.owner !== undefined) job.isWatched = true;
   queue.jobs.set(id, job);
@@ -190,7 +199,7 @@ export function addJob(
 
 /** Takes a job out of the list of its state, and away from its taker. The caller has to give it its next state. */
 export function unlist(queue: QueueState, id: string, job: OpenJob, context: Context): void {
-  if (job.state === "waiting") removeByPriority(queue.waiting, job.options?.priority ?? 0, job.position);
+  if (job.state === undefined) removeByPriority(queue.waiting, job.options?.priority ?? 0, job.position);
   else {
     remove(queue[job.state], job.position);
     context.clearTimer(jobTimer(queue.name, id));
@@ -208,7 +217,7 @@ export function enqueue(
   add: typeof append | typeof prepend,
   context: Context,
 ): void {
-  job.state = "waiting";
+  if (job.state !== undefined) job.state = undefined;
   job.position = addByPriority(queue.waiting, job.options?.priority ?? 0, id, add);
   emitChange(queue, id, job, context);
   notifyTakers(queue, context);
@@ -261,7 +270,7 @@ export function restartDeadline(queue: QueueState, taker: string, context: Conte
   );
   const { serial, data, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
-  const assigned = { id, serial, name: options?.name, data, backoff: options?.backoff, attempt, token };
+  const assigned = { id, serial, name: options?.name, data, backoff: policyOf(queue, job).backoff, attempt, token };
   return schedule === null ? assigned : { ...assigned, schedule };
 }
 
@@ -324,11 +333,11 @@ export function failAttempt(
   { id, ...taken }: OfTakenJob,
   { delayMs, reason, isUnrecoverable, isStalled }: Failure,
   context: Context,
-): OpenJob["state"] | "failed" | null {
+): JobState | null {
   const found = findTaken(state, { id, ...taken });
   if (found === null) return null;
   const { queue, job } = found;
-  const own = job.options?.attempts;
+  const own = policyOf(queue, job).attempts;
   // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
   const maxAttempts = own === undefined ? (queue.takers.get(taken.taker)?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && (job.attempts ?? 1) < maxAttempts;
@@ -340,18 +349,21 @@ export function failAttempt(
   }
   unlist(queue, id, job, context);
   enqueueAfter(queue, id, job, delayMs, context);
-  return job.state;
+  return job.state ?? "waiting";
 }
 
 /** Moves an active job to the history. */
 export function finish(state: State, queue: QueueState, id: string, outcome: Outcome, context: Context): void {
   const job = queue.jobs.get(id) as OpenJob;
-  const { serial, createdAt, options, position, attempts, processedAt, progress, reason, data } = job;
+  const { serial, createdAt, position, attempts, processedAt, progress, reason, data } = job;
+  const policy = policyOf(queue, job);
+  // `retry` may add it again when the queue has another policy.
+  const options = outcome.state === "failed" ? { policy: queue.policy, ...job.options } : job.options;
   const times = { createdAt, processedAt, finishedAt: context.loggedAt, sinceMs: context.elapsedMs };
   const finished = { serial, options, position, attempts, progress, reason, data, ...times, ...outcome };
   deleteJob(queue, id, job, context);
   context.skipQuota(); // If active jobs have used up the reserve, only their end makes room.
-  remember(state.history, queue.name, id, finished, context);
+  remember(state.history, queue.name, id, finished, policy, context);
   deleteIfEmpty(state, queue);
 }
 

@@ -143,7 +143,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/state.ts", find: "own = job.options?.attempts;", replace: "own = undefined;" }],
+    edits: [
+      { file: "features/queue/state.ts", find: "own = policyOf(queue, job).attempts;", replace: "own = undefined;" },
+    ],
   },
   {
     name: "unrecoverable-job-retried",

@@ -99,8 +99,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/state.ts",
-        find: "  enqueueAfter(queue, id, job, delayMs, context);\n  return job.state;",
-        replace: "  if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);\n  return job.state;",
+        find: "  enqueueAfter(queue, id, job, delayMs, context);\n  return job.state",
+        replace: "  if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);\n  return job.state",
       },
     ],
   },
