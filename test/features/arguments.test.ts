@@ -74,7 +74,16 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   queues: {
     push: { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, ...jobOptions, deduplication },
     pushBulk: { queue: "q", jobs: [{ id: "b", data: bytes, delayMs: 0 }], maxItems: 10, maxBytes: 100 },
-    take: { queue: "q", taker: "t", client: "c", wait: true, visibilityTimeoutMs: 100, maxAttempts: 1 },
+    take: {
+      queue: "q",
+      taker: "t",
+      client: "c",
+      first: 0,
+      count: 2,
+      wait: true,
+      visibilityTimeoutMs: 100,
+      maxAttempts: 1,
+    },
     extend: taken,
     progress: { ...taken, progress: bytes },
     watchJob: { ...job, serial: 1, isBrief: true },
@@ -106,7 +115,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  "take.client",
+  ...["take.client", "take.first", "take.count"],
   "release.slots.0.kept",
   "keepCall.call.root",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
@@ -193,14 +202,14 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
   const machine = new TestMachine(queues);
   const times = { cron: "* * * * *", timeZone: "UTC", missed: "all", timeMs: machine.timeMs } as const;
   machine.command("schedule", { queue: "q", id: "s".repeat(512), data: bytes, priority: 0, ...times });
-  const { job } = machine.command("take", {
+  const { jobs } = machine.command("take", {
     queue: "q",
     taker: "t",
     wait: false,
     visibilityTimeoutMs: 100,
     maxAttempts: 1,
   });
-  assert.ok(machine.command("ack", { queue: "q", taker: "t", id: job?.id ?? "", token: job?.token ?? 0 }));
+  assert.ok(machine.command("ack", { queue: "q", taker: "t 0", id: jobs[0]?.id ?? "", token: jobs[0]?.token ?? 0 }));
 });
 
 test("pages of locks have all names in order, and a lock shows only its first holders", () => {

@@ -185,10 +185,10 @@ test("accounts that take turns with a lock and with jobs get their bytes back", 
     for (const sender of [EVE, ANN]) fixture.lease(sender, { type: "release", id: `${sender.caller}`, handle: 1 });
     const ofJob = { queue: "mail", id: `${i}` };
     fixture.call(EVE, queues, "take", { ...take, taker: "eve" });
-    fixture.call(ANN, queues, "push", { ...ofJob, item: new Uint8Array(9), delayMs: 5, maxItems: 9, maxBytes: MiB });
+    fixture.call(ANN, queues, "push", { ...ofJob, data: new Uint8Array(9), delayMs: 5, maxItems: 9, maxBytes: MiB });
     fixture.advance(10);
-    const { job } = fixture.call(EVE, queues, "take", { ...take, taker: "eve" }) as { job: { token: number } };
-    assert.ok(fixture.call(EVE, queues, "ack", { ...ofJob, taker: "eve", token: job.token }));
+    const { jobs } = fixture.call(EVE, queues, "take", { ...take, taker: "eve" }) as { jobs: [{ token: number }] };
+    assert.ok(fixture.call(EVE, queues, "ack", { ...ofJob, taker: "eve 0", token: jobs[0].token }));
   }
   assert.is(await fixture.bytesOf(ANN), 0);
   assert.ok((await fixture.bytesOf(EVE)) < 1_100, "only the timer of the completed jobs");

@@ -27,6 +27,8 @@ import { JOB_STATES, type JobData, jobIdOf, type KeepJobs, MAX_TEXT_LENGTH, SCHE
 export const MAX_REASON_LENGTH = 1_000;
 /** The most jobs in one command. */
 export const MAX_BULK_SIZE = 500;
+/** The most jobs that one command takes. */
+export const MAX_TAKE_COUNT = 100;
 const MAX_ITEMS = 10_000_000;
 const MAX_BYTES = 4 * 1024 * 1024 * 1024;
 /** The id of a job that a schedule has added is longer than that of the schedule. */
@@ -90,7 +92,15 @@ const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.is
 export const QUEUE_ARGS = {
   push: args({ ...LIMITS, ...NEW_JOB }),
   pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
-  take: args({ ...TAKER, client: v.optional(NAME), wait: BOOLEAN, visibilityTimeoutMs: TTL, maxAttempts: POSITIVE }),
+  take: args({
+    ...TAKER,
+    client: v.optional(NAME),
+    first: v.optional(COUNT),
+    count: v.optional(integer(1, MAX_TAKE_COUNT)),
+    wait: BOOLEAN,
+    visibilityTimeoutMs: TTL,
+    maxAttempts: POSITIVE,
+  }),
   extend: args(TAKEN_JOB),
   leave: args(TAKER),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),

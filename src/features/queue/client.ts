@@ -1,8 +1,7 @@
 /** Work queues: clients add jobs, and other clients take and acknowledge them. */
 
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { abortedError, closedError } from "../../client/errors.ts";
-import type { LeaseHandle } from "../../client/lease.ts";
+import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import {
   CALL_OPTIONS,
@@ -12,17 +11,15 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
-import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
-import { joinNames } from "../shared/checks.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { nextChange } from "../shared/watch-state.ts";
 import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
-import { type Job, type QueueClientOptions, TakenJob } from "./job.ts";
+import type { Job, QueueClientOptions, TakenJob } from "./job.ts";
 import type { queues } from "./machine.ts";
 import {
   type BulkJob,
@@ -42,11 +39,10 @@ import type { JobCounts, QueueStatus } from "./queries.ts";
 import type { Queue, Schedule } from "./queue.ts";
 import { type JobInfo, JobReader, type ListedJob } from "./reader.ts";
 import type { Repetition } from "./state.ts";
+import { takeJob } from "./taker.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
 const RETURNED_MS = 1_000;
-/** A job that was given to a dead worker waits at most this long. */
-const WAITING_TTL_MS = 5_000;
 
 /** The queue that `client.queue` returns. */
 export class WorkQueue<T> implements Queue<T> {
@@ -77,8 +73,10 @@ export class WorkQueue<T> implements Queue<T> {
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
     checkOptions("queue.take", options, SIGNAL_OPTIONS);
+    const { visibilityTimeoutMs, maxAttempts } = this.#options;
+    const request = { queue: this.#name, visibilityTimeoutMs, maxAttempts };
     for (;;) {
-      const job = await this.#take(options);
+      const job = await takeJob<T>(this.#client, request, options.signal);
       if (job.schedule === undefined && job.dataProblem === null) return job;
       const problem = (await this.#continueSchedule(job)) ?? job.dataProblem;
       if (isAborted(options.signal)) {
@@ -89,40 +87,6 @@ export class WorkQueue<T> implements Queue<T> {
       if (problem === null) return job;
       // Another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
-    }
-  }
-
-  /** Waits for a job, attached to the lease of the client. The job itself has a deadline instead. */
-  async #take({ signal }: { readonly signal?: AbortSignal }): Promise<TakenJob<T>> {
-    const { environment, leases, openJobs } = this.#client;
-    const { visibilityTimeoutMs, maxAttempts } = this.#options;
-    // The same for all attempts, so that a job is not lost with an answer.
-    const taker = { queue: this.#name, taker: environment.random.id() };
-    const request = { ...taker, client: openJobs.clientId, visibilityTimeoutMs, maxAttempts, wait: true };
-    const attempt = async (lease: LeaseHandle, ended: AbortSignal): Promise<TakenJob<T>> => {
-      for (let lateToken = 0; ; ) {
-        const requestedMs = environment.clock.nowMs();
-        openJobs.takers.set(taker, null);
-        const taking = this.#machine.take(request, { lease, signal: ended }).catch(waitForRoom);
-        const { job, revision } = await translateRejections(taking);
-        if (!openJobs.takers.has(taker)) throw closedError();
-        if (job === null) {
-          openJobs.takers.delete(taker);
-          // The change only says that a job waits. Another taker may get it first.
-          await nextChange(this.#machine, joinNames(taker.queue, taker.taker), revision, ended);
-        } else if (environment.clock.nowMs() - requestedMs < visibilityTimeoutMs / 2 || job.token === lateToken) {
-          lease.forget();
-          return new TakenJob<T>(this.#client, taker, job, { visibilityTimeoutMs, requestedMs });
-        } else lateToken = job.token; // Asks once more, which restarts its deadline.
-      }
-    };
-    try {
-      // The loss of this lease only costs the position among the waiting workers, so it can be short.
-      const ttlMs = Math.min(leases.defaultTtlMs, WAITING_TTL_MS);
-      return (await leases.acquire({ ttlMs, signal, wait: true }, attempt)).result;
-    } catch (error) {
-      void openJobs.release(taker);
-      throw error;
     }
   }
 
@@ -266,9 +230,4 @@ function toRepetition({ cron, timeZone, everyMs }: ScheduleOptions): Repetition 
 /** Returns a function that finds the first time after another one. */
 async function parseRepetition({ cron, timeZone, everyMs }: Repetition): Promise<(afterMs: number) => number> {
   return everyMs === undefined ? parseCron(cron, timeZone) : (afterMs) => (Math.floor(afterMs / everyMs) + 1) * everyMs;
-}
-
-/** Lets a taker try again if even the reserve of the quota is used up: jobs that end make room. */
-function waitForRoom(error: unknown): never {
-  throw hasCode(error, "QUOTA_EXCEEDED") ? new ConclaveError("BUSY", error.message, { cause: error }) : error;
 }

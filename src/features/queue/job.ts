@@ -140,9 +140,9 @@ export class TakenJob<T> implements Job<T> {
     this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibilityTimeoutMs), () =>
       this.#lostError(),
     );
-    const { takers } = client.openJobs;
-    takers.set(taker, () => this.#expiringSignal.abort(this.#releasedError()));
-    this.signal.addEventListener("abort", () => takers.delete(taker), { once: true });
+    const { holders } = client.openJobs;
+    holders.add(this);
+    this.signal.addEventListener("abort", () => holders.delete(this), { once: true });
     traceUntilAborted(tracing.job, { queue: taker.queue, id, attempt }, this.signal);
   }
 
@@ -231,8 +231,11 @@ export class TakenJob<T> implements Job<T> {
   }
 
   /** Returns the job, unless it has ended. The attempt does not count. */
-  release(): Promise<void> {
-    return this.#client.openJobs.release(this.#taker);
+  async release(): Promise<void> {
+    const { openJobs } = this.#client;
+    if (!openJobs.holders.has(this)) return;
+    this.#expiringSignal.abort(this.#releasedError());
+    await openJobs.leave(this.#taker);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

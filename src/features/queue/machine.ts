@@ -5,26 +5,15 @@
  */
 
 import { defineChanges, defineMachine } from "../../machine/typed/definition.ts";
-import { full, joinNames, nameOf } from "../shared/checks.ts";
+import { nameOf } from "../shared/checks.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { expire, findFinished, type ListKind, makeRoom } from "./history.ts";
-import { addIdle, notifyTakers, passOver, removeIdle } from "./idle.ts";
-import { firstByPriority } from "./priorities.ts";
+import { notifyTakers, passOver } from "./idle.ts";
 import { producerCommands } from "./producers.ts";
 import { type JobAnswer, type JobRequest, metricsOf, ownJob, queueQueries } from "./queries.ts";
-import {
-  MAX_PROGRESS_BYTES,
-  type OfJob,
-  type OfTakenJob,
-  type OfTaker,
-  type OpenJob,
-  type Outcome,
-  type Report,
-} from "./records.ts";
+import { MAX_PROGRESS_BYTES, type OfJob, type OfTakenJob, type OfTaker, type Outcome, type Report } from "./records.ts";
 import { scheduleCommands } from "./schedules.ts";
 import {
-  type AssignedJob,
-  assign,
   type Context,
   cancelAttempt,
   checkBytes,
@@ -38,22 +27,12 @@ import {
   getOrCreateQueue,
   newState,
   type QueueChange,
-  type QueueState,
   removeTaker,
   restartDeadline,
   type State,
-  type TakeOptions,
   unlist,
 } from "./state.ts";
-
-/** The most idle takers of one queue. */
-const MAX_IDLE = 10_000;
-
-interface TakeRequest extends OfTaker, TakeOptions {
-  readonly wait: boolean;
-  /** A random id that the takers of one client share: if one of them does not answer, the others will not either. */
-  readonly client?: string | undefined;
-}
+import { take } from "./take.ts";
 
 const ANY_VERB = ["read", "write", "take", "manage"];
 
@@ -108,43 +87,12 @@ export const queues = defineMachine({
   commands: {
     ...producerCommands,
 
-    /**
-     * Takes the job with the lowest priority that has waited longest. If there is none and `wait` is true, adds the taker to
-     * the idle ones until the lease of the call ends. It calls this again when it is notified.
-     */
-    take(
-      state,
-      { queue: name, taker, client = taker, wait, visibilityTimeoutMs, maxAttempts }: TakeRequest,
-      context,
-    ): { readonly job: AssignedJob | null; readonly revision: number } {
-      context.useReserve();
-      const queue = getOrCreateQueue(state, name);
-      const hasJob = queue.takers.has(taker);
-      removeIdle(queue, taker, context);
-      const first = hasJob || queue.isPaused ? null : takeFirst(queue, context);
-      // Jobs grow when they fail. If that has used up the reserve, one still has to start: only its end makes room.
-      if (first !== null && queue.takers.size === 0) context.skipQuota();
-      if (first !== null) assign(queue, { taker, visibilityTimeoutMs, maxAttempts }, ...first, context);
-      else if (wait && !hasJob) {
-        if (queue.idle.takers.size >= MAX_IDLE) {
-          // Each request is written to the log, so thousands of clients must not repeat theirs at once.
-          throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });
-        }
-        addIdle(queue.idle, taker, client);
-      }
-      notifyTakers(queue, context);
-      // The client counts the time for its job from this call on, also if it has lost an earlier answer.
-      const job = restartDeadline(queue, taker, context);
-      if (job === null && wait) context.attach(joinNames(name, taker), "leave", { queue: name, taker });
-      else if (job === null) deleteIfEmpty(state, queue);
-      else context.detach(joinNames(name, taker));
-      return { job, revision: context.revision };
-    },
+    take,
 
     /** Restarts the deadline of a job. False if another taker has it. */
     extend(state, request: OfTakenJob, context): boolean {
       const found = report(state, request, context);
-      if (found !== null) restartDeadline(found.queue, request.taker, context);
+      if (found !== null) restartDeadline(found.queue, request.id, found.job, context);
       return found !== null;
     },
 
@@ -216,8 +164,10 @@ export const queues = defineMachine({
     },
 
     /** A job was not acknowledged in time. Committed by the timer that `restartDeadline` starts. */
-    jobExpired(state, job: OfTakenJob, context): void {
-      failAttempt(state, job, { delayMs: 0, reason: "not acknowledged in time", isStalled: true }, context);
+    jobExpired(state, job: OfJob, context): void {
+      const taken = state.queues.get(job.queue)?.jobs.get(job.id)?.taken;
+      const failure = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
+      if (taken !== undefined) failAttempt(state, { ...job, ...taken }, failure, context);
     },
 
     /** Committed by the timer that `notifyTakers` starts. */
@@ -236,15 +186,6 @@ export const queues = defineMachine({
   },
   queries: queueQueries,
 });
-
-/** Takes the next waiting job out of its list. */
-function takeFirst(queue: QueueState, context: Context): readonly [id: string, job: OpenJob] | null {
-  const id = firstByPriority(queue.waiting);
-  if (id === null) return null;
-  const job = queue.jobs.get(id) as OpenJob;
-  unlist(queue, id, job, context);
-  return [id, job];
-}
 
 /** Returns the job if its taker still has it, and stores its progress. */
 function report(state: State, request: Report, context: Context): ReturnType<typeof findTaken> {

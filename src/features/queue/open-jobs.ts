@@ -14,8 +14,10 @@ export class OpenJobs {
   readonly clientId: string;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
-  /** For each taker, a function that aborts the signal of its job; null while it has no answer. */
-  readonly takers = new Map<OfTaker, (() => void) | null>();
+  /** The jobs, and the takers that ask for some. */
+  readonly holders = new Set<{ release(): unknown }>();
+  /** The takers to which further calls can be added, by queue and options. */
+  readonly takers = new Map<string, { add(signal: AbortSignal | undefined): Promise<unknown> }>();
   /** The returns that the cluster has not confirmed yet. */
   readonly #releases = new Set<Promise<unknown>>();
 
@@ -26,10 +28,7 @@ export class OpenJobs {
   }
 
   /** Returns the job of a taker; the attempt does not count. Never rejects: the job also returns at its deadline. */
-  async release(taker: OfTaker): Promise<void> {
-    const abort = this.takers.get(taker);
-    if (!this.takers.delete(taker)) return;
-    abort?.();
+  async leave(taker: OfTaker): Promise<void> {
     const released = this.#machine()
       .leave(taker, { timeoutMs: RELEASE_TIMEOUT_MS })
       .catch(() => {});
@@ -40,7 +39,7 @@ export class OpenJobs {
 
   /** Returns all jobs. Returns null if there is nothing to wait for. */
   close(): Promise<void> | null {
-    for (const taker of this.takers.keys()) void this.release(taker);
+    for (const holder of this.holders) holder.release();
     return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));
   }
 }

@@ -23,8 +23,8 @@ type OfQueue = Pick<OfJob, "queue">;
 
 /** The status of a queue. */
 export interface QueueStatus {
-  /** Clients that wait for a job. */
-  readonly waiting: number;
+  /** The clients that wait for jobs. Each counts once, whatever its `concurrency`. */
+  readonly idleWorkers: number;
   /** The size of the jobs that have not finished. */
   readonly bytes: number;
   /** True from `pause` to `resume`. */
@@ -183,7 +183,7 @@ function* namesOf({ queues, history }: State): Generator<string> {
 
 function statusOf({ queues }: State, name: string): QueueStatus {
   const queue = queues.get(name);
-  return { waiting: queue?.idle.takers.size ?? 0, bytes: queue?.bytes ?? 0, isPaused: queue?.isPaused ?? false };
+  return { idleWorkers: queue?.idle.clients.size ?? 0, bytes: queue?.bytes ?? 0, isPaused: queue?.isPaused ?? false };
 }
 
 function countsOf({ queues, history }: State, name: string): JobCounts {

@@ -60,6 +60,14 @@ export type JobData = string | Uint8Array;
 
 export const byteLengthOf = (data: JobData): number => (typeof data === "string" ? textBytes(data) : data.byteLength);
 
+/** The options of a request for a job. */
+export interface TakeOptions {
+  /** The job is visible to others again if it is not acknowledged within this time. */
+  readonly visibilityTimeoutMs: number;
+  /** The attempts of a job that has no number of its own. */
+  readonly maxAttempts: number;
+}
+
 interface JobRecord {
   /** Distinguishes the job from earlier and later ones with the same id. */
   readonly serial: number;
@@ -82,7 +90,7 @@ export interface OpenJob extends JobRecord {
   data: JobData;
   /** When its delay ends or has ended, if that is not `createdAt`. */
   dueAt?: number;
-  taken?: { readonly taker: string; readonly token: number } | undefined;
+  taken?: (TakeOptions & { readonly taker: string; readonly token: number }) | undefined;
   /** Its changes are emitted on `jobTopic`. */
   isWatched?: true;
   /** Debouncing has added a job with a later data. A retry of this one could undo the work of that. */
@@ -122,9 +130,15 @@ export interface OfSerial extends OfJob {
 
 export interface OfTaker {
   readonly queue: string;
-  /** A random id that the client creates for each job that it takes. It is secret: any client that knows it can return the job. */
+  /**
+   * A random id with which a client waits for jobs, or the id with which it has one of them: see `takerOf`. It is secret:
+   * any client that knows it can return the job.
+   */
   readonly taker: string;
 }
+
+/** Returns the taker of one of the jobs that a client gets with an id. They are numbered from 0. */
+export const takerOf = (id: string, number: number): string => `${id} ${number}`;
 
 export interface OfTakenJob extends OfSerial, OfTaker {
   /** The token with which it has taken the job. */

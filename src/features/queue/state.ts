@@ -22,6 +22,7 @@ import {
   type Policy,
   type SentOptions,
   type StoredOptions,
+  type TakeOptions,
 } from "./records.ts";
 
 /**
@@ -73,19 +74,6 @@ export interface ScheduleState {
   readonly isAdded: boolean;
 }
 
-/** The options of a request for a job. */
-export interface TakeOptions {
-  /** The job is visible to others again if it is not acknowledged within this time. */
-  readonly visibilityTimeoutMs: number;
-  /** The attempts of a job that has no number of its own. */
-  readonly maxAttempts: number;
-}
-
-/** A client that has a job. */
-interface Taker extends TakeOptions {
-  readonly job: string;
-}
-
 /** The last job that was added with an id of deduplication. */
 interface Deduplication {
   readonly job: string;
@@ -104,7 +92,8 @@ export interface QueueState {
   policy: string;
   /** Jobs are not given to takers. */
   isPaused: boolean;
-  readonly takers: Map<string, Taker>;
+  /** The ids of the active jobs, by taker. */
+  readonly takers: Map<string, string>;
   /** The takers without a job. */
   readonly idle: IdleTakers;
   readonly deduplications: Map<string, Deduplication>;
@@ -172,8 +161,8 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
 }
 
 export function deleteIfEmpty(state: State, queue: QueueState): void {
-  const isEmpty = queue.jobs.size === 0 && queue.takers.size + queue.deduplications.size + queue.schedules.size === 0;
-  if (isEmpty && queue.idle.takers.size === 0 && !queue.isPaused) state.queues.delete(queue.name);
+  if (queue.jobs.size > 0 || queue.idle.takers.size > 0 || queue.isPaused) return;
+  if (queue.deduplications.size + queue.schedules.size === 0) state.queues.delete(queue.name);
 }
 
 /** Adds a job whose id no job in the queue has. */
@@ -236,38 +225,30 @@ export function enqueueAfter(queue: QueueState, id: string, job: OpenJob, delayM
   emitChange(queue, id, job, context);
 }
 
-/** Assigns a job that is in no list to a taker without a job. */
+/** Assigns a waiting job to a taker without a job. */
 export function assign(
   queue: QueueState,
-  { taker, ...options }: TakeOptions & { readonly taker: string },
+  options: TakeOptions & { readonly taker: string },
   id: string,
   job: OpenJob,
   context: Context,
 ): void {
+  unlist(queue, id, job, context);
   job.state = "active";
   job.position = append(queue.active, id);
   job.attempts = (job.attempts ?? 0) + 1;
   job.processedAt = context.loggedAt;
-  job.taken = { taker, token: context.fencingToken() };
-  queue.takers.set(taker, { ...options, job: id });
+  job.taken = { ...options, token: context.fencingToken() };
+  queue.takers.set(options.taker, id);
   emitChange(queue, id, job, context);
 }
 
-/** Restarts the deadline of the job of a taker, and returns the job; null if it has none. */
-export function restartDeadline(queue: QueueState, taker: string, context: Context): AssignedJob | null {
+/** Restarts the deadline of an active job, and returns the job. */
+export function restartDeadline(queue: QueueState, id: string, job: OpenJob, context: Context): AssignedJob {
   const { name } = queue;
-  const { job: id = null, visibilityTimeoutMs = 0 } = queue.takers.get(taker) ?? {};
-  const job = id === null ? undefined : queue.jobs.get(id);
-  if (id === null || job?.taken === undefined) return null;
-  const { token } = job.taken;
+  const { token, visibilityTimeoutMs } = job.taken as NonNullable<OpenJob["taken"]>;
   // The signal of the job has to fire first, whatever the wall clocks show.
-  context.setTimer(
-    jobTimer(name, id),
-    visibilityTimeoutMs,
-    "jobExpired",
-    { queue: name, id, taker, token },
-    { monotonic: true },
-  );
+  context.setTimer(jobTimer(name, id), visibilityTimeoutMs, "jobExpired", { queue: name, id }, { monotonic: true });
   const { serial, data, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
   const assigned = { id, serial, name: options?.name, data, backoff: policyOf(queue, job).backoff, attempt, token };
@@ -287,8 +268,8 @@ export function pendingSchedule(queue: QueueState, job: string, of: OpenJob, con
 /** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */
 export function removeTaker(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
   const queue = state.queues.get(name);
-  const id = queue?.takers.get(taker)?.job;
-  if (queue === undefined || (id === undefined && !removeIdle(queue, taker, context))) return false;
+  const id = queue?.takers.get(taker);
+  if (queue === undefined || (!removeIdle(queue, taker, context) && id === undefined)) return false;
   context.detach(joinNames(name, taker));
   const job = id === undefined ? undefined : queue.jobs.get(id);
   if (id !== undefined && job !== undefined) {
@@ -339,7 +320,7 @@ export function failAttempt(
   const { queue, job } = found;
   const own = policyOf(queue, job).attempts;
   // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
-  const maxAttempts = own === undefined ? (queue.takers.get(taken.taker)?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
+  const maxAttempts = own === undefined ? (job.taken?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && (job.attempts ?? 1) < maxAttempts;
   job.reason = reason;
   // Without its last job, a schedule would not continue: no client has computed the next time yet.

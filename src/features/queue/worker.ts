@@ -9,6 +9,7 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
+import { Turns } from "../shared/turns.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
 import { MAX_EVENT_RESULT_BYTES } from "./events.ts";
 import { type Job, type TakenJob, toReason } from "./job.ts";
@@ -52,9 +53,6 @@ export interface QueueWorker {
 const MAX_CONCURRENCY = 1_000;
 /** A running job is extended when this part of `visibilityTimeoutMs` is left. */
 const EXTENSION_AT_REMAINING = 2 / 3;
-/** After jobs have blocked the event loop this long, the next waits, so that the client can acknowledge and extend. */
-const MAX_TURN_MS = 100;
-const PAUSE_MS = 10;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
@@ -86,12 +84,13 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #closing = new AbortController();
   readonly #running = new Set<TakenJob<T>>();
   readonly #ended: Promise<unknown>;
-  /** When the first job has started in this turn of the event loop; null if none has. */
-  #turnStartMs: number | null = null;
+  /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that takes too long. */
+  readonly #turns: Turns;
 
   constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);
     this.#source = source;
+    this.#turns = new Turns(source.environment.clock);
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
@@ -133,49 +132,45 @@ export class FunctionWorker<T> implements QueueWorker {
 
   /** Runs one job after the other, until the worker or its client is closed. */
   async #runJobs(): Promise<void> {
+    for (let job = await this.#take(); job !== null; ) job = await this.#runJob(job);
+  }
+
+  /** Takes a job and keeps it. Returns null if the worker has to stop. */
+  async #take(): Promise<TakenJob<T> | null> {
     const { signal } = this.#closing;
-    while (!signal.aborted) {
-      try {
-        if (typeof this.#run !== "function") await this.#run.ready(signal);
-        await this.#runJob(await this.#source.take(signal));
-      } catch (error) {
-        if (signal.aborted || hasCode(error, "CLOSED")) return;
-        this.#closing.abort();
-        if (!(await this.#report(error, null))) throw error;
-        this.#warn(`A worker of a queue has stopped: ${messageOf(error)}`); // `onError` may only expect errors of jobs.
-        return;
-      }
+    if (signal.aborted) return null;
+    try {
+      if (typeof this.#run !== "function") await this.#run.ready(signal);
+      const job = await this.#source.take(signal);
+      this.#running.add(job);
+      void this.#extendUntilEnded(job);
+      return job;
+    } catch (error) {
+      if (signal.aborted || hasCode(error, "CLOSED")) return null;
+      this.#closing.abort();
+      if (!(await this.#report(error, null))) throw error;
+      this.#warn(`A worker of a queue has stopped: ${messageOf(error)}`); // `onError` may only expect errors of jobs.
+      return null;
     }
   }
 
-  async #runJob(job: TakenJob<T>): Promise<void> {
-    this.#running.add(job);
-    void this.#extendUntilEnded(job);
+  /** Runs a job, and returns the next one. */
+  async #runJob(job: TakenJob<T>): Promise<TakenJob<T> | null> {
+    let next: Promise<TakenJob<T> | null> | undefined;
     try {
-      while (!this.#canStart()) {
-        await sleep(this.#source.environment.clock, PAUSE_MS);
-        if (job.signal.aborted) return;
+      for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
+      if (!job.signal.aborted) {
+        const run = this.#run;
+        const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
+        next = this.#take(); // In the same turn as the acknowledgement, so that they share a commit.
+        if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
       }
-      const run = this.#run;
-      const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
-      if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
     } catch (error) {
       if (!job.signal.aborted) await this.#fail(job, error);
       void this.#report(error, job);
-    } finally {
-      this.#running.delete(job);
     }
-  }
-
-  /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that exceeds `visibilityTimeoutMs`. */
-  #canStart(): boolean {
-    const { clock } = this.#source.environment;
-    if (this.#turnStartMs !== null) return clock.nowMs() - this.#turnStartMs < MAX_TURN_MS;
-    this.#turnStartMs = clock.nowMs();
-    clock.defer(() => {
-      this.#turnStartMs = null;
-    });
-    return true;
+    this.#running.delete(job);
+    return next ?? this.#take();
   }
 
   /** Completes a job also if its result can't be stored: it must not run again because of that. */

@@ -8,7 +8,7 @@ import { type Feature, notSupported } from "../feature.ts";
 
 /** Waits until this many clients wait for a job. */
 async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> {
-  while ((await queue.status()).waiting < count) await sleep(10);
+  while ((await queue.status()).idleWorkers < count) await sleep(10);
 }
 
 const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promise<void> => {

@@ -16,7 +16,7 @@ const abortCodeOf = async (signal: AbortSignal): Promise<string> =>
 
 /** Waits until this many clients wait for a job. */
 async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> {
-  while ((await queue.status()).waiting < count) await sleep(10);
+  while ((await queue.status()).idleWorkers < count) await sleep(10);
 }
 
 test("waiting clients get jobs in the order of their requests", () =>
@@ -151,7 +151,7 @@ test("a client can stop waiting for a job", () =>
     await whenWaiting(queue, 1);
     await jobs.return?.();
     assert.is((await next).done, true);
-    while ((await queue.status()).waiting > 0) await sleep(10);
+    while ((await queue.status()).idleWorkers > 0) await sleep(10);
     await queue.push("data");
     assert.is((await queue.getJobCounts()).waiting, 1);
   }));

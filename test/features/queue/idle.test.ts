@@ -13,7 +13,7 @@ import { isolate, withClients } from "../clients.ts";
 const test = virtualSuite("queue: idle takers");
 
 const untilIdle = (client: Client, count: number): Promise<unknown> =>
-  eventually(`${count} idle takers`, async () => (await client.queue("q").status()).waiting === count);
+  eventually(`${count} idle workers`, async () => (await client.queue("q").status()).idleWorkers === count);
 
 /** Adds takers that do not answer. Returns a function that asks for a job with one of them. */
 async function addSilent(client: Client, clients: number, takersPerClient: number) {
@@ -48,10 +48,10 @@ for (const fault of ["killed", "cut off"]) {
       const other = cluster.node(cluster.ids.find((id) => id !== leader) ?? "");
       await other.client.lock("door");
       other.client.queue("q").work(() => {}, { concurrency: 50, onError() {} });
-      await untilIdle(client, 50);
+      await untilIdle(client, 1);
       const attempts = new Set<number>();
       await using _worker = client.queue("q").work(({ attempt }) => void attempts.add(attempt), { concurrency: 50 });
-      await untilIdle(client, 100);
+      await untilIdle(client, 2);
       if (fault === "killed") cluster.kill(other.id);
       else isolate(cluster, other.id);
       assert.ok((await runJobs(client, 20)) < 2 * MAX_ANSWER_MS);
@@ -66,7 +66,7 @@ test("30 clients that do not answer delay a job by a few timeouts, also after a 
   withClients(async ([client], cluster) => {
     await addSilent(client, 30, 2);
     await using _worker = client.queue("q").work(() => {});
-    await untilIdle(client, 61);
+    await untilIdle(client, 31);
     cluster.kill((await cluster.leader()).id);
     await client.put("the next leader", "answers");
     assert.ok((await runJobs(client, 1)) < 7 * MAX_ANSWER_MS);
@@ -79,11 +79,11 @@ test("a taker that answers late still gets the job, and the other takers of its 
     await client.queue("q").push("first");
     await sleep(2 * MAX_ANSWER_MS);
     await client.queue("q").push("second");
-    assert.is((await take(0)).job?.attempt, 1);
+    assert.is((await take(0)).jobs[0]?.attempt, 1);
     for await (const _ of client.machine(queues).changes({ topic: joinNames("q", "1"), fromRevision: revision + 1 })) {
       break;
     }
-    assert.is((await take(1)).job?.attempt, 1);
+    assert.is((await take(1)).jobs[0]?.attempt, 1);
   }));
 
 test.run();

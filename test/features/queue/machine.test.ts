@@ -129,7 +129,7 @@ test("jobs with a lower priority number are taken first, and those with the same
   machine.takeReady("2");
   machine.nack(machine.takeReady("3"), 10);
   machine.takeReady("4");
-  machine.command("leave", { queue: "q", taker: "4" });
+  machine.giveBack("4");
   machine.advance(10);
   assert.equal(takeAll(), ["g", "h", "i"]);
   assert.throws(() => machine.pushWithPriority("j", 2 ** 21 + 1), /INVALID_ARGUMENT/);
@@ -217,10 +217,36 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.equal(machine.counts(), { ...EMPTY, active: 1 });
   assert.ok(machine.ack(job));
   assert.ok(machine.ack(job));
-  assert.not(machine.command("ack", { queue: "q", id: "a", taker: "1", token: job.token + 1 }));
+  assert.not(machine.command("ack", { ...machine.taken(job), token: job.token + 1 }));
   assert.is(machine.take("2"), null);
   assert.is(machine.take("2"), null);
   assert.equal(machine.counts(), { ...EMPTY, idle: 1 });
+});
+
+test("a request for several jobs gets the same ones when it is repeated, and only one that is large", () => {
+  const machine = new TestQueues();
+  const take = (first: number): string[] => {
+    const request = { queue: "q", taker: "t", first, count: 2, wait: false, ...TAKE_OPTIONS };
+    return machine.command("take", request).jobs.map(({ id }) => id);
+  };
+  for (const id of ["a", "b"]) machine.push(id);
+  for (const id of ["c", "d"]) machine.pushWith(id, { data: new Uint8Array(300_000) });
+  assert.equal([take(0), take(0), take(2), take(3)], [["a", "b"], ["a", "b"], ["c"], ["d"]]);
+});
+
+test("jobs store only the options in which they differ from the first one, and keep theirs through a retry", () => {
+  const backoff = { type: "fixed", delayMs: 7 } as const;
+  const [plain, machine] = [new TestQueues(), new TestQueues()];
+  for (let i = 0; i < 100; i++) {
+    plain.push(`${i}`);
+    machine.pushWith(`${i}`, { attempts: 1, backoff });
+  }
+  assert.ok(machine.bytes < plain.bytes + 100, `${machine.bytes} and ${plain.bytes} bytes`);
+  machine.nack(machine.takeReady("1"));
+  for (let i = 1; i < 100; i++) machine.command("remove", { queue: "q", id: `${i}` });
+  machine.push("first");
+  machine.command("retry", { queue: "q", id: "0" });
+  assert.equal([machine.takeReady("1").backoff, machine.takeReady("2").backoff], [undefined, backoff]);
 });
 
 test("a taker that leaves returns its job to the front of the queue, and the attempt does not count", () => {
@@ -228,13 +254,13 @@ test("a taker that leaves returns its job to the front of the queue, and the att
   machine.push("a");
   machine.push("b");
   const job = machine.takeReady("1");
-  assert.ok(machine.command("leave", { queue: "q", taker: "1" }));
+  assert.ok(machine.giveBack("1"));
   assert.not(machine.ack(job));
   const again = machine.takeReady("2");
   assert.equal([again.id, again.attempt], ["a", 1]);
   assert.is(machine.takeReady("3").id, "b");
   machine.take("4");
-  machine.command("leave", { queue: "q", taker: "2" });
+  machine.giveBack("2");
   assert.is(machine.takeReady("4").id, "a");
 });
 
@@ -310,7 +336,7 @@ test("after random commands, each job is in one state, and ends acknowledged onc
         }
         if (step === 2 && job !== undefined) ack(job);
         if (step === 3 && job !== undefined) machine.nack(job, ms % 3);
-        if (step === 4) machine.command("leave", { queue: "q", taker });
+        if (step === 4) machine.giveBack(taker) || machine.command("leave", { queue: "q", taker });
         if (step === 5) machine.advance(ms);
         const counts = machine.counts();
         assert.is(counts.waiting + counts.delayed + counts.active + counts.failed, pushed.size - acked.size);
@@ -332,8 +358,8 @@ test("a failed job has the reason of its last failure", () => {
   const machine = new TestQueues();
   const reasons = () => ["a", "b", "c"].map((id) => machine.job(id)?.reason);
   const fail = (taker: string, reason?: string): void => {
-    const { id, token } = machine.takeReady(taker);
-    machine.command("nack", { queue: "q", id, taker, token, delayMs: 0, ...(reason === undefined ? {} : { reason }) });
+    const job = machine.takeReady(taker);
+    machine.command("nack", { ...machine.taken(job), delayMs: 0, ...(reason === undefined ? {} : { reason }) });
   };
   machine.push("a");
   fail("1", "first");
@@ -377,7 +403,7 @@ test("the metrics count the jobs of all queues by state, and say since when the 
   machine.take("t2", true, "other");
   assert.equal(metrics(), { oldest: 2, counts: [1, 1, 2, 0, 0] });
   machine.timeMs = 3_000;
-  machine.command("leave", { queue: "q", taker: "t1" });
+  machine.giveBack("t1");
   assert.is(metrics().oldest, 1, "a job that was returned has waited before");
   machine.nack(machine.takeReady("t3"));
   assert.is(metrics().oldest, 2, "a job that has failed waits from then on");

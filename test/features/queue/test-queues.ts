@@ -3,7 +3,7 @@
 import { queues } from "../../../src/features/queue/machine.ts";
 import type { NewJob } from "../../../src/features/queue/producers.ts";
 import type { Cursor } from "../../../src/features/queue/queries.ts";
-import type { JobState } from "../../../src/features/queue/records.ts";
+import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
 import type { AssignedJob } from "../../../src/features/queue/state.ts";
 import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -36,7 +36,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   /** Each taker has a lease with its name. */
   take(taker: string, wait = true, queue = "q"): AssignedJob | null {
-    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }, taker).job);
+    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }, taker).jobs[0] ?? null);
   }
 
   /** Takes a job that waits. */
@@ -44,6 +44,11 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     const job = this.take(taker, false);
     if (job === null) throw new Error("no job waits");
     return job;
+  }
+
+  /** Returns the job of a taker. */
+  giveBack(taker: string): boolean {
+    return this.command("leave", { queue: "q", taker: takerOf(taker, 0) });
   }
 
   ack(job: AssignedJob, result?: Uint8Array): boolean {
@@ -59,7 +64,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   #remember(taker: string, job: AssignedJob | null): AssignedJob | null {
-    if (job !== null) this.#takers.set(job.token, taker);
+    if (job !== null) this.#takers.set(job.token, takerOf(taker, 0));
     return job;
   }
 
@@ -87,7 +92,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   /** The numbers of idle takers, and of the jobs that are not completed. */
   counts(queue = "q") {
     const { completed, ...counts } = this.query("counts", { queue });
-    return { ...counts, idle: this.query("status", { queue }).waiting };
+    return { ...counts, idle: this.query("status", { queue }).idleWorkers };
   }
 
   job(id: string, serial?: number) {

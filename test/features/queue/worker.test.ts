@@ -76,7 +76,7 @@ test("a worker runs a limited number of jobs at once, and waits for them when it
     calls.endAll();
     await closed;
     const { active, waiting } = await queue.getJobCounts();
-    assert.equal([active, waiting, (await queue.status()).waiting], [0, 1, 0]);
+    assert.equal([active, waiting, (await queue.status()).idleWorkers], [0, 1, 0]);
     assert.equal(calls.jobs.map(({ data }) => data).toSorted(), ["1", "2", "3", "4"]);
   }));
 

@@ -47,12 +47,12 @@ test("queries and changes of queues do not reveal the ids of takers, and only th
   const push = { queue: "q", id: "job", data: new Uint8Array(1), delayMs: 0, maxItems: 10, maxBytes: 100 };
   machine.command("push", push);
   checkAnswers(machine, query("status", { queue: "q" }));
-  const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).job?.token ?? 0;
+  const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).jobs[0]?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
   checkAnswers(machine, query("anyJob", { queue: "q", id: "job" }));
   assert.not(machine.command("ack", { ...taken, taker: "other" }));
   assert.not(machine.command("nack", { ...taken, taker: "other", delayMs: 0 }));
-  assert.ok(machine.command("nack", { ...taken, taker: "secret 1", delayMs: 0 }));
+  assert.ok(machine.command("nack", { ...taken, taker: "secret 1 0", delayMs: 0 }));
   checkAnswers(machine, query("jobs", { queue: "q", state: "failed", cursor: null, limit: 10 }));
 });
 
@@ -62,8 +62,7 @@ test("clients can't call the commands of timers", () => {
     "barriers.leave": () => new TestMachine(barriers).command("leave", { name: "a", owner: "b" }),
     "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
-    "queues.jobExpired": () =>
-      new TestMachine(queues).command("jobExpired", { queue: "a", id: "b", taker: "c", token: 1 }),
+    "queues.jobExpired": () => new TestMachine(queues).command("jobExpired", { queue: "a", id: "b" }),
   };
   for (const [name, call] of Object.entries(commands)) assert.throws(call, /BAD_CALL/, name);
 });

@@ -49,8 +49,8 @@ export async function readQueue(name: string, { client, signal }: ConsoleContext
 }
 
 /** The cluster does not know a queue without jobs and workers, so its name may be wrong. */
-export const isUnused = ({ counts, waiting }: QueueItem): boolean =>
-  waiting === 0 && STATES.every((state) => counts[state] === 0);
+export const isUnused = ({ counts, idleWorkers }: QueueItem): boolean =>
+  idleWorkers === 0 && STATES.every((state) => counts[state] === 0);
 
 export async function completeQueue(words: readonly string[], context: ConsoleContext): Promise<readonly string[]> {
   if (words.length > 1) return [];
@@ -68,12 +68,12 @@ export const completeJob =
   };
 
 function queueTable(title: string, items: readonly QueueItem[]): Table {
-  const rows = items.map(({ name, counts, waiting, bytes, isPaused }) => {
+  const rows = items.map(({ name, counts, idleWorkers, bytes, isPaused }) => {
     const numbers = STATES.map((state): Cell => {
       const text = String(counts[state]);
       return text === "0" ? { text } : { text, link: commandOf("jobs", [name, state]), isBad: state === "failed" };
     });
-    const cells = [{ text: name, link: commandOf("jobs", [name]) }, ...numbers, byteSize(bytes), waiting];
+    const cells = [{ text: name, link: commandOf("jobs", [name]) }, ...numbers, byteSize(bytes), idleWorkers];
     const retryAll: Button = {
       label: "Retry failed",
       question: `Retry all failed jobs of ${name}?`,

@@ -192,9 +192,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-exact"],
     edits: [
       {
-        file: "features/queue/machine.ts",
-        find: "hasJob || queue.isPaused ? null",
-        replace: "hasJob ? null",
+        file: "features/queue/take.ts",
+        find: "queue.isPaused ? 0 : shareOf",
+        replace: "shareOf",
       },
     ],
   },

@@ -185,4 +185,20 @@ export const JOB_MUTANTS: readonly Mutant[] = [
       { file: "features/queue/queries.ts", find: "found === undefined || !isAllowed", replace: "found === undefined" },
     ],
   },
+  {
+    name: "job-gets-options-of-another",
+    rule: "A job keeps its own options if they differ from those of the first job of its queue.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/state.ts", find: "if (policy !== queue.policy) return options;", replace: "" }],
+  },
+  {
+    name: "taker-gets-job-twice",
+    rule: "Each request of a taker asks for other jobs than those that it has received.",
+    profile: "calm",
+    features: ["queue-workers"],
+    caughtBy: ["mutual-exclusion", "queue-exact"],
+    edits: [{ file: "features/queue/taker.ts", find: "first: this.#received", replace: "first: 0" }],
+  },
 ];

@@ -70,7 +70,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/queue/machine.ts",
+        file: "features/queue/take.ts",
         find: 'context.attach(joinNames(name, taker), "leave", { queue: name, taker });',
         replace: "void 0;",
       },
@@ -84,9 +84,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "queue-exact"],
     edits: [
       {
-        file: "features/queue/machine.ts",
-        find: "      else context.detach(joinNames(name, taker));\n",
-        replace: "",
+        file: "features/queue/take.ts",
+        find: "if (held === undefined) assign(",
+        replace: 'context.attach(taker, "leave", { queue: queue.name, taker });\n    if (held === undefined) assign(',
       },
     ],
   },

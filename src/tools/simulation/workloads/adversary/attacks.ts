@@ -68,6 +68,8 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{
       taker: "a",
       client: "a",
+      first: 0,
+      count: 2,
       token: 1,
       wait: false,
       visibilityTimeoutMs: TTL_MS,

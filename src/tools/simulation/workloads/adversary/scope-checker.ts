@@ -73,7 +73,11 @@ function describeOthers(machines: StateMachine): string[] {
     list("locks").filter(({ name }) => !isOwn(name)),
     list("schedules").filter(({ name }) => !isOwn(name)),
     list("queues").filter(({ name }) => !isOwn(name) && name !== INBOX),
-    [inbox?.isPaused, (query("queues", "counts", { queue: INBOX }) as JobCounts | undefined)?.active, inbox?.waiting],
+    [
+      inbox?.isPaused,
+      (query("queues", "counts", { queue: INBOX }) as JobCounts | undefined)?.active,
+      inbox?.idleWorkers,
+    ],
     (query("vault", "all", {}) as readonly [string][] | undefined)?.filter(([name]) => !isOwn(name)),
     query("actors", "hosts"),
     ...VICTIMS.map((name) => query("actors", "load", { name })),

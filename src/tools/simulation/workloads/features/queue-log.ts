@@ -3,6 +3,7 @@
 import type { Pushed } from "../../../../features/queue/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../features/queue/queries.ts";
 import type { AssignedJob } from "../../../../features/queue/state.ts";
+import type { TakeAnswer } from "../../../../features/queue/take.ts";
 import { joinNames } from "../../../../features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
@@ -70,10 +71,7 @@ export class QueueLog implements GrantLog {
   }
 
   #commandApplied(command: string, { id = "", token = 0 }: JobArgs, result: unknown): void {
-    if (command === "take") {
-      const job = (result as { readonly job: AssignedJob | null } | null)?.job ?? null;
-      if (job !== null) this.#taken(job);
-    }
+    if (command === "take") for (const job of (result as TakeAnswer).jobs) this.#taken(job);
     if (result === false || result === null) return;
     if (command === "push" && !(result as Pushed).isDuplicate) {
       if (this.#pushed.has(id)) this.#report(`contains job ${id} twice`);

@@ -35,6 +35,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const { log } = context;
   const jobs = new Map<string, ObservedJob>();
   const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
+  /** The tokens of the attempts that have started. */
+  const started = new Set<number>();
   let lastWorker: QueueWorker | null = null;
 
   /** Checks an attempt whose signal has not fired: no later one has started. */
@@ -54,6 +56,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     }
     if (attempt > OPTIONS.maxAttempts) report(id, `has attempt ${attempt}`);
     if (token > job.token && !job.mayBeDue()) context.report("timer-safety", `job ${id} runs before its delay is over`);
+    if (started.has(token)) report(id, `runs twice with token ${token}`);
+    started.add(token);
     if (token > job.token) job.mayBeDue = () => true;
     job.token = Math.max(job.token, token);
     context.count("grants");
@@ -74,7 +78,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
 
   const startWorker = (worker: Worker, runJob: (job: Job<string>) => unknown): QueueWorker =>
     getQueue(worker).work(runJob, {
-      concurrency: 1 + worker.prng.below(2),
+      concurrency: 1 + worker.prng.below(3),
       backoffMs: BACKOFF_MS,
       onError: (error, job) => {
         if (job === null) context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${String(error)}`);

@@ -75,8 +75,8 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     clientsAtRisk: () => grants.holders,
     findUnreleased: async ({ client }) => {
       const queue = client.queue<number>(QUEUE);
-      const { waiting } = await client.queue(EMPTY_QUEUE).status();
-      if (waiting > 0) return `${waiting} clients still wait for a job of ${EMPTY_QUEUE}`;
+      const { idleWorkers } = await client.queue(EMPTY_QUEUE).status();
+      if (idleWorkers > 0) return `${idleWorkers} clients still wait for a job of ${EMPTY_QUEUE}`;
       for (let left = (await queue.getJobCounts()).waiting; left > 0; left--) await (await queue.take()).ack();
       return log.openJobs === 0 ? null : `${log.openJobs} jobs of ${QUEUE} are not completed`;
     },

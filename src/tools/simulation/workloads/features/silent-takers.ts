@@ -17,7 +17,7 @@ export async function checkSilentTakers({ report }: FeatureContext, worker: Work
   const lease = await client.lease({ ttlMs: TTL_MS });
   const clients = 1 + prng.below(MAX_CLIENTS);
   const wait = (_: unknown, i: number): Promise<unknown> => {
-    const taker = { queue: QUEUE, taker: `${i}`, client: `${i % clients}` };
+    const taker = { queue: QUEUE, taker: `${i}`, client: `${i % clients}`, count: 1 + prng.below(3) };
     return client
       .machine(queues)
       .take({ ...taker, wait: true, visibilityTimeoutMs: TTL_MS, maxAttempts: 1 }, { lease });

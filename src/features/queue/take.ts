@@ -1,0 +1,89 @@
+/** The command with which clients take jobs, or begin to wait for them. */
+
+import { full, joinNames } from "../shared/checks.ts";
+import { addIdle, notifyTakers, removeIdle, shareOf } from "./idle.ts";
+import { firstByPriority } from "./priorities.ts";
+import { byteLengthOf, type OfTaker, type OpenJob, type TakeOptions, takerOf } from "./records.ts";
+import {
+  type AssignedJob,
+  assign,
+  type Context,
+  deleteIfEmpty,
+  getOrCreateQueue,
+  type QueueState,
+  restartDeadline,
+  type State,
+} from "./state.ts";
+
+/** The most idle takers of one queue. */
+const MAX_IDLE = 10_000;
+/** The most bytes of data in one answer, unless it has only one job. */
+const MAX_ANSWER_BYTES = 256 * 1024;
+
+export interface TakeRequest extends OfTaker, TakeOptions {
+  /** The most jobs to take. Default 1. */
+  readonly count?: number | undefined;
+  /** The number of the first of them, see `takerOf`. A request that is repeated gets the same jobs. Default 0. */
+  readonly first?: number | undefined;
+  readonly wait: boolean;
+  /** A random id that the takers of one client share: if one of them does not answer, the others will not either. */
+  readonly client?: string | undefined;
+}
+
+export interface TakeAnswer {
+  readonly jobs: readonly AssignedJob[];
+  /** The taker waits for further jobs, and is notified after `revision`. */
+  readonly isIdle: boolean;
+  readonly revision: number;
+}
+
+/**
+ * Takes the jobs with the lowest priority that have waited longest. If there are too few and `wait` is true, adds the
+ * taker to the idle ones until the lease of the call ends. It calls this again when it is notified.
+ */
+export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
+  const { queue: name, taker, client = taker, count = 1, wait } = request;
+  const queue = getOrCreateQueue(state, name);
+  const { idle, waiting } = queue;
+  context.useReserve();
+  // Jobs grow when they fail. If that has used up the reserve, one still has to start: only its end makes room.
+  const isOnlyJob = count === 1 && queue.takers.size === 0;
+  const share = queue.isPaused ? 0 : shareOf(queue, taker);
+  removeIdle(queue, taker, context);
+  const { jobs, isFull } = takeJobs(queue, request, share, context);
+  if (isOnlyJob && jobs.length > 0) context.skipQuota();
+  const isIdle = wait && !isFull && idle.takers.size < MAX_IDLE;
+  // Each request is written to the log, so thousands of clients must not repeat theirs at once.
+  if (wait && !isIdle && jobs.length === 0) throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });
+  if (isIdle) {
+    addIdle(idle, taker, client, count - jobs.length);
+    context.attach(joinNames(name, taker), "leave", { queue: name, taker });
+  } else context.detach(joinNames(name, taker));
+  // Otherwise this taker would be notified again at once, and get a part of the others' shares.
+  if (waiting.size > idle.notifiedJobs) notifyTakers(queue, context);
+  deleteIfEmpty(state, queue);
+  return { jobs, isIdle, revision: context.revision };
+}
+
+/** @param share the most jobs to assign, beside those that an earlier request has got */
+function takeJobs(
+  queue: QueueState,
+  { taker: requester, first = 0, count = 1, visibilityTimeoutMs, maxAttempts }: TakeRequest,
+  share: number,
+  context: Context,
+): { readonly jobs: readonly AssignedJob[]; readonly isFull: boolean } {
+  const jobs: AssignedJob[] = [];
+  for (let bytes = 0; jobs.length < count; ) {
+    const taker = takerOf(requester, first + jobs.length);
+    const held = queue.takers.get(taker);
+    const id = held ?? (jobs.length < share ? firstByPriority(queue.waiting) : null);
+    if (id === null) return { jobs, isFull: false };
+    const job = queue.jobs.get(id) as OpenJob;
+    bytes += byteLengthOf(job.data);
+    if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
+    if (held === undefined) assign(queue, { taker, visibilityTimeoutMs, maxAttempts }, id, job, context);
+    // The client counts the time for its job from this call on, also if it has lost an earlier answer.
+    jobs.push(restartDeadline(queue, id, job, context));
+  }
+  return { jobs, isFull: true };
+}

@@ -1,0 +1,188 @@
+/**
+ * Asks the cluster for the jobs of several calls of `take`, with one command and one notification for all. Calls share a
+ * taker if they begin in the same turn, or while it waits for a notification. So a call never waits for another's answer
+ * before its own request is sent, and needs no request while the queue is empty.
+ */
+
+import { abortedError, closedError } from "../../client/errors.ts";
+import type { LeaseHandle } from "../../client/lease.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
+import { runSoon } from "../../platform/runtime/clock.ts";
+import { joinNames } from "../shared/checks.ts";
+import { translateRejections } from "../shared/rejections.ts";
+import { nextChange } from "../shared/watch-state.ts";
+import { MAX_TAKE_COUNT } from "./arguments.ts";
+import { type QueueClientOptions, TakenJob } from "./job.ts";
+import { type OfTaker, type TakeOptions, takerOf } from "./records.ts";
+import type { AssignedJob } from "./state.ts";
+import type { TakeAnswer } from "./take.ts";
+
+/** The loss of the lease only costs the position among the waiting workers, so it can be short. */
+const WAITING_TTL_MS = 5_000;
+
+type Options = TakeOptions & Pick<OfTaker, "queue">;
+
+interface Call {
+  resolve(job: TakenJob<unknown>): void;
+  reject(error: unknown): void;
+  readonly removeListener: (() => void) | undefined;
+}
+
+/** Waits for a job, attached to the lease of the client. The job itself has a deadline instead. */
+export function takeJob<T>(client: QueueClientOptions, options: Options, signal?: AbortSignal): Promise<TakenJob<T>> {
+  if (isAborted(signal)) return Promise.reject(abortedError(signal));
+  const key = joinNames(options.queue, `${options.visibilityTimeoutMs} ${options.maxAttempts}`);
+  const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key);
+  return taker.add(signal) as Promise<TakenJob<T>>;
+}
+
+class Taker {
+  readonly #client: QueueClientOptions;
+  readonly #options: Options;
+  readonly #key: string;
+  /** The same for all attempts, so that no job is lost with an answer. */
+  readonly #id: string;
+  /** The oldest first. */
+  readonly #calls = new Set<Call>();
+  readonly #ended = new AbortController();
+  /** The number of jobs that it has received. */
+  #received = 0;
+  /** The number of further jobs that the cluster may have assigned to it. */
+  #unanswered = 0;
+
+  constructor(client: QueueClientOptions, options: Options, key: string) {
+    this.#client = client;
+    this.#options = options;
+    this.#key = key;
+    this.#id = client.environment.random.id();
+    client.openJobs.holders.add(this);
+    this.#setOpen(true);
+    runSoon(() => void this.#run());
+  }
+
+  add(signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
+    return new Promise((resolve, reject) => {
+      const call: Call = {
+        resolve,
+        reject,
+        removeListener: signal && onAbort(signal, () => this.#abort(call, signal)),
+      };
+      this.#calls.add(call);
+      if (this.#calls.size === MAX_TAKE_COUNT) this.#setOpen(false);
+    });
+  }
+
+  /** Rejects all calls, and returns the jobs that the cluster may have assigned for them. */
+  release(error: unknown = closedError()): void {
+    if (!this.#leave()) return;
+    this.#ended.abort(error);
+    for (const call of this.#calls) this.#remove(call).reject(error);
+    this.#returnUnanswered();
+  }
+
+  #abort(call: Call, signal: AbortSignal): void {
+    const error = abortedError(signal);
+    this.#remove(call).reject(error);
+    if (this.#calls.size === 0) this.release(error);
+  }
+
+  async #run(): Promise<void> {
+    const { leases } = this.#client;
+    const options = { ttlMs: Math.min(leases.defaultTtlMs, WAITING_TTL_MS), signal: this.#ended.signal, wait: true };
+    try {
+      const { lease } = await leases.acquire(options, (lease, ended) => this.#serve(lease, ended));
+      void lease.release();
+    } catch (error) {
+      this.release(error);
+    }
+  }
+
+  /** Asks for jobs until all calls have one. */
+  async #serve(lease: LeaseHandle, ended: AbortSignal): Promise<void> {
+    const { environment, machine } = this.#client;
+    for (let lateToken = 0; this.#calls.size > 0; ) {
+      this.#setOpen(false);
+      const requestedMs = environment.clock.nowMs();
+      const { jobs, isIdle, revision } = await this.#ask(this.#calls.size, lease, ended);
+      this.#ended.signal.throwIfAborted();
+      const token = jobs[0]?.token ?? lateToken;
+      if (token !== lateToken && environment.clock.nowMs() - requestedMs >= this.#options.visibilityTimeoutMs / 2) {
+        lateToken = token; // Asks once more, which restarts the deadlines.
+        continue;
+      }
+      this.#deliver(jobs, requestedMs);
+      if (this.#calls.size === 0) {
+        this.#leave();
+        if (!isIdle) lease.forget();
+      } else if (isIdle) {
+        this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
+        // The change only says that jobs wait. Another taker may get them first.
+        await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
+      }
+    }
+  }
+
+  async #ask(wanted: number, lease: LeaseHandle, signal: AbortSignal): Promise<TakeAnswer> {
+    const { machine, openJobs } = this.#client;
+    const before = this.#unanswered;
+    const count = Math.max(wanted, before);
+    const request = { ...this.#options, taker: this.#id, client: openJobs.clientId, first: this.#received, count };
+    this.#unanswered = count;
+    try {
+      return await translateRejections(machine().take({ ...request, wait: true }, { lease, signal }));
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      this.#unanswered = before;
+      if (wanted > 1) return this.#ask(1, lease, signal);
+      // Even the reserve of the quota is used up. Jobs that end make room.
+      throw new ConclaveError("BUSY", error.message, { cause: error });
+    }
+  }
+
+  #deliver(jobs: readonly AssignedJob[], requestedMs: number): void {
+    const { visibilityTimeoutMs } = this.#options;
+    this.#unanswered = jobs.length;
+    for (const call of this.#calls) {
+      const job = jobs[jobs.length - this.#unanswered];
+      if (job === undefined) break;
+      this.#unanswered--;
+      const taker = this.#takerOf(this.#received++);
+      this.#remove(call).resolve(new TakenJob(this.#client, taker, job, { visibilityTimeoutMs, requestedMs }));
+    }
+    this.#returnUnanswered(); // Their calls were aborted.
+  }
+
+  /** The last first, because each returns to the front of the queue. */
+  #returnUnanswered(): void {
+    const first = this.#received;
+    this.#received += this.#unanswered;
+    this.#unanswered = 0;
+    for (let number = this.#received - 1; number >= first; number--) {
+      void this.#client.openJobs.leave(this.#takerOf(number));
+    }
+  }
+
+  #takerOf(number: number): OfTaker {
+    return { queue: this.#options.queue, taker: takerOf(this.#id, number) };
+  }
+
+  #remove(call: Call): Call {
+    this.#calls.delete(call);
+    call.removeListener?.();
+    return call;
+  }
+
+  /** Returns false if it has ended before. */
+  #leave(): boolean {
+    this.#setOpen(false);
+    return this.#client.openJobs.holders.delete(this);
+  }
+
+  /** Sets whether new calls are added to this taker. */
+  #setOpen(isOpen: boolean): void {
+    const { takers } = this.#client.openJobs;
+    if (isOpen) takers.set(this.#key, this);
+    else if (takers.get(this.#key) === this) takers.delete(this.#key);
+  }
+}

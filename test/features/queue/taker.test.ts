@@ -1,0 +1,89 @@
+/** Calls that share their requests for jobs, and the commits that a job costs. */
+
+import * as assert from "uvu/assert";
+import type { Queue } from "../../../src/index.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { countEntries, withClients } from "../clients.ts";
+
+const test = virtualSuite("queue: takers");
+
+const untilIdle = (queue: Queue<unknown>, count: number): Promise<unknown> =>
+  eventually(`${count} idle workers`, async () => (await queue.status()).idleWorkers === count);
+
+const untilCompleted = (queue: Queue<unknown>, count: number): Promise<unknown> =>
+  eventually(`${count} completed jobs`, async () => (await queue.getJobCounts()).completed === count);
+
+const numbers = (length: number) => Array.from({ length }, (_, data) => ({ data }));
+
+test("a job that waits costs one commit beside its push, which the jobs that end together share", () =>
+  withClients(async ([a], cluster) => {
+    await (await a.lease({ ttlMs: 5_000 })).release(); // Opens the lease of the workers.
+    for (const concurrency of [1, 10]) {
+      const queue = a.queue(`${concurrency}`);
+      await queue.pushBulk(numbers(20));
+      const entries = await countEntries(cluster, () => {
+        queue.work(() => {}, { concurrency });
+        return untilCompleted(queue, 20);
+      });
+      assert.is(entries, 1 + 20 / concurrency);
+    }
+  }));
+
+test("a job for an idle worker costs three commits, and so do jobs that are added together", () =>
+  withClients(async ([a, b], cluster) => {
+    await a.put("opens", "the session");
+    for (const [concurrency, count] of [
+      [1, 1],
+      [20, 1],
+      [20, 20],
+    ] as const) {
+      const queue = a.queue(`${concurrency} ${count}`);
+      b.queue(`${concurrency} ${count}`).work(() => {}, { concurrency });
+      await untilIdle(queue, 1);
+      for (const round of [1, 2]) {
+        const run = () =>
+          Promise.all([...numbers(count).map((job) => queue.push(job)), untilCompleted(queue, round * count)]);
+        assert.is(await countEntries(cluster, run), 3);
+      }
+    }
+  }));
+
+test("idle workers get equal shares of a burst, as far as they have room", () =>
+  withClients(async (clients) => {
+    const queue = clients[0].queue("q");
+    const started = clients.map(() => 0);
+    for (const [i, concurrency] of [2, 50, 50].entries()) {
+      const run = (): Promise<void> => new Promise(() => started.splice(i, 1, (started[i] ?? 0) + 1));
+      clients[i]?.queue("q").work(run, { concurrency });
+      await untilIdle(queue, i + 1);
+    }
+    await queue.pushBulk(numbers(22));
+    await eventually("all jobs", () => started.reduce((sum, count) => sum + count) === 22);
+    assert.equal(started, [2, 10, 10]);
+  }));
+
+test("jobs that were taken for aborted calls return in their order, and the other calls get theirs", () =>
+  withClients(async ([a]) => {
+    const queue = a.queue<number>("q");
+    await queue.pushBulk(numbers(4));
+    const end = new AbortController();
+    const aborted = [1, 2].map(() => codeOf(queue.take({ signal: end.signal })));
+    const kept = queue.take();
+    for (let i = 0; i < 10; i++) await null; // The request is sent.
+    end.abort();
+    assert.equal([await Promise.all(aborted), (await kept).data], [["ABORTED", "ABORTED"], 0]);
+    await sleep(0);
+    const others = await Promise.all([queue.take(), queue.take(), queue.take()]);
+    assert.equal(
+      others.map(({ data, attempt }) => [data, attempt]),
+      [
+        [1, 1],
+        [2, 1],
+        [3, 1],
+      ],
+    );
+  }));
+
+test.run();
