@@ -60,6 +60,8 @@ export interface Claim {
   readonly isCache?: boolean;
   /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
   readonly usesReserve?: boolean;
+  /** Raises that reserve to `OVERDRAFT_SHARE`. */
+  readonly mayOverdraw?: boolean;
   /** The timers and attachments that the command changes, if its growth does not include them. */
   readonly timers?: DeferredChanges;
   readonly attachments?: DeferredChanges;
@@ -95,6 +97,8 @@ const NAME_FACTOR = 4;
 const MACHINE_FACTOR = 16;
 /** The share of the quota that each machine has in reserve, and that each history keeps however little is free. */
 const RESERVE_SHARE = 1 / 32;
+/** The reserve for commands without which a machine could never shrink again. */
+const OVERDRAFT_SHARE = 1 / 2;
 /** The share of the free room that each history may take. */
 const HISTORY_SHARE = 1 / 8;
 /** The share for sessions, and again for their results, and for leases. Clients need them also if nothing is free. */
@@ -233,7 +237,8 @@ export class ReplicaQuota implements Quota {
     if (rejectedName === null && reserve === undefined) return;
     const deletedBytes = Math.max(0, (reserve?.machineBytes ?? 0) - machineBytes);
     const usedBytes = Math.max(0, (reserve?.bytes ?? 0) - deletedBytes) + (rejectedName === null ? 0 : bytes);
-    if (rejectedName !== null && (!usesReserve || usedBytes > this.#bytes * RESERVE_SHARE)) {
+    const reserveBytes = this.#bytes * (claim.mayOverdraw === true ? OVERDRAFT_SHARE : RESERVE_SHARE);
+    if (rejectedName !== null && (!usesReserve || usedBytes > reserveBytes)) {
       throw new OverQuota({ machine, name: rejectedName });
     }
     if (usedBytes === 0) this.#usedReserves.delete(machine);

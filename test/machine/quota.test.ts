@@ -29,11 +29,11 @@ class Fixture {
   }
 
   /** Returns the part that was rejected, or null. */
-  grow(path: string, bytes: number, usesReserve = false): string | null {
+  grow(path: string, bytes: number, usesReserve = false, mayOverdraw = false): string | null {
     const [machine = "", name = ""] = path.split("/");
     const share = () => ({ name, bytes: this.sizes.get(path) ?? 0 });
     try {
-      this.quota.admit(bytes, this.#sum(`${machine}/`), { machine, share, usesReserve });
+      this.quota.admit(bytes, this.#sum(`${machine}/`), { machine, share, usesReserve, mayOverdraw });
     } catch (error) {
       if (error instanceof OverQuota) return `${error.owner.machine}/${error.owner.name}`;
       throw error;
@@ -89,6 +89,15 @@ test("each machine has a reserve, which deletions refill, and which a snapshot k
   assert.equal([state.flood("queues/mail"), state.flood("queues/mail", true)], [0, 100]);
   state.flood("locks/a");
   assert.is(state.flood("locks/a", true), QUOTA_BYTES / 32);
+});
+
+test("a command that may overdraw the reserve gets up to half of the quota, until deletions have paid that back", () => {
+  const state = new Fixture();
+  state.flood("queues/mail");
+  assert.is(state.grow("queues/mail", QUOTA_BYTES / 2, true, true), null);
+  assert.is(state.grow("queues/mail", 1, true, true), "queues/mail");
+  state.grow("queues/mail", -100);
+  assert.equal([state.grow("queues/mail", 1, true), state.grow("queues/mail", 100, true, true)], ["queues/mail", null]);
 });
 
 test("an entry of a leader that has not heard from all members only lowers the quota", () => {

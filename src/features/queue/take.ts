@@ -51,7 +51,7 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   const share = queue.isPaused ? 0 : shareOf(queue, taker);
   removeIdle(queue, taker, context);
   const { jobs, isFull } = takeJobs(queue, request, share, context);
-  if (isOnlyJob && jobs.length > 0) context.skipQuota();
+  if (isOnlyJob && jobs.length > 0) context.overdraw();
   const isIdle = wait && !isFull && idle.takers.size < MAX_IDLE;
   // Each request is written to the log, so thousands of clients must not repeat theirs at once.
   if (wait && !isIdle && jobs.length === 0) throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });

@@ -45,6 +45,7 @@ export class CommandEffects implements CommandContext {
   /** The arguments of `Charges.record` for data outside of the part of the command's key. */
   readonly charges: (readonly [key: string, account: string | null, growth: number])[] = [];
   usesReserve = false;
+  mayOverdraw = false;
   skipsQuota = false;
   /** The last number that was used for an id or a token. */
   serial: number;
@@ -114,6 +115,10 @@ export class CommandEffects implements CommandContext {
 
   useReserve(): void {
     this.usesReserve = true;
+  }
+
+  overdraw(): void {
+    this.mayOverdraw = true;
   }
 
   skipQuota(): void {

@@ -75,6 +75,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   clearCharges(group: string): void;
   /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
   readonly historyBytes: number;
+  /** @internal With `useReserve`: raises the reserve for this command to half of the quota. */
+  overdraw(): void;
   /** @internal Lets this command pass without room. The machine has to bound what grows by it. */
   skipQuota(): void;
   /**

@@ -330,6 +330,7 @@ export class TypedMachine implements StateMachine {
         share: () => this.#shareOf(key),
         account: effects.account,
         usesReserve: effects.usesReserve,
+        mayOverdraw: effects.mayOverdraw,
         timers: effects.timers,
         attachments: effects.attachments,
       });
