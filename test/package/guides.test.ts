@@ -4,7 +4,7 @@
  */
 
 import { spawnSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
@@ -175,6 +175,23 @@ const codeBlocksOf = (text: string, language: string): string[] =>
 /** Returns the program after the changes that a diff shows. */
 const changedCodeOf = (diff: string): string => diff.replaceAll(/^-.*\n/gm, "").replaceAll(/^[+ ]/gm, "");
 
+function programsOf(guide: string): string[] {
+  const text = readFileSync(path.join(PROJECT, guide), "utf8");
+  return [...codeBlocksOf(text, "js"), ...codeBlocksOf(text, "diff").map(changedCodeOf)];
+}
+
+test("every JavaScript program in a guide is tested", () => {
+  for (const guide of globSync("src/**/*.md", { cwd: PROJECT }).map((file) => file.replaceAll("\\", "/"))) {
+    const isTested = (code: string, all: readonly string[]): boolean =>
+      NAMED_FILE.test(code) ||
+      ENDING_PROGRAM.test(code) ||
+      all.some((other) => other.includes(`"./${/^\/\/ (\S+)\n/.exec(code)?.[1]}"`)) || // Another program loads it.
+      (PROGRAMS[guide] ?? []).some(({ begin }) => code.startsWith(begin));
+    const untested = programsOf(guide).filter((code, _, all) => !isTested(code, all));
+    assert.equal(untested, [], `${guide} has a program that no test runs: ${untested[0]}`);
+  }
+});
+
 if (SKIP_REASON === null) {
   // In the project, so that the programs find its packages.
   mkdirSync(path.join(PROJECT, ".conclave"), { recursive: true });
@@ -182,17 +199,7 @@ if (SKIP_REASON === null) {
   test.after(() => rmSync(folder, { recursive: true, force: true }));
 
   for (const [guide, programs] of Object.entries(PROGRAMS)) {
-    const text = readFileSync(path.join(PROJECT, guide), "utf8");
-    const blocks = [...codeBlocksOf(text, "js"), ...codeBlocksOf(text, "diff").map(changedCodeOf)];
-
-    test(`every JavaScript program in ${guide} is tested`, () => {
-      const untested = blocks.filter(
-        (code) =>
-          !NAMED_FILE.test(code) && !ENDING_PROGRAM.test(code) && !programs.some(({ begin }) => code.startsWith(begin)),
-      );
-      assert.equal(untested, []);
-    });
-
+    const blocks = programsOf(guide);
     for (const { begin, before = "", after = "", ready = /^ready$/m, check } of programs) {
       if (guide.includes("etcd") && NO_ETCD !== null) {
         test.skip(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
