@@ -12,4 +12,5 @@ export {
   PROTOCOL_VERSIONS,
   type Watermark,
 } from "./hello.ts";
-export { DEFAULT_LINK_LIMITS, Link, type LinkLimits, type LinkOwner, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";
+export { DEFAULT_LINK_LIMITS, type LinkLimits } from "./limits.ts";
+export { Link, type LinkOwner, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";

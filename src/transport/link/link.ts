@@ -52,30 +52,7 @@ import {
   splitAuthentication,
   withAuthentication,
 } from "./hello.ts";
-
-export interface LinkLimits {
-  /** The largest frame, header included, and the largest WebSocket message. */
-  readonly maxMessageBytes: number;
-  /** A link that holds more than this for a slow reader is closed. */
-  readonly maxSendBufferBytes: number;
-  /** The time to connect, after `Network.maxConnectDelayMs`. A host that does not answer delays a retry this long. */
-  readonly connectTimeoutMs: number;
-  /** How long the handshake may take after that. Clients may have to fetch a token for it. */
-  readonly handshakeTimeoutMs: number;
-  /** A ping is sent if nothing was received for this long. */
-  readonly pingAfterMs: number;
-  /** The link is closed if nothing was received for this long. */
-  readonly silenceMaxMs: number;
-}
-
-export const DEFAULT_LINK_LIMITS: LinkLimits = {
-  maxMessageBytes: 8 * 1024 * 1024,
-  maxSendBufferBytes: 64 * 1024 * 1024,
-  connectTimeoutMs: 2_000,
-  handshakeTimeoutMs: 10_000,
-  pingAfterMs: 2_000,
-  silenceMaxMs: 8_000,
-};
+import type { LinkLimits } from "./limits.ts";
 
 /** Counts the messages and buffers of links with limited secrets. */
 export interface LinkAccount {

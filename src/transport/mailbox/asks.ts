@@ -17,15 +17,77 @@ export interface Settle<A> {
   sentOver(carrier: object, frame: Uint8Array): void;
 }
 
-interface PendingAsk {
+interface QuestionOptions<A> {
+  readonly correlation: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
-  carrier: object | null;
-  /** The question, while it waits at an endpoint. */
-  frame: Uint8Array | null;
-  decode(body: Uint8Array): void;
-  fail(error: ConclaveError): void;
+  readonly codec: Pick<Codec<A>, "decode"> | null;
+  readonly resolve: (answer: A) => void;
+  readonly reject: (error: unknown) => void;
 }
+
+/** It is in the map of open questions until it ends. Only its first end has an effect. */
+class Question<A> implements Settle<A> {
+  readonly deadlineMs: number;
+  carrier: object | null = null;
+  /** The question, while it waits at an endpoint. */
+  frame: Uint8Array | null = null;
+  removeListener: (() => void) | undefined;
+  readonly #open: Questions;
+  readonly #options: QuestionOptions<A>;
+
+  constructor(open: Questions, options: QuestionOptions<A>) {
+    this.deadlineMs = options.deadlineMs;
+    this.#open = open;
+    this.#options = options;
+  }
+
+  ok(answer: A): void {
+    if (this.#end()) this.#options.resolve(answer);
+  }
+
+  fail(error: unknown): void {
+    if (this.#end()) this.#options.reject(error);
+  }
+
+  sentOver(carrier: object, frame: Uint8Array): void {
+    this.carrier = carrier;
+    if (carrier instanceof Endpoint) this.frame = frame;
+  }
+
+  decode(body: Uint8Array): void {
+    const { codec } = this.#options;
+    try {
+      if (codec !== null) this.ok(codec.decode(body));
+    } catch (cause) {
+      this.fail(new ConclaveError("BAD_MESSAGE", "An answer could not be decoded.", { cause }));
+    }
+  }
+
+  abort(signal: AbortSignal | undefined): void {
+    if (this.#isOpen) this.fail(aborted(signal, !this.#withdraw()));
+  }
+
+  expire(): void {
+    this.fail(timedOut(this.#options.timeoutMs, !this.#withdraw()));
+  }
+
+  get #isOpen(): boolean {
+    return this.#open.get(this.#options.correlation) === this;
+  }
+
+  /** Returns true if the question still waited for a link. It is not sent any more. */
+  #withdraw(): boolean {
+    return this.carrier instanceof Endpoint && this.frame !== null && this.carrier.withdraw(this.frame);
+  }
+
+  #end(): boolean {
+    this.removeListener?.();
+    return this.#open.delete(this.#options.correlation);
+  }
+}
+
+type Questions = ShortLivedMap<number, Omit<Question<never>, "ok">>;
 
 /** Questions whose deadlines are closer together than this expire together. */
 const EXPIRY_INTERVAL_MS = 5;
@@ -35,7 +97,7 @@ const MAX_CORRELATION = 0xffff_ffff;
 export class Asks {
   readonly #clock: Clock;
   readonly #alarm: Alarm;
-  readonly #questions = new ShortLivedMap<number, PendingAsk>();
+  readonly #questions: Questions = new ShortLivedMap();
   #lastCorrelation = 0;
   #isClosed = false;
 
@@ -60,49 +122,17 @@ export class Asks {
         return;
       }
       const correlation = this.#nextCorrelation();
-      const end = (): boolean => {
-        removeListener?.();
-        return this.#questions.delete(correlation);
-      };
-      const fail = (error: ConclaveError): void => {
-        if (end()) reject(error);
-      };
-      const abort = (): void => {
-        if (this.#questions.get(correlation) === question) fail(aborted(signal, !withdraw(question)));
-      };
-      const removeListener = signal && onAbort(signal, abort);
-      const ok = (answer: A): void => {
-        if (end()) resolve(answer);
-      };
       const deadlineMs = this.#clock.nowMs() + timeoutMs;
-      const question: PendingAsk = {
-        deadlineMs,
-        timeoutMs,
-        carrier: null,
-        frame: null,
-        fail,
-        decode: (body) => {
-          try {
-            if (codec !== null) ok(codec.decode(body));
-          } catch (cause) {
-            fail(new ConclaveError("BAD_MESSAGE", "An answer could not be decoded.", { cause }));
-          }
-        },
-      };
+      const question = new Question(this.#questions, { correlation, deadlineMs, timeoutMs, codec, resolve, reject });
+      const abort = (): void => question.abort(signal);
+      question.removeListener = signal && onAbort(signal, abort);
       this.#questions.set(correlation, question);
       this.#alarm.setFor(deadlineMs);
       onOpen?.(abort);
       try {
-        send(correlation, {
-          ok,
-          fail,
-          sentOver: (carrier, frame) => {
-            question.carrier = carrier;
-            if (carrier instanceof Endpoint) question.frame = frame;
-          },
-        });
+        send(correlation, question);
       } catch (error) {
-        if (end()) reject(error);
+        question.fail(error);
       }
     });
   }
@@ -148,7 +178,7 @@ export class Asks {
     let nextMs = Number.POSITIVE_INFINITY;
     for (const question of [...this.#questions.values()]) {
       if (question.deadlineMs > nowMs) nextMs = Math.min(nextMs, question.deadlineMs);
-      else question.fail(timedOut(question.timeoutMs, !withdraw(question)));
+      else question.expire();
     }
     if (nextMs !== Number.POSITIVE_INFINITY) this.#alarm.setFor(Math.max(nextMs, nowMs + EXPIRY_INTERVAL_MS));
   }
@@ -170,7 +200,3 @@ const timedOut = (timeoutMs: number, isSent: boolean): ConclaveError =>
 
 const aborted = (signal: AbortSignal | undefined, isSent: boolean): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal?.reason, details: { isSent } });
-
-/** Returns true if the question still waited for a link. It is not sent any more. */
-const withdraw = ({ carrier, frame }: PendingAsk): boolean =>
-  carrier instanceof Endpoint && frame !== null && carrier.withdraw(frame);

@@ -4,4 +4,5 @@ export type { Account } from "./accounts.ts";
 export type * from "./actor.ts";
 export type { ListenAt } from "./links.ts";
 export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
-export { type ActorEvent, ActorSystem, encodeTell, harmless, reasonFor, type SystemOptions } from "./system.ts";
+export { encodeTell } from "./remote.ts";
+export { type ActorEvent, ActorSystem, harmless, reasonFor, type SystemOptions } from "./system.ts";

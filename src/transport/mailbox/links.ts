@@ -135,7 +135,7 @@ export class Links {
 
   /** Sends a frame to the process at a URL. Returns the link or endpoint that carries it, or null if it can't be sent. */
   send(url: string, frame: Uint8Array): object | null {
-    return this.#isClosed ? null : this.#endpoint(url).send(frame);
+    return this.#isClosed ? null : (this.#endpoints.get(url) ?? this.#endpoint(url)).send(frame);
   }
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */

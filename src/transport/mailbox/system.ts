@@ -1,19 +1,16 @@
 /** The actors of one process, and the messages between them and the actors of other processes. */
 
-import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { findMissingRight, findMissingScope, nameOf } from "../../platform/security/rights.ts";
 import {
-  beginFrame,
   CloseCode,
   type Closing,
   DEFAULT_BACKOFF,
   DEFAULT_LINK_LIMITS,
   decodeHello,
   encodeHello,
-  endFrame,
-  FIRST_FREE_KIND,
   type Frame,
   type Hello,
   type Link,
@@ -25,19 +22,12 @@ import {
 } from "../link/index.ts";
 import { type Account, FLOODING } from "./accounts.ts";
 import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
-import { Asks, unreachable } from "./asks.ts";
+import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { type LinkEvent, Links, type ListenAt } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
-import {
-  type Envelope,
-  encodeError,
-  normalUrl,
-  type Protocol,
-  parseAddress,
-  readEnvelope,
-  writeEnvelope,
-} from "./protocol.ts";
+import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
+import { answerOver, Kind, LinkPeer, RemoteRef, type Route, sendError } from "./remote.ts";
 
 export type ActorEvent =
   | LinkEvent
@@ -95,31 +85,15 @@ const REJECTIONS_PER_EVENT = 1_024;
 /** The reason why a message is invalid may quote it. */
 const MAX_REASON_LENGTH = 300;
 const MAX_URGENT_BYTES = 256;
-/** Longer answers are sent as bulk data. */
-const MAX_CALL_BYTES = 64 * 1024;
-
-const Kind = {
-  tell: FIRST_FREE_KIND,
-  ask: FIRST_FREE_KIND + 1,
-  answer: FIRST_FREE_KIND + 2,
-  error: FIRST_FREE_KIND + 3,
-} as const;
 
 /** Delivers to an actor, whatever its protocol. */
 interface Inbox extends LinkWatcher {
   /** Decodes and delivers a message from another process. */
-  remote(payload: Uint8Array, sender: Sender & { readonly peer: Peer }, reply: Reply | null): void;
+  remote(payload: Uint8Array, sender: Sender & { readonly peer: Peer }, link: Link, frame: Frame): void;
   /** Delivers a message from this process. */
   local(message: unknown, sender: Sender, answer: Answer<unknown> | null): boolean;
   close(): void;
 }
-
-/** Sends an answer over the link that carried the question. By default, its size determines its traffic class. */
-type Reply = (
-  kind: typeof Kind.answer | typeof Kind.error,
-  write: (writer: ByteWriter) => void,
-  traffic?: TrafficClass,
-) => void;
 
 export class ActorSystem {
   readonly #options: SystemOptions;
@@ -131,7 +105,8 @@ export class ActorSystem {
   readonly #actors = new Map<string, Inbox>();
   /** How often the handler of each actor has thrown. */
   readonly #failures = new Map<string, number>();
-  readonly #linkLimits: LinkLimits;
+  /** The part that all routes have in common. */
+  readonly #routes: Omit<Route, "send">;
   /** How many messages of each peer or account were rejected because of missing rights. */
   readonly #denials = new WeakMap<Peer | Account, number>();
   #closing: Promise<void> | null = null;
@@ -146,7 +121,8 @@ export class ActorSystem {
     this.#options = { ...options, onEvent: harmless(options.onEvent ?? (() => {})) };
     this.#url = options.url === undefined ? null : normalUrl(options.url);
     this.#asks = new Asks(environment.clock);
-    this.#linkLimits = { ...DEFAULT_LINK_LIMITS, ...options.linkLimits };
+    const limits = { ...DEFAULT_LINK_LIMITS, ...options.linkLimits };
+    this.#routes = { asks: this.#asks, maxMessageBytes: limits.maxMessageBytes };
     const hello: Hello = {
       versions: PROTOCOL_VERSIONS,
       features: options.features ?? [],
@@ -168,12 +144,9 @@ export class ActorSystem {
     this.#links = new Links({
       environment,
       backoff: options.backoff ?? DEFAULT_BACKOFF,
-      link: {
-        limits: this.#linkLimits,
-        hello,
-      },
+      link: { limits, hello },
       verify: options.verify ?? (() => Promise.resolve(null)),
-      peerOf: (link, url, account) => this.#peerOf(link, url, account),
+      peerOf: (link, url, account) => new LinkPeer(link, url, account, this.#routes),
       onFrames: (link, peer, frames) => this.#received(link, peer, frames),
       onLost: (carrier, reason) => this.#asks.lost(carrier, reason, !(carrier instanceof Endpoint)),
       onConnectFailed: options.onConnectFailed ?? (() => {}),
@@ -281,8 +254,8 @@ export class ActorSystem {
       return false;
     };
     return {
-      remote: (payload, sender, reply) => {
-        const answer = reply === null ? null : answerOver(reply, protocol);
+      remote: (payload, sender, link, frame) => {
+        const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol) : null;
         try {
           const checked = decodeIfAllowed(protocol, payload, sender.peer);
           if ("denied" in checked) this.#deny(name, sender.peer, checked.denied, answer);
@@ -338,7 +311,8 @@ export class ActorSystem {
   #ref<M, A>(from: string, address: string, protocol: Protocol<M, A>): ActorRef<M, A> {
     const { url, name } = parseAddress(address);
     if (url === this.#url) return this.#localRef(from, name);
-    return this.#remoteRef(from, name, protocol, (frame) => this.#links.send(url, frame));
+    const route: Route = { ...this.#routes, send: (frame) => this.#links.send(url, frame) };
+    return new RemoteRef(route, { to: name, from }, protocol);
   }
 
   #localRef<M, A>(from: string, name: string): ActorRef<M, A> {
@@ -349,56 +323,9 @@ export class ActorSystem {
         this.#asks.ask<A>(options, null, (_correlation, settle) => {
           const actor = this.#actors.get(name);
           if (actor === undefined) settle.fail(unknownActor(name));
-          else actor.local(message, sender, { ok: (value) => settle.ok(value as A), fail: settle.fail });
+          else
+            actor.local(message, sender, { ok: (value) => settle.ok(value as A), fail: (error) => settle.fail(error) });
         }),
-    };
-  }
-
-  /** @param send returns what carries the frame, or null if it can't be sent */
-  #remoteRef<M, A>(
-    from: string,
-    to: string,
-    protocol: Protocol<M, A>,
-    send: (frame: Uint8Array) => object | null,
-  ): ActorRef<M, A> {
-    const { maxMessageBytes } = this.#linkLimits;
-    /** The message is encoded into the very bytes that the link sends. */
-    const frameOf = (kind: number, correlation: number, message: M): Uint8Array =>
-      encodeMessage(beginFrame(kind, correlation), { to, from }, protocol, message);
-    return {
-      tell: (message) => {
-        const frame = frameOf(Kind.tell, 0, message);
-        return frame.byteLength <= maxMessageBytes && send(frame) !== null;
-      },
-      ask: (message, options) =>
-        this.#asks.ask<A>(options, protocol.answer, (correlation, settle) => {
-          const frame = frameOf(Kind.ask, correlation, message);
-          if (frame.byteLength > maxMessageBytes) {
-            const limit = `messages have at most ${maxMessageBytes} bytes`;
-            settle.fail(new ConclaveError("TOO_LARGE", `The message to "${to}" is too large: ${limit}.`));
-            return;
-          }
-          const carrier = send(frame);
-          if (carrier === null) settle.fail(unreachable(`There is no link to "${to}".`, false));
-          else settle.sentOver(carrier, frame);
-        }),
-    };
-  }
-
-  #peerOf(link: Link, url: string | null, account: Account | null): Peer {
-    const hello = link.remote;
-    if (hello === null) throw new Error("the link has not opened");
-    return {
-      hello,
-      url,
-      identity: link.identity,
-      account,
-      remoteAddress: link.remoteAddress,
-      get bufferedBytes() {
-        return link.bufferedBytes;
-      },
-      send: (encoded) => link.send(encoded),
-      ref: (name, protocol) => this.#remoteRef("", name, protocol, (frame) => (link.send(frame) ? link : null)),
     };
   }
 
@@ -430,8 +357,7 @@ export class ActorSystem {
     // The renewal of a lease must not wait for the other requests.
     const isUrgent = frame.traffic === TrafficClass.raft && bytes <= MAX_URGENT_BYTES;
     if (frame.kind === Kind.ask && (isUrgent ? account.isOverdrawn : account.waitMs > 0)) {
-      const error = account.reject(bytes);
-      replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(error)));
+      sendError(link, frame, account.reject(bytes));
       return true;
     }
     const receivedMs = this.#options.environment.clock.nowMs();
@@ -451,10 +377,9 @@ export class ActorSystem {
       link.close(CloseCode.protocolError, `a message has no valid envelope: ${messageOf(error)}`);
       return false;
     }
-    const reply = frame.kind === Kind.ask ? replyOver(link, frame) : null;
     const actor = this.#actors.get(envelope.to);
-    if (actor !== undefined) actor.remote(reader.raw(reader.remaining), { name: envelope.from, peer }, reply);
-    else reply?.(Kind.error, (writer) => writer.raw(encodeError(unknownActor(envelope.to))));
+    if (actor !== undefined) actor.remote(reader.raw(reader.remaining), { name: envelope.from, peer }, link, frame);
+    else if (frame.kind === Kind.ask) sendError(link, frame, unknownActor(envelope.to));
     return true;
   }
 }
@@ -476,21 +401,6 @@ function decodeIfAllowed<M>(
 export const reasonFor = (peer: Pick<Peer, "account"> | null, error: unknown): string =>
   peer?.account == null ? messageOf(error) : "only secrets without limits get the reason.";
 
-function encodeMessage<M>(
-  frame: ByteWriter,
-  envelope: Envelope,
-  { message: codec, trafficOf }: Pick<Protocol<M, never>, "message" | "trafficOf">,
-  message: M,
-): Uint8Array {
-  writeEnvelope(frame, envelope);
-  codec.write(frame, message);
-  return endFrame(frame, trafficOf?.(message) ?? TrafficClass.call);
-}
-
-/** Encodes a message to the actors with that name in other processes. `Peer.send` can send it to many of them. */
-export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message: M): Uint8Array =>
-  encodeMessage(beginFrame(Kind.tell, 0), { to, from: "" }, protocol, message);
-
 /** Wraps an event listener so that it never throws: peers cause many events, and a log that fails must not end the process. */
 export function harmless<Event>(onEvent: (event: Event) => void): (event: Event) => void {
   return (event) => {
@@ -504,33 +414,3 @@ export function harmless<Event>(onEvent: (event: Event) => void): (event: Event)
 
 const unknownActor = (name: string): ConclaveError =>
   new ConclaveError("UNKNOWN_ACTOR", `This process has no actor named "${name}".`);
-
-function replyOver(link: Link, { correlation, traffic: asked }: Frame): Reply {
-  const small = asked === TrafficClass.raft ? asked : TrafficClass.call;
-  const send = (kind: number, write: (writer: ByteWriter) => void, traffic?: TrafficClass): boolean => {
-    const writer = beginFrame(kind, correlation);
-    write(writer);
-    const bySize = writer.length > MAX_CALL_BYTES ? TrafficClass.bulk : small;
-    return link.send(endFrame(writer, traffic ?? bySize));
-  };
-  return (kind, write, traffic) => {
-    if (send(kind, write, traffic) || !link.isOpen) return;
-    const error = new ConclaveError("ANSWER_TOO_LARGE", "The answer is larger than the largest message of the link.");
-    send(Kind.error, (writer) => writer.raw(encodeError(error)));
-  };
-}
-
-/** Encodes an actor's answer for the link. Only the first call has an effect. */
-function answerOver<M, A>(reply: Reply, protocol: Protocol<M, A>): Answer<A> {
-  let isOpen = true;
-  return {
-    ok: (answer) => {
-      if (isOpen) reply(Kind.answer, (writer) => protocol.answer.write(writer, answer), protocol.answerTraffic);
-      isOpen = false;
-    },
-    fail: (error) => {
-      if (isOpen) reply(Kind.error, (writer) => writer.raw(encodeError(error)));
-      isOpen = false;
-    },
-  };
-}

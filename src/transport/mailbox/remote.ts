@@ -1,0 +1,156 @@
+/** Messages and answers to other processes, as frames of a link. */
+
+import type { ByteWriter } from "../../platform/codec/bytes.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import type { Identity } from "../../platform/security/rights.ts";
+import {
+  beginFrame,
+  endFrame,
+  FIRST_FREE_KIND,
+  type Frame,
+  type Hello,
+  type Link,
+  TrafficClass,
+} from "../link/index.ts";
+import type { Account } from "./accounts.ts";
+import type { ActorRef, Answer, AskOptions, Peer } from "./actor.ts";
+import { type Asks, unreachable } from "./asks.ts";
+import { type Envelope, encodeError, type Protocol, writeEnvelope } from "./protocol.ts";
+
+export const Kind = {
+  tell: FIRST_FREE_KIND,
+  ask: FIRST_FREE_KIND + 1,
+  answer: FIRST_FREE_KIND + 2,
+  error: FIRST_FREE_KIND + 3,
+} as const;
+
+/** Longer answers are sent as bulk data. */
+const MAX_CALL_BYTES = 64 * 1024;
+
+/** The way to another process. */
+export interface Route {
+  readonly asks: Asks;
+  readonly maxMessageBytes: number;
+  /** Returns the link or endpoint that carries the frame, or null if it can't be sent. */
+  send(frame: Uint8Array): object | null;
+}
+
+export class RemoteRef<M, A> implements ActorRef<M, A> {
+  readonly #route: Route;
+  readonly #envelope: Envelope;
+  readonly #protocol: Protocol<M, A>;
+
+  constructor(route: Route, envelope: Envelope, protocol: Protocol<M, A>) {
+    this.#route = route;
+    this.#envelope = envelope;
+    this.#protocol = protocol;
+  }
+
+  tell(message: M): boolean {
+    const frame = encodeMessage(beginFrame(Kind.tell, 0), this.#envelope, this.#protocol, message);
+    return frame.byteLength <= this.#route.maxMessageBytes && this.#route.send(frame) !== null;
+  }
+
+  ask(message: M, options: AskOptions): Promise<A> {
+    const { asks, maxMessageBytes } = this.#route;
+    const { to } = this.#envelope;
+    return asks.ask<A>(options, this.#protocol.answer, (correlation, settle) => {
+      const frame = encodeMessage(beginFrame(Kind.ask, correlation), this.#envelope, this.#protocol, message);
+      if (frame.byteLength > maxMessageBytes) {
+        const limit = `messages have at most ${maxMessageBytes} bytes`;
+        settle.fail(new ConclaveError("TOO_LARGE", `The message to "${to}" is too large: ${limit}.`));
+        return;
+      }
+      const carrier = this.#route.send(frame);
+      if (carrier === null) settle.fail(unreachable(`There is no link to "${to}".`, false));
+      else settle.sentOver(carrier, frame);
+    });
+  }
+}
+
+/** The process at the other end of a link that has opened. */
+export class LinkPeer implements Peer {
+  readonly hello: Hello;
+  readonly url: string | null;
+  readonly identity: Identity;
+  readonly account: Account | null;
+  readonly remoteAddress: string | null;
+  readonly #link: Link;
+  readonly #route: Route;
+
+  constructor(link: Link, url: string | null, account: Account | null, shared: Omit<Route, "send">) {
+    if (link.remote === null) throw new Error("the link has not opened");
+    this.hello = link.remote;
+    this.url = url;
+    this.identity = link.identity;
+    this.account = account;
+    this.remoteAddress = link.remoteAddress;
+    this.#link = link;
+    this.#route = { ...shared, send: (frame) => (link.send(frame) ? link : null) };
+  }
+
+  get bufferedBytes(): number {
+    return this.#link.bufferedBytes;
+  }
+
+  send(encoded: Uint8Array): boolean {
+    return this.#link.send(encoded);
+  }
+
+  ref<M, A>(name: string, protocol: Protocol<M, A>): ActorRef<M, A> {
+    return new RemoteRef(this.#route, { to: name, from: "" }, protocol);
+  }
+}
+
+/** The message is encoded into the very bytes that the link sends. */
+function encodeMessage<M>(
+  frame: ByteWriter,
+  envelope: Envelope,
+  { message: codec, trafficOf }: Pick<Protocol<M, never>, "message" | "trafficOf">,
+  message: M,
+): Uint8Array {
+  writeEnvelope(frame, envelope);
+  codec.write(frame, message);
+  return endFrame(frame, trafficOf?.(message) ?? TrafficClass.call);
+}
+
+/** Encodes a message to the actors with that name in other processes. `Peer.send` can send it to many of them. */
+export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message: M): Uint8Array =>
+  encodeMessage(beginFrame(Kind.tell, 0), { to, from: "" }, protocol, message);
+
+/** The fields of a question that its answer needs. Its body may be a part of a large message. */
+type Question = Pick<Frame, "correlation" | "traffic">;
+
+/** Returns the answer to a question, which is sent over the link that has carried it. */
+export function answerOver<M, A>(link: Link, { correlation, traffic }: Question, protocol: Protocol<M, A>): Answer<A> {
+  let isOpen = true;
+  return {
+    ok: (answer) => {
+      if (!isOpen) return;
+      const writer = beginFrame(Kind.answer, correlation);
+      protocol.answer.write(writer, answer);
+      isOpen = false;
+      sendAnswer(link, { correlation, traffic }, writer, protocol.answerTraffic);
+    },
+    fail: (error) => {
+      if (isOpen) sendError(link, { correlation, traffic }, error);
+      isOpen = false;
+    },
+  };
+}
+
+export function sendError(link: Link, question: Question, error: ConclaveError): void {
+  sendAnswer(link, question, errorFrame(question, error));
+}
+
+const errorFrame = ({ correlation }: Question, error: ConclaveError): ByteWriter =>
+  beginFrame(Kind.error, correlation).raw(encodeError(error));
+
+/** @param traffic by default, the size of the answer determines it */
+function sendAnswer(link: Link, question: Question, writer: ByteWriter, traffic?: TrafficClass): void {
+  const small = question.traffic === TrafficClass.raft ? TrafficClass.raft : TrafficClass.call;
+  const bySize = writer.length > MAX_CALL_BYTES ? TrafficClass.bulk : small;
+  if (link.send(endFrame(writer, traffic ?? bySize)) || !link.isOpen) return;
+  const error = new ConclaveError("ANSWER_TOO_LARGE", "The answer is larger than the largest message of the link.");
+  link.send(endFrame(errorFrame(question, error), small));
+}
