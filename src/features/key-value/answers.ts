@@ -201,7 +201,8 @@ function readEntry(reader: ByteReader): KeyValueEntry {
 }
 
 export function encodePage({ entries, more, revision }: KeyValuePage): Uint8Array {
-  const writer = new ByteWriter(256)
+  // The exact size for ASCII without a time to live.
+  const writer = new ByteWriter(entries.reduce((sum, { key, value }) => sum + 18 + key.length + value.length, 13))
     .u8(more ? 1 : 0)
     .u53(revision)
     .u32(entries.length);

@@ -33,7 +33,6 @@ import {
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
-  type KeyValueQuery,
   MAX_DELETED_KEYS,
   type Value,
 } from "./payloads.ts";
@@ -89,12 +88,13 @@ export class KeyValueClient implements KeySpace {
 
   async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
     this.#checks.key(key);
-    const { entries } = await this.#query({ op: "get", key }, options);
-    return entries[0] ?? null;
+    const answer = await this.#client.query(encodeQuery({ op: "get", key }, this.#space), options);
+    return readPage(answer).entries[0] ?? null;
   }
 
   async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
-    return this.#query({ op: "list", prefix, ...this.#checks.list(prefix, options) }, options);
+    const query = encodeQuery({ op: "list", prefix, ...this.#checks.list(prefix, options) }, this.#space);
+    return readPage(await this.#client.query(query, options));
   }
 
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
@@ -170,12 +170,9 @@ export class KeyValueClient implements KeySpace {
     }
     return this.#client.submit(bytes, decode, options);
   }
-
-  async #query(query: KeyValueQuery, options: ReadOptions): Promise<KeyValuePage> {
-    const bytes = await this.#client.query(encodeQuery(query, this.#space), options);
-    return decodeResponse("BAD_MESSAGE", () => decodePage(bytes));
-  }
 }
+
+const readPage = (answer: Uint8Array): KeyValuePage => decodeResponse("BAD_MESSAGE", () => decodePage(answer));
 
 /** Returns a function that decodes the answer to a command, and throws a ConclaveError if it is a rejection. */
 const decoder =
