@@ -64,7 +64,7 @@ export function getMetrics(context: NodeContext, parts: NodeParts, measured: Mea
     gauge("server_last_index", "The index of the last entry in the log, committed or not.", status.lastIndex),
     counter("server_proposals_committed_total", "The index of the last committed entry.", commitIndex),
     counter("server_proposals_applied_total", "The index of the last applied entry.", appliedIndex),
-    gauge("server_proposals_pending", "Proposals of this node that are not applied yet.", admission.commands.size),
+    gauge("server_proposals_pending", "Proposals of this node that are not applied yet.", proposals.pendingCount),
     counter("server_proposals_failed_total", "Proposals of this node that failed.", proposals.failedCount),
     gauge(
       "server_reads_pending",

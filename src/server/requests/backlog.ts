@@ -1,7 +1,7 @@
 /** A limit on requests that wait: on their number, size and waiting time, in total, and for each connection or account. */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
-import { List, type ListNode, ShortLivedMap } from "../../platform/runtime/collections.ts";
+import { List, type ListNode } from "../../platform/runtime/collections.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { Shares } from "../../platform/security/shares.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
@@ -37,11 +37,11 @@ interface Request {
 export type BacklogItem = ListNode<Request>;
 
 interface Usage {
-  readonly count: number;
-  readonly bytes: number;
+  count: number;
+  bytes: number;
 }
 
-const NONE: Usage = { count: 0, bytes: 0 };
+const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
 
 /** In a blocked program, each connection may add one request to fewer than these, however long they have waited. */
 const MAX_BLOCKED_COUNT = 100;
@@ -56,7 +56,7 @@ export class Backlog {
   /** Oldest first. */
   readonly #requests = new List<Request>();
   #bytes = 0;
-  readonly #usageByLink = new ShortLivedMap<object, Usage>();
+  readonly #usageByLink = new WeakMap<object, Usage>();
   readonly #countShares = new Shares();
   readonly #byteShares = new Shares();
 
@@ -88,7 +88,7 @@ export class Backlog {
     if (this.isFull) throw this.#busy(`Too many ${name} wait on this node.`);
     const freeCount = maxCount - this.#requests.size;
     const freeBytes = maxBytes - this.#bytes;
-    const { count, bytes } = this.#usageOf(link);
+    const { count, bytes } = (link && this.#usageByLink.get(link)) ?? NONE;
     // No connection may use more than is still free, so that a few connections cannot take everything.
     if (count >= Math.min(maxLinkCount, freeCount) || bytes >= Math.min(maxLinkBytes, freeBytes)) {
       throw this.#busy(`Too many ${name} of this connection wait.`);
@@ -97,9 +97,7 @@ export class Backlog {
       throw this.#busy(`Too many ${name} of this secret wait.`);
     }
     if (maxWaitMs === Number.POSITIVE_INFINITY) return;
-    // On slow disks one of the node's own entries, such as ticks and renewals, can always be waiting.
-    const isOnlyClient = link !== null && this.#usageByLink.size === 0;
-    if (count === 0 && this.#requests.size < MAX_BLOCKED_COUNT && (isOnlyClient || this.#options.isBlocked())) return;
+    if (count === 0 && this.#requests.size < MAX_BLOCKED_COUNT && this.#options.isBlocked()) return;
     const nowMs = clock.nowMs();
     if (this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs)) {
       throw this.#busy(`Too many ${name} wait on this node to be processed within ${maxWaitMs} ms.`);
@@ -110,11 +108,7 @@ export class Backlog {
     const nowMs = this.#options.clock.nowMs();
     this.#bytes += bytes;
     this.#drainRate.add(bytes, nowMs);
-    if (link !== null) {
-      const usage = this.#usageOf(link);
-      this.#usageByLink.set(link, { count: usage.count + 1, bytes: usage.bytes + bytes });
-      this.#addToShares(link, 1, bytes);
-    }
+    if (link !== null) this.#addUsage(link, 1, bytes);
     return this.#requests.add({ link, bytes, sinceMs: nowMs });
   }
 
@@ -132,11 +126,7 @@ export class Backlog {
     if (!this.#requests.remove(item)) return false;
     const { link, bytes } = item.item;
     this.#bytes -= bytes;
-    if (link === null) return true;
-    this.#addToShares(link, -1, -bytes);
-    const usage = this.#usageOf(link);
-    if (usage.count === 1) this.#usageByLink.delete(link);
-    else this.#usageByLink.set(link, { count: usage.count - 1, bytes: usage.bytes - bytes });
+    if (link !== null) this.#addUsage(link, -1, -bytes);
     return true;
   }
 
@@ -146,13 +136,16 @@ export class Backlog {
     return hasRoom && this.#countShares.usedBy(account) < maxAccountCount;
   }
 
-  #addToShares(link: Origin, count: number, bytes: number): void {
-    this.#countShares.add(link?.account?.name ?? null, count);
-    this.#byteShares.add(link?.account?.name ?? null, bytes);
-  }
-
-  #usageOf(link: Origin): Usage {
-    return (link === null ? undefined : this.#usageByLink.get(link)) ?? NONE;
+  #addUsage(link: NonNullable<Origin>, count: number, bytes: number): void {
+    const usage = this.#usageByLink.get(link);
+    if (usage === undefined) this.#usageByLink.set(link, { count, bytes });
+    else {
+      usage.count += count;
+      usage.bytes += bytes;
+    }
+    if (link.account === null) return;
+    this.#countShares.add(link.account.name, count);
+    this.#byteShares.add(link.account.name, bytes);
   }
 
   /** How long the oldest request has waited. A backlog that is stuck has no rate. */

@@ -20,14 +20,13 @@ import type { BacklogItem, Origin } from "./backlog.ts";
 const TRANSFER_RETRY_MS = 50;
 
 interface Proposal {
-  readonly item: BacklogItem;
+  /** Null for an entry of the node itself. These are few, and must not keep the commands of clients out. */
+  readonly item: BacklogItem | null;
   /** Null if nothing waits for the outcome. */
   readonly answer: Answer<NodeAnswer> | null;
   readonly onCommit: (() => void) | undefined;
-}
-
-interface AppendedProposal extends Proposal {
-  readonly term: number;
+  /** The term of its entry; 0 until the core has appended it. */
+  term: number;
 }
 
 type ProposalsContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "recorder" | "submit">;
@@ -38,7 +37,7 @@ export class Proposals {
   /** By ticket, until the core has appended them. */
   readonly #submitted = new ShortLivedMap<number, Proposal>();
   /** By log index. */
-  readonly #appended = new ShortLivedMap<number, AppendedProposal>();
+  readonly #appended = new ShortLivedMap<number, Proposal>();
   /** The appended proposals with `onCommit`, in the order of the log, until they are committed. */
   #uncommitted: { readonly index: number; readonly onCommit: () => void }[] = [];
   #lastTicket = 0;
@@ -47,6 +46,11 @@ export class Proposals {
   constructor(context: ProposalsContext, admission: Pick<Admission, "commands">) {
     this.#context = context;
     this.#admission = admission;
+  }
+
+  /** How many proposals are not applied yet. */
+  get pendingCount(): number {
+    return this.#submitted.size + this.#appended.size;
   }
 
   /** How many proposals were rejected or have an unknown outcome. */
@@ -69,7 +73,8 @@ export class Proposals {
     const bytes = payload instanceof Uint8Array ? payload : encodePayload(payload);
     stampTimes(bytes, { timeMs: clock.timeMs(), clockMs: Math.floor(clock.nowMs()) });
     const ticket = ++this.#lastTicket;
-    this.#submitted.set(ticket, { item: this.#admission.commands.add(link, bytes.byteLength), answer, onCommit });
+    const item = link === null ? null : this.#admission.commands.add(link, bytes.byteLength);
+    this.#submitted.set(ticket, { item, answer, onCommit, term: 0 });
     submit({ type: "propose", ticket, payload: bytes });
   }
 
@@ -79,13 +84,14 @@ export class Proposals {
       if (proposal === undefined) continue;
       this.#submitted.delete(outcome.ticket);
       if ("index" in outcome) {
-        this.#appended.set(outcome.index, { ...proposal, term: outcome.term });
+        proposal.term = outcome.term;
+        this.#appended.set(outcome.index, proposal);
         const { onCommit } = proposal;
         if (onCommit !== undefined) this.#uncommitted.push({ index: outcome.index, onCommit });
         continue;
       }
       this.#failedCount++;
-      this.#admission.commands.cancel(proposal.item);
+      if (proposal.item !== null) this.#admission.commands.cancel(proposal.item);
       proposal.answer?.fail(
         outcome.rejection === "not-leader"
           ? notLeader(getLeaderView(this.#context))
@@ -94,7 +100,7 @@ export class Proposals {
     }
   }
 
-  /** Called every turn, after `abandon` if this node no longer leads. */
+  /** Called before entries are applied, and after `abandon` if this node no longer leads. */
   handleCommitted(commitIndex: number): void {
     while ((this.#uncommitted[0]?.index ?? Number.POSITIVE_INFINITY) <= commitIndex)
       this.#uncommitted.shift()?.onCommit();
@@ -105,24 +111,25 @@ export class Proposals {
     const proposal = this.#appended.get(index);
     if (proposal === undefined) return;
     this.#appended.delete(index);
-    this.#admission.commands.complete(proposal.item);
+    const { item } = proposal;
+    if (item !== null) this.#admission.commands.complete(item);
     if (proposal.term !== term) {
       this.#failedCount++;
       proposal.answer?.fail(leadershipLost());
       return;
     }
-    proposal.item.item.link?.account?.charge(workMs);
-    this.#context.recorder.observeCommit(proposal.item.item.sinceMs);
+    item?.item.link?.account?.charge(workMs);
+    if (item !== null) this.#context.recorder.observeCommit(item.item.sinceMs);
     if (proposal.answer !== null) answerWith(proposal.answer, index, applied);
   }
 
-  /** Fails all pending proposals with `UNKNOWN_OUTCOME`. Called every turn, so it returns early when empty. */
+  /** Fails all pending proposals with `UNKNOWN_OUTCOME`. */
   abandon(error: ConclaveError | null = null): void {
     if (this.#appended.size === 0) return;
     const reason = error ?? leadershipLost();
     this.#failedCount += this.#appended.size;
     for (const { answer, item } of this.#appended.values()) {
-      this.#admission.commands.cancel(item);
+      if (item !== null) this.#admission.commands.cancel(item);
       answer?.fail(reason);
     }
     this.#appended.clear();

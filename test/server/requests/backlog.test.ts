@@ -153,13 +153,4 @@ test("at ten times the possible load, accepted requests wait for about the allow
   assert.ok(longestMs < 2.5 * maxWaitMs, `${longestMs} ms`);
 });
 
-test("old entries of the node itself do not keep all clients out", () => {
-  const { clock, backlog } = bench();
-  const [first, second] = [createPeer("first"), createPeer("second")];
-  backlog.add(null, 1);
-  clock.advance(2_000);
-  assert.is(fill(backlog, first).length, 1);
-  assert.is.not(rejection(backlog, second), null);
-});
-
 test.run();

@@ -9,7 +9,7 @@ import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import { type Applied, decodeOutcomes, encodePayload } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
 import { suite } from "../../support/suite.ts";
-import { connect, createContext, follow } from "../context.ts";
+import { connect, createContext, createPeer, follow } from "../context.ts";
 
 const PAYLOAD = encodePayload({ type: "compare" });
 
@@ -40,13 +40,14 @@ function bench(limits: object = {}) {
   const context = createContext({ limits });
   const { commands } = new Admission(context);
   const proposals = new Proposals(context, { commands });
+  const link = createPeer("client");
   return {
     context,
     proposals,
     isFull: () => isBusy(() => commands.check(null)),
     /** Returns the ticket of the proposal. */
     propose: (client: Client | null = null): number => {
-      proposals.propose(PAYLOAD, client);
+      proposals.propose(PAYLOAD, client, link);
       const input = context.inputs.at(-1);
       assert.ok(input?.type === "propose");
       return input.ticket;
@@ -161,6 +162,14 @@ test("entries of other leaders and outcomes of unknown tickets have no effect", 
   apply(5, 1, { type: "outcomes", outcomes: [] });
   proposals.handleOutcomes([appended(99, 5)]);
   assert.not(isFull());
+});
+
+test("entries of the node itself do not keep clients out, however old they are", () => {
+  const { context, proposals, isFull } = bench({ maxProposals: 1 });
+  proposals.propose({ type: "tick", readings: [] });
+  context.clock.advance(60_000);
+  assert.not(isFull());
+  assert.is(proposals.pendingCount, 1);
 });
 
 test.run();
