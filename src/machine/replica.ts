@@ -12,7 +12,6 @@ import { type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
 import {
   type Applied,
   type CommandBatch,
-  commandsIn,
   decodePayload,
   type Outcome,
   type OutcomeRecord,
@@ -286,10 +285,10 @@ export class Replica {
   }
 
   /** Checks the commands of a batch before it enters the log. @throws ConclaveError as `StateMachine.checkCommand` */
-  checkCommands(batch: Uint8Array, limits: Limits): void {
+  checkCommands(commands: readonly Uint8Array[], limits: Limits): void {
     const machine = this.#machine;
     if (machine.checkCommand === undefined) return;
-    for (const command of callsAmong(commandsIn(batch))) machine.checkCommand(callFor(machine, command), limits);
+    for (const command of callsAmong(commands)) machine.checkCommand(callFor(machine, command), limits);
   }
 
   /** See `StateMachine.scopesOf`. */

@@ -43,7 +43,7 @@ export class Announcer {
 
   constructor(context: AnnouncerContext) {
     this.#context = context;
-    this.#subscribers = new Subscribers(context.wake);
+    this.#subscribers = new Subscribers(() => context.clock.defer(() => this.#subscribers.run()));
   }
 
   start(): void {
@@ -106,11 +106,6 @@ export class Announcer {
     const isMember = configuration.members.some(({ id }) => id === raft.config.id);
     if (index > 0 && index <= raft.commitIndex && isMember) this.#updateMembers(index, configuration.members);
     this.#updateLeader(getLeaderView(this.#context));
-  }
-
-  /** Continues to send the leader to subscribed clients. */
-  run(): void {
-    this.#subscribers.run();
   }
 
   #updateMembers(index: number, members: readonly { readonly id: string; readonly url: string }[]): void {

@@ -72,8 +72,9 @@ export class Applier {
         const payload = entry.kind === EntryKind.command ? entry.payload : null;
         const startMs = clock.nowMs();
         const applied = replica.apply(entry.index, payload, entry.term);
-        yield { entry, applied, workMs: clock.nowMs() - startMs };
-        if (clock.nowMs() < endMs) continue;
+        const nowMs = clock.nowMs();
+        yield { entry, applied, workMs: nowMs - startMs };
+        if (nowMs < endMs) continue;
         if (!this.isCurrent) wake();
         return;
       }

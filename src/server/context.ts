@@ -110,7 +110,10 @@ export interface NodeContext extends NodeResources {
   readonly actor: Pick<ActorContext, "ref" | "keepLink" | "watch">;
   /** Passes an input to the core, in this turn or in the next one. */
   readonly submit: (input: RaftInput) => void;
-  /** Requests another turn, for example to continue work that would take too long in this one. */
+  /**
+   * Requests a turn in which the parts that depend on the state run (see `node.ts`), for example to continue work that would
+   * take too long in this one.
+   */
   readonly wake: () => void;
   /** Reads entries from the log file. Returns none if the log was compacted past `from`. */
   readonly readLog: (from: LogIndex, through: LogIndex, maxBytes: number) => Promise<readonly Entry[]>;

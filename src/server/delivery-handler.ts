@@ -231,7 +231,6 @@ export class DeliveryHandler {
         admission.checkCommand(peer);
         const session = admission.checkBatch(message.batch, peer);
         if (peer !== null) sessions.hold(session, peer);
-        this.#parts.outcomeCheck.proposeWithCommand();
         proposals.propose(withPrincipal(message.batch, peer?.identity), answer, peer);
         return;
       }

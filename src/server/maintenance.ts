@@ -25,7 +25,6 @@ import { getRole } from "./role.ts";
 const ROUTINE_MESSAGES: ReadonlySet<NodeMessage["type"]> = new Set<NodeMessage["type"]>([
   "raft",
   "watermark",
-  "clocks",
   "commands",
   "queries",
   "poll",
@@ -104,11 +103,11 @@ export class Maintenance {
     this.#isDue = true;
   }
 
-  /** Called after every step. */
-  run(): void {
+  /** Called after every step. Returns whether maintenance was due. */
+  run(): boolean {
     const before = this.#situation;
     const situation = getSituation(this.#context.raft);
-    if (!this.#isDue && isSameSituation(situation, before)) return;
+    if (!this.#isDue && isSameSituation(situation, before)) return false;
     this.#isDue = false;
     this.#situation = situation;
     const { leader, term } = situation;
@@ -119,6 +118,16 @@ export class Maintenance {
     this.#maintain();
     if (this.#isPeriodicDue) this.#maintainPeriodically();
     if (this.#canPropose) this.#propose();
+    this.#settleRequests();
+    return true;
+  }
+
+  /** Answers the requests that wait for a change of the members or the leader, or that only a leader can complete. */
+  #settleRequests(): void {
+    const { proposals, membershipChanges, transfers } = this.#parts;
+    if (this.#situation.role !== "leader") proposals.abandon();
+    membershipChanges.settle();
+    transfers.settle(false);
   }
 
   get #canPropose(): boolean {
@@ -158,6 +167,7 @@ export class Maintenance {
     joiner.run();
     this.#parts.leaderWait.maintain();
     stateRepair.maintain();
+    this.#parts.outcomeCheck.maintain();
   }
 
   #maintainPeriodically(): void {

@@ -2,6 +2,12 @@
  * The node actor: one replica of the cluster. It works in turns. A turn receives what has arrived, passes the resulting inputs
  * to the core (`step`), and carries out the effects: writes to the log, messages to other nodes, entries for the state machine,
  * and answers to clients. `parts.ts` lists the parts that do this.
+ *
+ * Most turns only pass entries or heartbeats on. So a part is called when its input has changed:
+ *
+ * - with the effects of the step that concern it;
+ * - by `maintenance.ts`, if it depends on the leader, the members or the links;
+ * - by `#advance`, if it depends on the replicated state. That also runs after maintenance, and after a call of `wake`.
  */
 
 import { encodeMetrics } from "../platform/codec/prometheus.ts";
@@ -34,6 +40,9 @@ import { addRevokedSecret, toEntry } from "./recovery.ts";
 import { stateDiverged } from "./requests/admission.ts";
 import { VERSION } from "./version.ts";
 
+const hasCommands = (delivery: NodeDelivery): boolean =>
+  delivery.type === "message" && delivery.message.type === "commands";
+
 export class NodeActor {
   readonly #context: NodeContext;
   readonly #actor: ActorContext<WakeUp>;
@@ -48,7 +57,9 @@ export class NodeActor {
   #inputs: RaftInput[] = [];
   /** A turn was requested, or is collecting inputs. Then no other one has to be requested. */
   #isAwake = false;
-  #hasDelayedApplying = false;
+  /** `#advance` has to run, even if there is nothing to apply. */
+  #isAdvanceDue = true;
+  #hasDelayedAdvance = false;
   #stoppedMs: number | null = null;
   #stopped = false;
   #failure: ConclaveError | null = null;
@@ -64,7 +75,7 @@ export class NodeActor {
       peers: new Peers(raft, (id) => identity.incarnationOf(id)),
       health: { divergedAt: null, isReplaced: false, divergences: 0, pause: null },
       submit: (input) => this.#submit(input),
-      wake: () => this.#wake(),
+      wake: () => this.#requestAdvance(),
       readLog: (from, through, maxBytes) => this.#readLog(from, through, maxBytes),
       fail: (error) => this.#fail(error),
     };
@@ -158,7 +169,7 @@ export class NodeActor {
     this.#parts.admission.setDiskFull(raft.config.id, isFull);
     for (const peer of peers.all) peers.send(peer, { type: "disk-full", isFull });
     if (isFull && this.isLeader) this.transfer();
-    this.#wake();
+    this.#requestAdvance();
   }
 
   /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
@@ -231,10 +242,12 @@ export class NodeActor {
       return;
     }
     const { clock, raft } = this.#context;
+    const { applier, outcomeCheck, stallDetector } = this.#parts;
     this.#isAwake = true;
-    if (this.#parts.stallDetector.hasStalled()) this.#inputs.unshift({ type: "stalled" });
+    if (stallDetector.hasStalled()) this.#inputs.unshift({ type: "stalled" });
+    if (outcomeCheck.hasWork && batch.some(hasCommands)) outcomeCheck.proposeWithCommands();
     for (const delivery of batch) if (this.#deliveries.handle(delivery)) this.#maintenance.request();
-    this.#submit({ type: "applied", index: this.#parts.applier.appliedIndex });
+    this.#inputs.push({ type: "applied", index: applier.appliedIndex });
     const inputs = this.#inputs;
     this.#inputs = [];
     this.#isAwake = false;
@@ -252,42 +265,66 @@ export class NodeActor {
   }
 
   #carryOut(effects: Effects): void {
-    const { submit, onEvent } = this.#context;
-    const { outbox, proposals, reads, membershipChanges, transfers, applier, snapshots, announcer } = this.#parts;
+    const { health, submit } = this.#context;
+    const { outbox, reads, applier, snapshots, readiness } = this.#parts;
     // The write has to start first, because the core already counts it as started.
     if (effects.persist !== null) this.#persist(effects.persist);
-    this.#rejectRevokedSecrets();
-    for (const event of effects.events) onEvent(event);
+    if (this.#revokedSecrets.size > 0) this.#rejectRevokedSecrets();
+    this.#passOutcomes(effects);
+    if (this.#maintenance.run()) this.#isAdvanceDue = true;
+    if (health.divergedAt !== null) this.#rejectPending(health.divergedAt);
 
-    proposals.handleOutcomes(effects.proposals);
-    membershipChanges.handleOutcomes(effects.changes);
-    reads.handleOutcomes(effects.reads);
-    this.#maintenance.run();
-    this.#rejectPending();
-    membershipChanges.settle();
-    transfers.settle(effects.events.some(({ type }) => type === "leadership-transfer-failed"));
-
-    outbox.send(effects.messages);
-    outbox.sendAfterPersist(effects.messagesAfterPersist);
+    if (effects.messages.length > 0) outbox.send(effects.messages);
+    if (effects.messagesAfterPersist.length > 0) outbox.sendAfterPersist(effects.messagesAfterPersist);
     for (const { to, from, through, maxBytes } of effects.logReads) {
       void this.#readLog(from, through, maxBytes).then((entries) => submit({ type: "log-read", to, entries }));
     }
-    snapshots.carryOut(effects);
-    proposals.handleCommitted(effects.commitIndex);
+    // A snapshot to restore follows the input `snapshot-fetched`, and so maintenance.
+    if (this.#isAdvanceDue || effects.snapshotToFetch !== null) snapshots.carryOut(effects);
     applier.commit(effects.commitIndex);
-    this.#parts.outcomeCheck.prepare();
-    this.#apply(effects.persist !== null);
-    this.#parts.ticker.run();
-    this.#parts.outcomeCheck.run();
-    this.#answer();
-    snapshots.run();
-    announcer.run();
-    this.#parts.readiness.run();
-    if (this.#parts.discovery !== null && this.#parts.readiness.hasCaughtUp)
-      this.#parts.machineActivation.reportReplay();
+    const isAdvancing = this.#isAdvanceDue || !applier.isCurrent;
+    if (isAdvancing) this.#advance(effects.persist !== null);
+    if (reads.hasWork) reads.run();
+    readiness.run();
+    if (this.#parts.discovery !== null && readiness.hasCaughtUp) this.#parts.machineActivation.reportReplay();
     this.#tickAlarm.setFor(effects.deadlineMs);
     this.#record();
-    this.#context.onTurn?.();
+    if (isAdvancing) this.#context.onTurn?.();
+  }
+
+  /** Reports the events of a step, and passes the core's decisions to the requests that wait for them. */
+  #passOutcomes(effects: Effects): void {
+    const { proposals, membershipChanges, reads, transfers } = this.#parts;
+    for (const event of effects.events) {
+      this.#context.onEvent(event);
+      this.#isAdvanceDue = true;
+      if (event.type === "leadership-transfer-failed") transfers.settle(true);
+    }
+    if (effects.proposals.length > 0) proposals.handleOutcomes(effects.proposals);
+    if (effects.changes.length > 0) membershipChanges.handleOutcomes(effects.changes);
+    if (effects.reads.length > 0) reads.handleOutcomes(effects.reads);
+  }
+
+  /**
+   * Applies committed entries, and calls the parts that depend on the state. A follower that writes does so in the next
+   * turn, because the cluster waits for its disk.
+   */
+  #advance(isWriting: boolean): void {
+    this.#hasDelayedAdvance = isWriting && !this.isLeader && !this.#hasDelayedAdvance;
+    if (this.#hasDelayedAdvance) {
+      this.#requestAdvance();
+      return;
+    }
+    const { admission, proposals, sessions, polls, quota, ticker, outcomeCheck, snapshots } = this.#parts;
+    this.#isAdvanceDue = false;
+    proposals.handleCommitted(this.#context.raft.commitIndex);
+    this.#apply();
+    quota.run();
+    if (this.isLeader) ticker.run();
+    if (outcomeCheck.hasWork) outcomeCheck.run();
+    if (!admission.canCommit && sessions.isOpening) sessions.rejectOpening(admission.diskFullError());
+    polls.run();
+    snapshots.run();
   }
 
   #record(): void {
@@ -313,7 +350,7 @@ export class NodeActor {
     const { clock, wal, recorder, submit } = this.#context;
     const { admission, outbox, leaderClocks } = this.#parts;
     const startMs = clock.nowMs();
-    admission.addWrite(seq, entries);
+    const bytes = admission.addWrite(entries);
     leaderClocks.handleEntries(entries);
     this.#parts.outcomeCheck.handleEntries(entries);
     for (const entry of entries) addRevokedSecret(this.#revokedSecrets, entry);
@@ -321,7 +358,7 @@ export class NodeActor {
       () => {
         if (this.#stopped) return;
         recorder.observeFlush(clock.nowMs() - startMs);
-        admission.completeWrites(seq);
+        admission.completeWrite(bytes);
         submit({ type: "persisted", seq });
         outbox.handlePersisted(seq); // At once, because other nodes wait for these messages.
       },
@@ -334,18 +371,12 @@ export class NodeActor {
    * that entry. The leader waits until it has applied it, so that a client that revokes its own secret gets the answer.
    */
   #rejectRevokedSecrets(): void {
-    if (this.#revokedSecrets.size === 0 || this.isLeader) return;
+    if (this.isLeader) return;
     this.#context.rejectSecrets(this.#revokedSecrets);
     this.#revokedSecrets.clear();
   }
 
-  /** Applies committed entries. A follower that writes does so in the next turn, because the cluster waits for its disk. */
-  #apply(isWriting: boolean): void {
-    this.#hasDelayedApplying = isWriting && !this.isLeader && !this.#hasDelayedApplying;
-    if (this.#hasDelayedApplying) {
-      this.#wake();
-      return;
-    }
+  #apply(): void {
     try {
       for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
     } catch (error) {
@@ -379,31 +410,25 @@ export class NodeActor {
     }
   }
 
-  /** Answers the reads whose index is applied. */
-  #answer(): void {
-    const { admission, sessions, reads, polls } = this.#parts;
-    if (sessions.isOpening && !admission.canCommit) sessions.rejectOpening(admission.diskFullError());
-    reads.run();
-    polls.run();
-  }
-
-  /** Fails the requests that this node cannot answer any more. */
-  #rejectPending(): void {
+  /** Fails the requests that this node cannot answer with a wrong state. */
+  #rejectPending(divergedAt: number): void {
     const { proposals, reads, polls } = this.#parts;
-    const { divergedAt } = this.#context.health;
-    if (divergedAt !== null) {
-      const error = stateDiverged(divergedAt);
-      reads.rejectAll(error);
-      polls.rejectAll(error);
-      // Another leader knows the outcome from its state.
-      const message = "The state of this node is wrong, so it does not know the outcome of the command.";
-      proposals.abandon(new ConclaveError("UNKNOWN_OUTCOME", message));
-    } else if (!this.isLeader) proposals.abandon();
+    const error = stateDiverged(divergedAt);
+    reads.rejectAll(error);
+    polls.rejectAll(error);
+    // Another leader knows the outcome from its state.
+    const message = "The state of this node is wrong, so it does not know the outcome of the command.";
+    proposals.abandon(new ConclaveError("UNKNOWN_OUTCOME", message));
   }
 
   #submit(input: RaftInput): void {
     if (!isRoutineInput(input)) this.#maintenance.request();
     this.#inputs.push(input);
+    this.#wake();
+  }
+
+  #requestAdvance(): void {
+    this.#isAdvanceDue = true;
     this.#wake();
   }
 

@@ -99,7 +99,10 @@ export interface NodeOptions extends ReplayOptions {
   /** The largest quota that this node accepts. By default it follows from the memory of the environment. */
   readonly quotaBytes?: number | null | undefined;
   readonly onEvent: (event: NodeEvent) => void;
-  /** Called after each turn of the node, before its answers are sent. Its status may have changed. */
+  /**
+   * Called after a turn in which the status may have changed, before its answers are sent. Entries that are only
+   * appended or flushed do not count.
+   */
   readonly onTurn?: (() => void) | undefined;
   /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
   readonly onStart?: ((raft: Raft) => void) | undefined;

@@ -17,7 +17,7 @@ export class Outbox {
   readonly #context: OutboxContext;
   readonly #roundTrips: Pick<RoundTrips, "handleSent">;
   /** Messages by the number of the write on which they depend. */
-  #held: { readonly seq: number; readonly messages: readonly OutgoingMessage[] }[] = [];
+  readonly #held: { readonly seq: number; readonly messages: readonly OutgoingMessage[] }[] = [];
   #durableSeq = 0;
 
   constructor(context: OutboxContext, roundTrips: Pick<RoundTrips, "handleSent">) {
@@ -45,7 +45,6 @@ export class Outbox {
 
   /** Sends messages as soon as all writes so far are durable. */
   sendAfterPersist(messages: readonly OutgoingMessage[]): void {
-    if (messages.length === 0) return;
     this.#held.push({ seq: this.#context.raft.persistSeq, messages });
     this.handlePersisted(this.#durableSeq);
   }
@@ -53,12 +52,15 @@ export class Outbox {
   /** All writes up to number `seq` are durable. */
   handlePersisted(seq: number): void {
     this.#durableSeq = Math.max(this.#durableSeq, seq);
-    const due = this.#held.filter(({ seq }) => seq <= this.#durableSeq);
-    if (due.length === 0) return;
-    this.#held = this.#held.filter(({ seq }) => seq > this.#durableSeq);
+    while ((this.#held[0]?.seq ?? Number.POSITIVE_INFINITY) <= this.#durableSeq) {
+      this.#release(this.#held.shift()?.messages ?? []);
+    }
+  }
+
+  #release(messages: readonly OutgoingMessage[]): void {
     const { raft, submit } = this.#context;
     const others: OutgoingMessage[] = [];
-    for (const outgoing of due.flatMap(({ messages }) => messages)) {
+    for (const outgoing of messages) {
       if (outgoing.to !== raft.config.id) others.push(outgoing);
       else submit({ type: "message", from: outgoing.to, message: outgoing.message });
     }

@@ -69,6 +69,11 @@ export class OutcomeCheck {
     parts.applier.pause();
   }
 
+  /** Whether outcomes wait for their record, or the replay waits. */
+  get hasWork(): boolean {
+    return this.#pausedUntilMs !== null || Number.isFinite(this.#context.replica.outcomes.firstPendingIndex);
+  }
+
   /** The replay ends with what the first leader has committed. A snapshot does not tell how much that is. */
   handleMessage(message: Message): void {
     const { raft, replica } = this.#context;
@@ -77,6 +82,7 @@ export class OutcomeCheck {
     this.#leaderCommit = message.leaderCommit;
     outcomes.lastLogIndex = Math.max(this.#startIndex, message.leaderCommit);
     outcomes.replayEnd = Math.min(outcomes.replayEnd, outcomes.lastLogIndex);
+    this.#context.wake();
   }
 
   /** These entries are appended to the log. */
@@ -105,26 +111,26 @@ export class OutcomeCheck {
     }
   }
 
-  /** Called in every turn, before entries are applied. */
-  prepare(): void {
+  /** Called at every maintenance, which precedes the entries that its turn applies. */
+  maintain(): void {
     const { raft, replica } = this.#context;
     const { outcomes } = replica;
     if (raft.role.name === "leader") outcomes.replayEnd = Math.min(outcomes.replayEnd, raft.role.noopIndex);
     else if (this.#held.length > 0) this.#held.length = 0; // Their proposals have failed.
     if (this.#hasOutcomes) this.#prepareTrials();
-    if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
   }
 
-  /** Called in every turn, after entries were applied. */
+  /** Called after entries were applied, if there is work. */
   run(): void {
     const { replica, health } = this.#context;
+    if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
     // During a repair, a proposal fails at once although its entry remains.
     const isUrgent = health.divergedAt === null && (this.#held.length > 0 || replica.outcomes.isUnchecked());
     if (!this.#propose(isUrgent ? 0 : INTERVAL_MS)) this.#alarm.setFor(this.#proposedMs + INTERVAL_MS);
   }
 
-  /** Called before a command of a client is proposed. */
-  proposeWithCommand(): void {
+  /** Called before commands of clients are proposed, if there is work. */
+  proposeWithCommands(): void {
     this.#propose(SHARED_INTERVAL_MS);
   }
 
@@ -202,6 +208,7 @@ export class OutcomeCheck {
     }
     this.#pausedUntilMs = null;
     this.#parts.applier.resume();
+    this.#context.wake();
   }
 
   #prepareTrials(): void {

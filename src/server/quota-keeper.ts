@@ -39,6 +39,8 @@ export class QuotaKeeper {
   #proposed: number | null = null;
   /** The warning that is in effect, and the used share of the quota below which it ends. */
   #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
+  /** The owner of the first command that was rejected since the last `run`. */
+  #rejected: QuotaOwner | undefined;
 
   constructor(context: KeeperContext) {
     this.#context = context;
@@ -78,15 +80,19 @@ export class QuotaKeeper {
       this.resetProposal();
       if (applied.hasChanged) onEvent({ type: "quota-changed", quotaBytes: replica.quotaBytes });
     }
-    const outcomes = applied?.type === "outcomes" ? applied.outcomes : [];
-    const rejected = outcomes.filter((outcome) => outcome.type === "over-quota");
-    if (raft.role.name === "leader") this.rejectedCount += rejected.length;
-    this.#warn(rejected[0]);
+    if (applied?.type !== "outcomes") return;
+    for (const outcome of applied.outcomes) {
+      if (outcome.type !== "over-quota") continue;
+      this.#rejected ??= outcome;
+      if (raft.role.name === "leader") this.rejectedCount++;
+    }
   }
 
-  /** A very large command can be rejected before the usual share for a warning is reached. */
-  #warn(rejected: QuotaOwner | undefined): void {
+  /** Warns after entries were applied. A very large command can be rejected before the usual share for that is reached. */
+  run(): void {
     const { replica, onEvent } = this.#context;
+    const rejected = this.#rejected;
+    this.#rejected = undefined;
     const { stateBytes, quotaBytes } = replica;
     const share = stateBytes / quotaBytes;
     if (this.#warning === null) {

@@ -33,7 +33,7 @@ export class Ticker {
     this.#alarm = new Alarm(context.clock, context.wake);
   }
 
-  /** Called in every turn, and after an election before anything else is proposed. */
+  /** Called when entries were applied, at its alarm, and after an election before anything else is proposed. */
   run(): void {
     const { clock, raft, replica, health } = this.#context;
     const { role, term } = raft;

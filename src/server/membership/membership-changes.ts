@@ -111,9 +111,10 @@ export class MembershipChanges {
       else if (outcome.index === null) answer?.ok({ type: "done" });
       else this.#appended.push({ index: outcome.index, term: outcome.term, answer });
     }
+    this.settle();
   }
 
-  /** Answers the requests whose change is complete: committed, with no joint configuration left. Called every turn. */
+  /** Answers the requests whose change is complete: committed, with no joint configuration left. */
   settle(): void {
     if (this.#appended.length === 0) return;
     const { commitIndex, role, log } = this.#context.raft;

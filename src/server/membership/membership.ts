@@ -168,6 +168,7 @@ export class Membership {
   /** @throws RangeError if the term is too far ahead to be the result of elections */
   checkTerm(term: number): void {
     const { raft, identity } = this.#context;
+    if (term <= raft.term) return;
     const own = Math.max(raft.term, getFirstTerm(identity.clusterId ?? ""));
     if (term > own + MAX_TERM_LEAP) throw new RangeError(`term ${term} is too far ahead of term ${own}`);
   }

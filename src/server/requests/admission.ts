@@ -13,12 +13,12 @@ import {
   maxCommandBytes,
 } from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
-import { type BatchHead, commandsIn, headOf, principalBytes } from "../../transport/protocol/entry.ts";
+import { type CommandBatch, decodeClientBatch, principalBytes } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
 import { describeCall, isForRootMachine } from "../../transport/protocol/target.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { getRole } from "../role.ts";
-import { Backlog, type BacklogItem, type Origin } from "./backlog.ts";
+import { Backlog, type Origin } from "./backlog.ts";
 
 /** A generous bound for what AppendEntries, envelope and frame add to the payload of an entry. */
 export const APPEND_HEADROOM_BYTES = 1_024;
@@ -26,6 +26,7 @@ export const APPEND_HEADROOM_BYTES = 1_024;
 export const ANSWER_HEADROOM_BYTES = 1_024;
 
 const WINDOW_RETRY_MS = 100;
+const SLOW_DISK_RETRY_MS = 100;
 const PAUSE_RETRY_MS = 20;
 const JOINING_RETRY_MS = 250;
 const REPLAY_RETRY_MS = 20;
@@ -38,14 +39,9 @@ const MAX_ACCOUNT_ENTRIES = 32;
 
 type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "health">;
 
-interface DiskWrite {
-  readonly seq: number;
-  readonly item: BacklogItem;
-}
-
 export class Admission {
   readonly #context: AdmissionContext;
-  /** Commands that are not committed and applied yet. */
+  /** Commands of clients that are not committed and applied yet. */
   readonly commands: Backlog;
   /** Renewals of leases that are not applied yet. */
   readonly renewals: Backlog;
@@ -56,11 +52,10 @@ export class Admission {
   /** Queries that wait until there is something to answer. */
   readonly polls: Backlog;
   /**
-   * Entries that this node's own disk has not made durable. The others may commit without it, so a leader whose disk hangs
+   * The entries that this node's own disk has not made durable. The others may commit without it, so a leader whose disk hangs
    * would keep accepting commands, and hold all of them in memory.
    */
-  readonly #diskWrites: Backlog;
-  readonly #pendingWrites: DiskWrite[] = [];
+  #unwrittenBytes = 0;
   readonly #fullDisks = new Set<string>();
 
   /** @param getLagMs returns the longest recent delay of the event loop */
@@ -91,7 +86,6 @@ export class Admission {
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
     this.polls = new Backlog({ clock, name: "watches", maxCount: limits.maxWatches, maxBytes });
-    this.#diskWrites = new Backlog({ clock, name: "writes to the leader's disk", maxBytes: limits.maxProposalBytes });
   }
 
   /** @throws ConclaveError `NOT_LEADER`, `DIVERGED`, `DISK_FULL`, `BUSY` */
@@ -118,13 +112,14 @@ export class Admission {
    */
   checkBatch(bytes: Uint8Array, link: Origin = null): number {
     const { replica, limits } = this.#context;
-    const batch = headOf(bytes);
-    if (batch === null || batch.count === 0) {
+    const batch = decodeClientBatch(bytes);
+    const count = batch?.commands.length ?? 0;
+    if (batch === null || count === 0) {
       throw new ConclaveError("BAD_MESSAGE", "Only batches of commands may be proposed.");
     }
     if (!isPlausible(batch)) throw new ConclaveError("BAD_MESSAGE", "The command numbers of the batch are invalid.");
     if (!replica.canUseSession(batch.session, batch.secret)) throw sessionExpired();
-    const window = batch.first + batch.count - batch.floor;
+    const window = batch.first + count - batch.floor;
     if (window > limits.maxSessionWindow) {
       throw busy(`More than ${limits.maxSessionWindow} commands of one session are unanswered.`, WINDOW_RETRY_MS);
     }
@@ -132,14 +127,14 @@ export class Admission {
     const maxMessageBytes = limits.maxMessageBytes - APPEND_HEADROOM_BYTES - principalBytes(link?.identity);
     // Applying an entry blocks the event loop of each node.
     const maxSingleBytes = link?.account == null ? maxMessageBytes : maxCommandBytes(limits) + APPEND_HEADROOM_BYTES;
-    const maxBytes = Math.min(maxMessageBytes, batch.count === 1 ? maxSingleBytes : maxClientBatchBytes(batch.count));
+    const maxBytes = Math.min(maxMessageBytes, count === 1 ? maxSingleBytes : maxClientBatchBytes(count));
     if (bytes.byteLength > maxBytes) {
       throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${maxBytes}.`);
     }
-    if (link?.account != null && !isQuickToApply(commandsIn(bytes))) {
+    if (link?.account != null && !isQuickToApply(batch.commands)) {
       throw new ConclaveError("TOO_LARGE", "The batch has too many commands for a limited secret.");
     }
-    replica.checkCommands(bytes, limits);
+    replica.checkCommands(batch.commands, limits);
     return batch.session;
   }
 
@@ -171,7 +166,8 @@ export class Admission {
   /** @throws ConclaveError `DISK_FULL` if no quorum can write, `BUSY` if this node's disk is too slow */
   checkDisks(): void {
     if (!this.canCommit) throw this.diskFullError();
-    this.#diskWrites.check(null);
+    if (this.#unwrittenBytes < this.#context.limits.maxProposalBytes) return;
+    throw busy("Too many writes wait for the leader's disk.", SLOW_DISK_RETRY_MS);
   }
 
   diskFullError(): ConclaveError {
@@ -198,22 +194,15 @@ export class Admission {
     else this.#fullDisks.delete(id);
   }
 
-  /** The entries of write number `seq` are on their way to this node's disk. */
-  addWrite(seq: number, entries: readonly Entry[]): void {
+  /** These entries are on their way to this node's disk. Returns their size, for `completeWrite`. */
+  addWrite(entries: readonly Entry[]): number {
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
-    this.#pendingWrites.push({ seq, item: this.#diskWrites.add(null, bytes) });
+    this.#unwrittenBytes += bytes;
+    return bytes;
   }
 
-  /** Write number `seq`, and all before it, are durable. */
-  completeWrites(seq: number): void {
-    for (
-      let oldest = this.#pendingWrites[0];
-      oldest !== undefined && oldest.seq <= seq;
-      oldest = this.#pendingWrites[0]
-    ) {
-      this.#pendingWrites.shift();
-      this.#diskWrites.complete(oldest.item);
-    }
+  completeWrite(bytes: number): void {
+    this.#unwrittenBytes -= bytes;
   }
 
   #checkState(): void {
@@ -224,8 +213,8 @@ export class Admission {
 }
 
 /** Clients count from 1, and have at least one unanswered command. Invalid numbers in the log would break their session. */
-const isPlausible = ({ first, floor, count }: BatchHead): boolean =>
-  first >= 1 && floor <= first && first + count <= Number.MAX_SAFE_INTEGER / 2;
+const isPlausible = ({ first, floor, commands }: CommandBatch): boolean =>
+  first >= 1 && floor <= first && first + commands.length <= Number.MAX_SAFE_INTEGER / 2;
 
 /** Whether a batch keeps to the limits of clients. */
 function isQuickToApply(commands: readonly Uint8Array[]): boolean {

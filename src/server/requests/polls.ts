@@ -74,6 +74,7 @@ export class Polls {
     if (topic !== null) this.#byTopic.set(topic, (this.#byTopic.get(topic) ?? new Set()).add(poll));
     this.#byPeer.set(peer, ofPeer.set(id, poll));
     this.#due.add(poll);
+    this.#context.wake();
   }
 
   /** The client does not need an answer any more. */
@@ -97,9 +98,10 @@ export class Polls {
   /** Answers what can be answered, for as long as a turn may take. */
   run(): void {
     const { clock, raft, wake } = this.#context;
-    const startMs = clock.nowMs();
     if (getLeader(raft) !== null) this.#leaderLostMs = null;
-    else this.#leaderLostMs ??= startMs;
+    else this.#leaderLostMs ??= clock.nowMs();
+    if (this.#byPeer.size === 0) return;
+    const startMs = clock.nowMs();
     for (const poll of this.#selectDue()) {
       this.#tryWithinShare(poll);
       if (clock.nowMs() < startMs + MAX_TURN_MS) continue;

@@ -104,7 +104,6 @@ export class Reads {
   }
 
   handleOutcomes(outcomes: readonly ReadOutcome[]): void {
-    if (outcomes.length === 0) return;
     const confirmedMs = this.#context.clock.nowMs();
     for (const outcome of outcomes) {
       const read = this.#submitted.get(outcome.ticket);
@@ -129,14 +128,20 @@ export class Reads {
     for (const read of all) this.#fail(read, error);
   }
 
+  /** Whether reads are ready, or wait for entries. */
+  get hasWork(): boolean {
+    return this.#ready.size > 0 || this.#pending.length > 0;
+  }
+
   /** Answers reads whose index is applied, for as long as a turn may take. */
   run(): void {
     const { clock, wake } = this.#context;
     this.#releaseApplied();
     const endMs = clock.nowMs() + MAX_TURN_MS;
+    const { appliedAgeMs } = this.#leaderClocks;
     for (let read = this.#ready.first; read !== undefined; read = this.#ready.first) {
       for (let isOpen = true; isOpen; ) {
-        isOpen = this.#answerWithinShare(read);
+        isOpen = this.#answerWithinShare(read, appliedAgeMs);
         if (clock.nowMs() < endMs) continue;
         if (this.#ready.size > 0) wake();
         return;
@@ -240,14 +245,14 @@ export class Reads {
   }
 
   /** Like `#answerNext`, but pauses the read if its account has to wait. */
-  #answerWithinShare(read: Read): boolean {
+  #answerWithinShare(read: Read, appliedAgeMs: number): boolean {
     const { clock } = this.#context;
     const account = read.item.item.link?.account ?? null;
-    if (account === null) return this.#answerNext(read);
+    if (account === null) return this.#answerNext(read, appliedAgeMs);
     const startMs = clock.nowMs();
     const { waitMs } = account;
     if (waitMs <= 0) {
-      const isOpen = this.#answerNext(read);
+      const isOpen = this.#answerNext(read, appliedAgeMs);
       account.charge(clock.nowMs() - startMs);
       return isOpen;
     }
@@ -259,7 +264,7 @@ export class Reads {
   }
 
   /** Answers the next query of a read. Returns false once the read is finished. */
-  #answerNext(read: Read): boolean {
+  #answerNext(read: Read, appliedAgeMs: number): boolean {
     const { replica, limits } = this.#context;
     const query = read.queries[read.results.length];
     const { link } = read.item.item;
@@ -276,7 +281,7 @@ export class Reads {
       return false;
     }
     try {
-      const result = replica.query(query, this.#leaderClocks.appliedAgeMs, link?.identity);
+      const result = replica.query(query, appliedAgeMs, link?.identity);
       read.resultBytes += result.byteLength + LENGTH_BYTES;
       read.results.push(result);
     } catch (error) {

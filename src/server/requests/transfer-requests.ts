@@ -41,7 +41,7 @@ export class TransferRequests {
     submit({ type: "transfer", to });
   }
 
-  /** Called after every step. @param hasFailed the core has reported that the transfer has failed */
+  /** Called at every maintenance, and after a failure. @param hasFailed the core has reported that the transfer has failed */
   settle(hasFailed: boolean): void {
     const isLeader = this.#context.raft.role.name === "leader";
     if (this.#waiting.length === 0 || (isLeader && !hasFailed)) return;

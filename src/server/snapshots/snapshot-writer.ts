@@ -55,7 +55,7 @@ export class SnapshotWriter {
     this.#getHeld = getHeld;
   }
 
-  /** Starts to write a snapshot if one is due. Called every turn. */
+  /** Starts to write a snapshot if one is due. */
   run(): void {
     const { wal, store, raft, replica, limits, health } = this.#context;
     if (!isStateRight(health)) this.#rejectRequests(stateDiverged(health.divergedAt ?? 0));
@@ -76,6 +76,7 @@ export class SnapshotWriter {
     this.#isForced = false;
     this.#writing = this.#write().finally(() => {
       this.#writing = null;
+      if (this.#isForced || this.#requests.length > 0) this.#context.wake();
     });
   }
 

@@ -131,7 +131,7 @@ export class Snapshots {
     if (this.#replacement?.isFetched === true) this.#replace(this.#replacement);
   }
 
-  /** Called every turn: removes log files and snapshots that the core does not need any more, and writes a snapshot if one is due. */
+  /** Removes log files and snapshots that the core does not need any more, and writes a snapshot if one is due. */
   run(): void {
     const { raft } = this.#context;
     if (this.#applier.isPaused) return; // The snapshot that is being restored must not be removed.

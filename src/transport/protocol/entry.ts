@@ -173,7 +173,7 @@ export function encodePayload(payload: Payload): Uint8Array {
   }
 }
 
-/** Appends the sender to a payload. A client can't do that itself: `headOf` rejects a batch with more bytes. */
+/** Appends the sender to a payload. A client can't do that itself: `decodeClientBatch` rejects a batch with one. */
 export const withPrincipal = (payload: Uint8Array, principal: Principal = UNRESTRICTED): Uint8Array =>
   isAnonymous(principal)
     ? payload
@@ -287,7 +287,9 @@ export function decodePayload(bytes: Uint8Array): Payload {
     if (isTraced) traceparents.push(readTraceparent(reader));
     commands.push(reader.bytes());
   }
-  const batch = { type: "commands", session, secret, floor, first, commands, ...readEnd(reader) } as const;
+  const { principal } = readEnd(reader);
+  const anonymous = { type: "commands", session, secret, floor, first, commands } as const;
+  const batch = principal === undefined ? anonymous : { ...anonymous, principal };
   return isTraced ? { ...batch, traceparents } : batch;
 }
 
@@ -330,32 +332,16 @@ const readTimes = (reader: ByteReader): EntryTimes => ({ timeMs: reader.u53(), c
 export const isBatch = ({ 0: kind }: Uint8Array): boolean =>
   kind === PayloadKind.commands || kind === PayloadKind.tracedCommands;
 
-/** The fields of a batch, with the number of its commands instead of the commands. */
-export interface BatchHead extends Omit<CommandBatch, "commands" | "traceparents" | "principal" | "type"> {
-  readonly count: number;
-}
-
 /**
- * Checks a whole batch, but decodes only its head. Returns null if the payload is not a batch.
+ * Decodes a batch as a client has sent it. Returns null if the payload is not a batch.
  *
- * @throws RangeError if the batch is not valid
+ * @throws RangeError if the batch is not valid, or names its sender
  */
-export function headOf(bytes: Uint8Array): BatchHead | null {
-  const reader = new ByteReader(bytes);
-  reader.skip(TIMES_AT);
-  if (!isBatch(bytes)) return null;
-  readTimes(reader);
-  const session = reader.u53();
-  const secret = reader.knownText();
-  const floor = reader.u53();
-  const first = reader.u53();
-  const count = commandCountOf(reader);
-  for (let left = count; left > 0; left--) {
-    if (bytes[0] === PayloadKind.tracedCommands) readTraceparent(reader);
-    reader.skip(reader.u32());
-  }
-  reader.end();
-  return { session, secret, floor, first, count };
+export function decodeClientBatch(bytes: Uint8Array): CommandBatch | null {
+  const payload = isBatch(bytes) ? decodePayload(bytes) : null;
+  if (payload?.type !== "commands") return null;
+  if (payload.principal !== undefined) throw new RangeError("a batch has bytes after its commands");
+  return payload;
 }
 
 /** The part of the state that has used up its share of the quota. */

@@ -69,17 +69,13 @@ test("commands are rejected while no quorum has space on its disks", () => {
 test("commands are rejected while too much waits for the leader's disk, although others may commit it", () => {
   const { clock, admission, command } = bench({ limits: { maxProposalBytes: 1_000 } });
   const entry: Entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, payload: new Uint8Array(468) };
-  admission.addWrite(1, [entry]);
-  admission.addWrite(2, []);
+  const bytes = admission.addWrite([entry]);
   assert.is(command(), "accepted");
-  admission.addWrite(3, [entry]);
+  admission.addWrite([entry]);
   assert.throws(() => admission.checkCommand(null), /leader's disk/);
   clock.advance(60_000);
-  admission.completeWrites(2);
+  admission.completeWrite(bytes);
   assert.is(command(), "accepted", "the age of a write does not matter");
-  admission.addWrite(4, [entry, entry]);
-  admission.completeWrites(4);
-  assert.is(command(), "accepted");
 });
 
 test("a batch needs an open session, valid numbers, and a size that fits into a message", () => {

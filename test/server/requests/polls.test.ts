@@ -107,7 +107,8 @@ test("many polls are repeated in slices, each of them once", () => {
   const node = bench();
   for (let i = 0; i < 10; i++) node.add(`${i}`, i < 5 ? 1 : 9);
   node.run();
-  assert.is(node.attempts, 10);
+  assert.equal([node.attempts, node.context.wakes], [10, 10], "each new poll requests its first attempt");
+  node.context.wakes = 0;
   node.applyTo(1);
   node.costMs = 2;
   node.run();

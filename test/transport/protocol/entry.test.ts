@@ -4,13 +4,13 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import {
+  decodeClientBatch,
   decodeList,
   decodeOutcomes,
   decodePayload,
   encodeList,
   encodeOutcomes,
   encodePayload,
-  headOf,
   type Outcome,
   type Payload,
   stampTimes,
@@ -96,39 +96,13 @@ test("a list with too many items is rejected", () => {
 test("decoded payloads equal the encoded ones", () =>
   fc.assert(fc.property(payload, (one) => assert.equal(decodePayload(encodePayload(one)), one))));
 
-const tryHeadOf = (bytes: Uint8Array): unknown => {
-  try {
-    return headOf(bytes);
-  } catch {
-    return "rejected";
-  }
-};
-
-/** Returns the same result as `tryHeadOf`, but decodes the whole payload. */
-const headByDecoding = (bytes: Uint8Array): unknown => {
-  if (![1, 10].includes(bytes[0] ?? 0)) return bytes.byteLength === 0 ? "rejected" : null;
-  try {
-    const batch = decodePayload(bytes);
-    if (batch.type !== "commands") return null;
-    const { session, secret, floor, first, commands } = batch;
-    return { session, secret, floor, first, count: commands.length };
-  } catch {
-    return "rejected";
-  }
-};
-
-test("a leader, which decodes only the head of a batch, accepts exactly the batches that can be applied", () =>
-  fc.assert(
-    fc.property(payload, fc.nat(), fc.nat(255), fc.uint8Array({ maxLength: 60 }), (one, at, byte, anything) => {
-      const whole = encodePayload(one);
-      const changed = Uint8Array.from(whole);
-      changed[at % whole.byteLength] = byte;
-      for (const bytes of [whole, changed, whole.subarray(0, at % whole.byteLength), anything]) {
-        assert.equal(tryHeadOf(bytes), headByDecoding(bytes));
-      }
-    }),
-    { numRuns: runs(1_000) },
-  ));
+test("a client can't name the sender of its batch", () => {
+  const batch = { type: "commands", session: 1, secret: "", floor: 1, first: 1, commands: [Uint8Array.of(1)] } as const;
+  assert.equal(decodeClientBatch(encodePayload(batch)), batch);
+  const principal = { caller: "ann", account: null, secretIds: [] };
+  assertInvalid(decodeClientBatch, encodePayload({ ...batch, principal }));
+  assert.is(decodeClientBatch(encodePayload({ type: "compare" })), null);
+});
 
 test("stamping a payload sets its times, and changes nothing else", () =>
   fc.assert(
@@ -188,7 +162,7 @@ test("a batch with an invalid trace context is rejected", () => {
   const valid = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
   const batch = { type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(3)] } as const;
   const encode = (text: string): Uint8Array => encodePayload({ ...batch, traceparents: [text] });
-  assert.is(headOf(encode(valid))?.count, 1);
+  assert.is(decodeClientBatch(encode(valid))?.commands.length, 1);
   const invalid = [
     valid.toUpperCase(),
     `${valid}0`,
@@ -198,7 +172,7 @@ test("a batch with an invalid trace context is rejected", () => {
     valid.replace(/-\w{32}-/, `-${"0".repeat(32)}-`),
     valid.replace(/-\w{16}-/, `-${"0".repeat(16)}-`),
   ];
-  for (const text of invalid) for (const decode of [decodePayload, headOf]) assertInvalid(decode, encode(text));
+  for (const text of invalid) assertInvalid(decodePayload, encode(text));
 });
 
 test("payloads and outcomes of an unknown kind are rejected", () => {

@@ -85,8 +85,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/protocol/entry.ts",
-        find: "  reader.end();\n  return { session, secret, floor, first, count };",
-        replace: "  return { session, secret, floor, first, count };",
+        find: "if (payload.principal !== undefined) throw",
+        replace: "if (false) throw",
       },
       {
         file: "transport/protocol/entry.ts",

@@ -40,8 +40,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "server/outbox.ts",
-        find: "const due = this.#held.filter(({ seq }) => seq <= this.#durableSeq);\n    if (due.length === 0) return;\n    this.#held = this.#held.filter(({ seq }) => seq > this.#durableSeq);",
-        replace: "const due = this.#held;\n    this.#held = [];",
+        find: "(this.#held[0]?.seq ?? Number.POSITIVE_INFINITY) <= this.#durableSeq",
+        replace: "this.#held.length > 0",
       },
     ],
   },
