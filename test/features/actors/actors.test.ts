@@ -322,7 +322,7 @@ test("without a process that runs the actors, a call times out and says so", () 
       });
   }));
 
-test("a call of a type that the secret does not allow fails before its deadline, and works once a key allows it", () =>
+test("a call of a type that the secret does not allow fails before its deadline, and works once a secret allows it", () =>
   withNode({ actors: [room] }, async (client) => {
     let isAllowed = false;
     const forbid = () => Promise.reject(new ConclaveError("FORBIDDEN", "The secret does not allow this type."));

@@ -321,7 +321,7 @@ for (const [line, answer, called, printed, returned] of LINES) {
 
 for (const [entry, printed] of [
   [{ key: "k", value: "v", revision: 6 }, "not written: the key has another value, revision 6"],
-  [null, "not written: the secret does not exist"],
+  [null, "not written: the key does not exist"],
   [new Error("no answer"), "not written: the key has another value, or does not exist"],
 ] as const) {
   test(`cas explains why it did not write: ${printed}`, async () => {
