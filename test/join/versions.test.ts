@@ -43,7 +43,7 @@ const notes2 = defineMachine({
 });
 
 /** A small log, which is soon replaced by a snapshot. */
-const LIMITS = { maxLogBytes: 64 * 1024, maxSegmentBytes: 16 * 1024 };
+const LIMITS = { maxLogBytes: 64 * 1024 };
 /** After this many commands there is a snapshot. */
 const ENOUGH = 100;
 

@@ -100,7 +100,7 @@ test.virtual(
   "a node that has installed a snapshot is ready only once it has the entries after it",
   withHosts(async (hosts) => {
     const nodes = ABC.map((id) => ({ id, url: urlOf(id) }));
-    const limits = { maxLogBytes: 65_536, maxSegmentBytes: 16_384 };
+    const limits = { maxLogBytes: 65_536 };
     let answerAtSnapshot = "";
     const onEvent = async ({ type }: NodeEvent): Promise<void> => {
       if (type !== "snapshot-installed") return;

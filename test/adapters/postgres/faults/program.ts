@@ -14,7 +14,7 @@ import { hasCode } from "../../../../src/platform/errors.ts";
 const CHECK_MS = 20;
 /** So that a snapshot has several rows. */
 const BALLAST_BYTES = 600_000;
-const LIMITS = { maxLogBytes: 64 << 10, maxSegmentBytes: 8 << 10 };
+const LIMITS = { maxLogBytes: 64 << 10 };
 
 function swap(state: { value: number }, value: number): number {
   const before = state.value;

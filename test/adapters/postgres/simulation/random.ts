@@ -11,7 +11,7 @@ import { type Loss, Replica } from "./replica.ts";
 const FAULTS = 10;
 const LONG_TIMEOUT = { timeoutMs: 60_000 };
 /** So small that the log gets new segments, and snapshots replace old ones. */
-const LIMITS = { maxLogBytes: 256 << 10, maxSegmentBytes: 64 << 10 };
+const LIMITS = { maxLogBytes: 256 << 10 };
 
 interface Member {
   readonly replica: Replica;
