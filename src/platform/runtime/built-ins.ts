@@ -22,7 +22,15 @@ interface BuiltIn {
   readonly object: Record<string, unknown>;
   readonly prototype: object | null;
   /** The properties that can be replaced or deleted. */
-  readonly properties: readonly { readonly key: string; readonly descriptor: PropertyDescriptor }[];
+  readonly properties: readonly Property[];
+}
+
+/** It repeats parts of the descriptor, which is slow to read because it has no prototype. */
+interface Property {
+  readonly key: string;
+  readonly descriptor: PropertyDescriptor;
+  readonly value: unknown;
+  readonly isAccessor: boolean;
 }
 
 let builtIns: readonly BuiltIn[] | null = null;
@@ -74,8 +82,8 @@ function restore({ object, prototype, properties }: BuiltIn): boolean {
   for (const key in object) {
     if (typeof object[key] !== "function" && Reflect.deleteProperty(object, key)) hasChanged = true;
   }
-  for (const { key, descriptor } of properties) {
-    const isIntact = descriptor.get === undefined ? isMethod(object, key, descriptor) : hasOwn(object, key);
+  for (const { key, descriptor, value, isAccessor } of properties) {
+    const isIntact = isAccessor ? hasOwn(object, key) : isMethod(object, key, value);
     if (!isIntact && Reflect.defineProperty(object, key, descriptor)) hasChanged = true;
   }
   return hasChanged;
@@ -84,7 +92,7 @@ function restore({ object, prototype, properties }: BuiltIn): boolean {
 const { hasOwn } = Object;
 
 /** After a `delete`, the object may inherit another function with that name. */
-const isMethod = (object: BuiltIn["object"], key: string, { value }: PropertyDescriptor): boolean =>
+const isMethod = (object: BuiltIn["object"], key: string, value: unknown): boolean =>
   object[key] === value || (typeof object[key] === "function" && hasOwn(object, key));
 
 function record(types: readonly unknown[]): readonly BuiltIn[] {
@@ -93,12 +101,14 @@ function record(types: readonly unknown[]): readonly BuiltIn[] {
   );
   return [...objects].map((object) => {
     const properties = Object.entries(Object.getOwnPropertyDescriptors(object))
-      // A descriptor would inherit a polluted `get` or `set`.
-      .map(([key, descriptor]) => ({ key, descriptor: Object.setPrototypeOf(descriptor, null) as PropertyDescriptor }))
-      .filter(({ descriptor }) => descriptor.writable === true || descriptor.get !== undefined);
-    for (const { value } of properties.map(({ descriptor }) => descriptor)) {
+      .map(([key, descriptor]): Property => {
+        Object.setPrototypeOf(descriptor, null); // It would inherit a polluted `get` or `set`.
+        return { key, descriptor, value: descriptor.value, isAccessor: descriptor.get !== undefined };
+      })
+      .filter(({ descriptor, isAccessor }) => descriptor.writable === true || isAccessor);
+    for (const { value } of properties) {
       // There are too many methods to check each time, and no program adds properties to them.
-      if (typeof value === "function" && !objects.has(value)) Object.preventExtensions(value);
+      if (typeof value === "function" && !objects.has(value as never)) Object.preventExtensions(value);
     }
     return { object, prototype: Reflect.getPrototypeOf(object), properties };
   });
