@@ -9,7 +9,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { ConclaveError, hasCode } from "../platform/errors.ts";
-import { checkBeforeRead } from "../platform/runtime/abort.ts";
+import { checkBeforeRead, linkAbort } from "../platform/runtime/abort.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
 import { MAX_BLOCK_MS, warnOnce } from "../platform/runtime/warning.ts";
 import type { Lease } from "./options.ts";
@@ -232,11 +232,10 @@ export class LeaseHandle implements Lease {
   /** Set by `Leases.grant`. */
   fencingToken = 0;
   readonly number: number;
-  readonly signal: AbortSignal;
   readonly #lease: SharedLease;
   readonly #what: string;
-  readonly #controller = new AbortController();
-  #isAborted = false;
+  #controller: AbortController | null = null;
+  #abortReason: Reason | null = null;
   /** The calls that may have attached something. */
   #attachingCalls = 0;
   #isForgotten = false;
@@ -247,13 +246,22 @@ export class LeaseHandle implements Lease {
     this.#lease = lease;
     this.number = number;
     this.#what = what;
-    this.signal = checkBeforeRead(this.#controller.signal, () => void this.isHeld);
+  }
+
+  /** Created on first use: a signal takes a quarter of the client's time for a lock. */
+  get signal(): AbortSignal {
+    if (this.#controller === null) {
+      this.#controller = new AbortController();
+      if (this.#abortReason !== null) this.#controller.abort(this.#abortReason(this.#what));
+      checkBeforeRead(this.#controller.signal, () => void this.isHeld);
+    }
+    return this.#controller.signal;
   }
 
   get isHeld(): boolean {
-    const reason = this.#isAborted ? null : this.#lease.endReason;
+    const reason = this.#abortReason ?? this.#lease.endReason;
     if (reason !== null) this.abort(reason);
-    return !this.#isAborted;
+    return reason === null;
   }
 
   /** The secret id of the lease in the backend. */
@@ -301,6 +309,16 @@ export class LeaseHandle implements Lease {
     }
   }
 
+  /** Runs a function with a signal that is aborted with that of this handle, and with that of the caller. */
+  async withSignal<T>(callerSignal: AbortSignal | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const ended = callerSignal === undefined ? null : new AbortController();
+    try {
+      return await run(ended === null ? this.signal : linkAbort(ended, callerSignal, this.signal));
+    } finally {
+      ended?.abort();
+    }
+  }
+
   /** Runs a function. A release aborts the signal at once, but keeps the attachments until the function has ended. */
   run<T>(work: () => Promise<T> | T): Promise<T> {
     const running = (async () => work())();
@@ -324,9 +342,9 @@ export class LeaseHandle implements Lease {
   }
 
   abort(reason: Reason): void {
-    if (this.#isAborted) return;
-    this.#isAborted = true; // First, because some runtimes read `signal.aborted` while they abort it.
-    this.#controller.abort(reason(this.#what));
+    if (this.#abortReason !== null) return;
+    this.#abortReason = reason; // First, because some runtimes read `signal.aborted` while they abort it.
+    this.#controller?.abort(reason(this.#what));
   }
 
   async #release(): Promise<void> {

@@ -39,6 +39,11 @@ export interface AcquireOptions {
   readonly what?: string;
 }
 
+interface Acquired<T> {
+  readonly lease: LeaseHandle;
+  readonly result: T;
+}
+
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkTtl(ttlMs = DEFAULT_TTL_MS): void {
   if (ttlMs >= MIN_TTL_MS && ttlMs <= MAX_TTL_MS) return;
@@ -117,18 +122,27 @@ export class Leases {
    * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`; errors of the attempt, except those that `wait`
    * retries
    */
-  async acquire<T>(
-    { ttlMs, signal, wait, what }: AcquireOptions,
+  acquire<T>(
+    options: AcquireOptions,
     attempt: (lease: LeaseHandle, signal: AbortSignal) => Promise<T>,
-  ): Promise<{ readonly lease: LeaseHandle; readonly result: T }> {
+  ): Promise<Acquired<T>> {
+    return this.acquireWithoutSignal(options, (lease) =>
+      lease.withSignal(options.signal, (signal) => attempt(lease, signal)),
+    );
+  }
+
+  /** Like `acquire`, for an attempt that seldom waits. It calls `withSignal` of the handle when it does. */
+  async acquireWithoutSignal<T>(
+    { ttlMs, signal, wait, what }: AcquireOptions,
+    attempt: (lease: LeaseHandle) => Promise<T>,
+  ): Promise<Acquired<T>> {
     let backoff: Backoff | null = null;
     for (let count = 1; ; count++) {
       if (isAborted(signal)) throw abortedError(signal);
       const lease = this.create(ttlMs, what);
-      const ended = signal === undefined ? null : new AbortController();
       try {
-        const result = await attempt(lease, ended === null ? lease.signal : linkAbort(ended, signal, lease.signal));
-        if (!lease.isForgotten) lease.signal.throwIfAborted();
+        const result = await attempt(lease);
+        if (!lease.isForgotten && !lease.isHeld) throw lease.signal.reason;
         return { lease, result };
       } catch (thrown) {
         const hasEnded = !lease.isHeld && !hasCode(lease.signal.reason, "RELEASED");
@@ -147,8 +161,6 @@ export class Leases {
         const waited = new AbortController();
         await backoff.wait(error, linkAbort(waited, signal, this.#closed.signal));
         waited.abort();
-      } finally {
-        ended?.abort();
       }
     }
   }

@@ -124,19 +124,21 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
     (await records.get(keyOf(owner), options)) !== null;
 
   return {
-    acquire: (request, lease, signal) =>
-      lease.use(async (id) => {
-        const owner = { name: request.name, owner: id };
-        const entered = await enter({ ...request, ...owner }, { signal });
-        if (entered === null) return null;
-        // An administrator may delete the record.
-        if (lease.isHeld)
-          onAbort(
-            lease.signal,
-            leases.checkAtRenewals(id, (options) => hasRecord(owner, options)),
-          );
-        return { ...owner, token: entered.token ?? (await admitted(owner, signal)) };
-      }),
+    acquire: (request, lease, callerSignal) =>
+      lease.use((id) =>
+        lease.withSignal(callerSignal, async (signal) => {
+          const owner = { name: request.name, owner: id };
+          const entered = await enter({ ...request, ...owner }, { signal });
+          if (entered === null) return null;
+          // An administrator may delete the record.
+          if (lease.isHeld)
+            onAbort(
+              lease.signal,
+              leases.checkAtRenewals(id, (options) => hasRecord(owner, options)),
+            );
+          return { ...owner, token: entered.token ?? (await admitted(owner, signal)) };
+        }),
+      ),
 
     async acquireFor({ ttlMs, ...owner }) {
       const nearestMs = leases.roundTtlMs(ttlMs);

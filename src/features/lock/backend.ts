@@ -21,8 +21,12 @@ export interface GrantedLock extends LockOwner, Pick<Holder, "token"> {}
 
 /** Another backend can implement this: etcd, for example, by a key with a lease for every owner. */
 export interface LockBackend {
-  /** Acquires a lock, which is held until the lease ends. Returns null if it is not free, and `wait` is false. */
-  acquire(request: Omit<LockRequest, "owner">, lease: LeaseHandle, signal: AbortSignal): Promise<GrantedLock | null>;
+  /**
+   * Acquires a lock, which is held until the lease ends. Returns null if it is not free, and `wait` is false.
+   *
+   * @param signal that of the caller. A wait for the lock also ends with the lease
+   */
+  acquire(request: Omit<LockRequest, "owner">, lease: LeaseHandle, signal?: AbortSignal): Promise<GrantedLock | null>;
   /** Changes the value for observers. False if the owner does not hold the lock. */
   update(owner: LockOwner & { readonly value: unknown }, options: CallOptions): Promise<boolean>;
   /** Yields the holder, and then the new one after every change. */
@@ -40,14 +44,17 @@ const toLeader = ({ token, value }: Pick<Holder, "token" | "value">): ElectedLea
 
 export const machineLocks = (client: () => ClientOf<typeof locks>, environment: ClientEnvironment): LockBackend => ({
   async acquire(request, lease, signal) {
-    const { name, wait } = request;
+    const { name, permits, value, wait } = request;
     const owner = environment.random.id();
     const process = environment.processName;
+    const options = signal === undefined ? { lease } : { lease, signal };
     for (;;) {
-      const { token, revision } = await client().acquire({ ...request, owner, process }, { lease, signal });
+      const { token, revision } = await client().acquire({ name, owner, permits, value, wait, process }, options);
       if (token !== null) return { name, owner, token };
       if (!wait) return null;
-      const admitted = await nextChange(client(), joinNames(name, owner), revision, signal);
+      const admitted = await lease.withSignal(signal, (ended) =>
+        nextChange(client(), joinNames(name, owner), revision, ended),
+      );
       if (admitted !== null) return { name, owner, token: admitted.token };
     }
   },

@@ -220,15 +220,15 @@ export class Locks {
     wait: boolean,
   ): Promise<HeldLock | null> {
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
-      this.#leases.acquire({ ttlMs, signal, wait, what: `The lock "${key}"` }, (handle, ended) =>
+      this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what: `The lock "${key}"` }, (handle) =>
         // The backend may wait for the opening of the lease, which has no signal.
         translateRejections(
-          rejectOnAbort(this.#backend.acquire({ name: key, permits, value, wait }, handle, ended), signal),
+          rejectOnAbort(this.#backend.acquire({ name: key, permits, value, wait }, handle, signal), signal),
         ),
       ),
     );
     if (result === null) void lease.release();
-    else traceUntilAborted(tracing.lock, { phase: "hold", name: key }, lease.signal);
+    else if (tracing.lock.hasSubscribers) traceUntilAborted(tracing.lock, { phase: "hold", name: key }, lease.signal);
     return result && { ...result, lease };
   }
 
@@ -284,7 +284,9 @@ function toLock({ token, lease }: HeldLock, name: string, release = lease.releas
   return {
     name,
     fencingToken: token,
-    signal: lease.signal,
+    get signal() {
+      return lease.signal;
+    },
     get isHeld() {
       return lease.isHeld;
     },

@@ -67,6 +67,18 @@ test("the signal of a disconnected holder is aborted before another client gets 
     await second.release();
   }));
 
+test("a signal that is first read after its lock was released or lost is aborted, with that reason", () =>
+  withClients(async ([a], cluster) => {
+    const [released, lost] = [await a.lock("door", { ttlMs: 300 }), await a.lock("gate", { ttlMs: 300 })];
+    await released.release();
+    for (const id of ["n1", "n2", "n3"]) cluster.kill(id);
+    await sleep(300);
+    assert.equal(
+      [released.signal.reason.code, lost.signal.aborted, lost.signal.reason.code],
+      ["RELEASED", true, "LOST"],
+    );
+  }));
+
 test("a lock that is granted around its timeout is either returned or free, and outlasts the timeout", () =>
   withClients(async ([a, b]) => {
     const outcomes = new Set<boolean>();
