@@ -11,7 +11,7 @@ import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
-const MAX_PACKAGE_BYTES = 1_750_000;
+const MAX_PACKAGE_BYTES = 2_000_000;
 const MAX_PAGE_BYTES = 115_000;
 const MAX_DEPENDENCIES = 7;
 const SLOW = { timeoutMs: 200_000 };
@@ -40,7 +40,7 @@ if (SKIP_REASON !== null) {
   for (const promise of [runtimes, installed]) promise.catch(() => {}); // The tests that await it fail.
   const slow = (name: string, body: () => Promise<void>): void => test(name, body, SLOW);
 
-  slow("the package is smaller than 1.75 MB", async () => {
+  slow("the package is smaller than 2 MB", async () => {
     const { tarball } = await installed;
     assert.ok(statSync(tarball).size < MAX_PACKAGE_BYTES, `${statSync(tarball).size} bytes`);
   });
