@@ -1,6 +1,6 @@
 /** The guides are complete, their links work, and none of them runs a package that has only our name. */
 
-import { globSync, readFileSync, statSync } from "node:fs";
+import { existsSync, globSync, readFileSync, statSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import manifest from "../package.json" with { type: "json" };
@@ -35,6 +35,15 @@ test("every link leads to a file and a heading that are in the package, too; sou
     [],
   );
   assert.equal(findDeadLinks(PROJECT, packed, MARKDOWN), []);
+});
+
+test("every source file that a guide names with its folder exists", () => {
+  const missing = GUIDES.filter((guide) => guide !== "CHANGELOG.md").flatMap((guide) =>
+    matchesIn(textOf(guide), /`([\w-]+\/[\w./-]+\.ts)`/g)
+      .filter((file) => ![".", "src", path.dirname(guide)].some((at) => existsSync(path.join(PROJECT, at, file))))
+      .map((file) => `${guide}: ${file}`),
+  );
+  assert.equal(missing, []);
 });
 
 test(`${INDEX} lists every guide once`, () => {
