@@ -109,7 +109,8 @@ export const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(ER
  * ```
  */
 export class ConclaveError extends Error {
-  override readonly name = "ConclaveError";
+  /** "AbortError" if a signal has ended the call, as for `fetch`. The code is then `ABORTED` or `UNKNOWN_OUTCOME`. */
+  override readonly name: "ConclaveError" | "AbortError";
   readonly code: ErrorCode;
   /** Plain data about the error, such as the leader in `NOT_LEADER`. It can be sent to other processes. */
   readonly details: Readonly<Record<string, unknown>>;
@@ -124,6 +125,8 @@ export class ConclaveError extends Error {
     options: { cause?: unknown; details?: Readonly<Record<string, unknown>> } = {},
   ) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
+    const isAborted = code === "ABORTED" || (code === "UNKNOWN_OUTCOME" && hasCode(options.cause, "ABORTED"));
+    this.name = isAborted ? "AbortError" : "ConclaveError";
     this.code = code;
     this.details = options.details ?? {};
   }

@@ -391,15 +391,18 @@ test("a command that is aborted before it is sent ends with ABORTED", () =>
     assert.equal(fakes.n1.batches.all.at(-1)?.operations, ["put b"]);
   }));
 
-test("a command that is aborted after it was sent ends with UNKNOWN_OUTCOME", () =>
+test("an aborted command fails with an AbortError, whose code is UNKNOWN_OUTCOME once it was sent", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     fakes.n1.commandScript = [silent];
     const abort = new AbortController();
-    const call = codeOf(client.put("a", "1", { signal: abort.signal }));
+    const put = (options: object) => client.put("a", "1", options).catch(({ name, code }) => [name, code]);
+    const call = put({ signal: abort.signal });
     await fakes.n1.batches.first(2);
     abort.abort();
-    assert.is(await call, "UNKNOWN_OUTCOME");
+    assert.equal(await call, ["AbortError", "UNKNOWN_OUTCOME"]);
+    assert.equal(await put({ signal: abort.signal }), ["AbortError", "ABORTED"]);
+    assert.equal(await put({ timeoutMs: -1 }), ["ConclaveError", "INVALID_ARGUMENT"]);
   }));
 
 test("a call removes its listener from the signal", () =>

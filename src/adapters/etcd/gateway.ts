@@ -143,7 +143,7 @@ export class Gateway {
           const { message, mayTakeEffect } = error;
           last = message === "" ? new AttemptFailure(last.message, mayTakeEffect, last.hasNoLeader) : error;
         }
-        if (last.mayTakeEffect && !isRepeatable) throw unknownOutcome(last);
+        if (last.mayTakeEffect && !isRepeatable) throw unknownOutcome(last, signal);
         if (!this.#closing.signal.aborted) await backoff.wait(null, signal, deadlineMs);
         if (this.#closing.signal.aborted) throw closedError();
         if (isAborted(signal)) throw abortedError(signal);
@@ -414,8 +414,10 @@ export function checkTimeout(timeoutMs: number): void {
 export const tooManyCalls = (maxCalls: number): ConclaveError =>
   new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit.`);
 
-const unknownOutcome = (failure: AttemptFailure): ConclaveError =>
-  new ConclaveError("UNKNOWN_OUTCOME", `The command was sent, but etcd did not confirm it: ${failure.message}`);
+const unknownOutcome = (failure: AttemptFailure, signal: AbortSignal | undefined): ConclaveError =>
+  new ConclaveError("UNKNOWN_OUTCOME", `The command was sent, but etcd did not confirm it: ${failure.message}`, {
+    cause: isAborted(signal) ? abortedError(signal) : undefined,
+  });
 
 const lateError = (timeoutMs: number, { hasNoLeader, message }: AttemptFailure): ConclaveError =>
   new ConclaveError(hasNoLeader ? "NO_LEADER" : "TIMEOUT", `etcd did not answer within ${timeoutMs} ms: ${message}`);
