@@ -2,20 +2,21 @@
  * `npm run build`: writes the published package to dist/: modules with their types, the same for CommonJS (`require/`),
  * and the client for browsers (`client.min.js`).
  *
- * Code that several entries use is in `chunks/`, so that all entries share their classes. Only the client for browsers
+ * Code that several entries use is in `chunks/`, so that all entries share their classes: see loading.ts. Only the client for browsers
  * is minified. Elsewhere stack traces have the names of the sources, and comments mark where each source file begins.
  */
 
 import { execFile } from "node:child_process";
-import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { builtinModules } from "node:module";
 import * as path from "node:path";
 import { promisify } from "node:util";
-import { type BuildOptions, build, type Plugin } from "rolldown";
+import { type BuildOptions, build, type Plugin, type RenderedChunk } from "rolldown";
 import { esmExternalRequirePlugin } from "rolldown/plugins";
 import jsr from "../../jsr.json" with { type: "json" };
 import manifest from "../../package.json" with { type: "json" };
 import { buildPage } from "../../src/server/ui/build-page.ts";
+import { chunkNames, LIGHT_ENTRIES, lightEntries, machineNames, onlyAscii, plainHttp } from "./loading.ts";
 
 process.chdir(path.join(import.meta.dirname, "..", ".."));
 
@@ -23,9 +24,11 @@ process.chdir(path.join(import.meta.dirname, "..", ".."));
 const ENTRIES = Object.fromEntries(
   Object.values(jsr.exports).map((source) => [source.slice("./src/".length, -".ts".length), source]),
 );
-const DEPENDENCIES = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
-/** The dependencies that an old Node cannot `require`. */
-const ONLY_ES_MODULES = ["chalk", "nanoid"];
+/** The package contains the parts of these that it uses. That loads faster, and an old Node can't `require` some. */
+const CONTAINED = ["chalk", "nanoid", "sorted-btree", "valibot"];
+const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
+  (name) => !CONTAINED.includes(name),
+);
 
 /** The files that are published as they are, and their places in dist/. */
 const COPIED = {
@@ -34,12 +37,15 @@ const COPIED = {
   "src/tools/cli/monitoring": "cli/monitoring",
 };
 
-/** Replaces the module that builds the live page by one that contains it. */
+/** Replaces the module that builds the live page by one that contains it. A node loads that at the first request. */
 const livePage = (page: string): Plugin => ({
   name: "live-page",
   load: {
-    filter: { id: "**/src/server/ui/page.ts" },
-    handler: () => `export const getPage = async () => ${JSON.stringify(page)};`,
+    filter: { id: "**/src/server/ui/{page,build-page}.ts" },
+    handler: (id) =>
+      id.endsWith("build-page.ts")
+        ? `export default ${JSON.stringify(page)};`
+        : 'export const getPage = async () => (await import("./build-page.ts")).default;',
   },
 });
 
@@ -50,28 +56,50 @@ const COMMON = {
   checks: { pluginTimings: false },
 } as const satisfies BuildOptions;
 
+/** Returns a comment with the licence of a dependency. */
+function licenceOf(name: string): string {
+  const file = readdirSync(`node_modules/${name}`).find((one) => /^license/i.test(one));
+  return `/*! ${name}\n\n${readFileSync(`node_modules/${name}/${file}`, "utf8")}*/`;
+}
+
 async function writeModules(): Promise<void> {
-  const options = { ...COMMON, platform: "node", plugins: [livePage(await buildPage())] } satisfies BuildOptions;
+  const plugins = [livePage(await buildPage()), lightEntries, machineNames, onlyAscii];
+  const options = {
+    ...COMMON,
+    platform: "node",
+    external,
+    preserveEntrySignatures: "allow-extension",
+    plugins,
+  } satisfies BuildOptions;
   // The declarations have the doc comments.
-  const output = { chunkFileNames: "chunks/[name].js", minifyInternalExports: false, comments: { jsdoc: false } };
+  const output = () => ({
+    chunkFileNames: "chunks/[name].js",
+    minifyInternalExports: false,
+    comments: { jsdoc: false },
+    postBanner: ({ moduleIds }: RenderedChunk) =>
+      CONTAINED.filter((name) => moduleIds.some((id) => id.includes(path.join("node_modules", name))))
+        .map(licenceOf)
+        .join("\n"),
+    codeSplitting: { groups: [{ name: chunkNames(), includeDependenciesRecursively: false }] },
+  });
   await build({
     ...options,
+    plugins: [...plugins, plainHttp],
     input: {
       ...ENTRIES,
+      ...LIGHT_ENTRIES,
       "cli/main": "./src/tools/cli/main.ts",
       // The chunks that start these threads look for them in their own folder.
       "chunks/conclave-thread": "./src/join/thread/conclave-thread.ts",
       "chunks/conclave-job": "./src/features/queue/threads/conclave-job.ts",
     },
-    external: DEPENDENCIES,
-    output: { ...output, dir: "dist", paths: { ws: "#ws" } },
+    output: { ...output(), dir: "dist", paths: { ws: "#ws" } },
   });
   // Jest, and Node before 20.19, cannot `require` ES modules. Jest cannot `import()` either.
   await build({
     ...options,
-    input: ENTRIES,
-    external: DEPENDENCIES.filter((name) => !ONLY_ES_MODULES.includes(name)),
-    output: { ...output, dir: "dist/require", format: "cjs", dynamicImportInCjs: false },
+    input: { ...ENTRIES, ...LIGHT_ENTRIES },
+    output: { ...output(), dir: "dist/require", format: "cjs", dynamicImportInCjs: false },
   });
   write("dist/require/package.json", '{ "type": "commonjs" }\n');
   // A page loads the second file, `croner.min.js`, only when it uses a cron expression.
@@ -79,6 +107,7 @@ async function writeModules(): Promise<void> {
     ...COMMON,
     platform: "browser",
     input: "./src/client.ts",
+    plugins: [machineNames],
     output: { dir: "dist", entryFileNames: "[name].min.js", chunkFileNames: "[name].min.js", minify: true },
   });
 }
@@ -95,12 +124,12 @@ async function writeWebSockets(): Promise<void> {
     transform: { ...COMMON.transform, define },
     platform: "neutral",
     input: "./node_modules/ws/wrapper.mjs",
-    plugins: [esmExternalRequirePlugin({ external: [...builtinModules] })],
+    plugins: [esmExternalRequirePlugin({ external: builtinModules.filter((name) => name !== "http") }), plainHttp],
     output: {
       file: "dist/ws.js",
       paths: (name) => `node:${name}`,
       comments: { jsdoc: false },
-      postBanner: `/*! ws ${manifest.dependencies.ws}\n\n${readFileSync("node_modules/ws/LICENSE", "utf8")}*/`,
+      postBanner: licenceOf("ws"),
     },
   });
 }

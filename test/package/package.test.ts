@@ -12,12 +12,12 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
 const MAX_PACKAGE_BYTES = 2_000_000;
-const MAX_PAGE_BYTES = 115_000;
+const MAX_PAGE_BYTES = 100_000;
 const MAX_DEPENDENCIES = 7;
 const SLOW = { timeoutMs: 200_000 };
 
 /** One version of each release line of Node. The first is the oldest supported one. */
-const NODES = ["20.15.0", "22.23.3", "24.21.0", "26.10.0"];
+const NODES = ["20.16.0", "22.23.3", "24.21.0", "26.10.0"];
 
 /** The standard libraries that Node 20 supports, including parts of later editions. */
 const NODE_20_LIBS = "es2023,es2024.string,esnext.disposable";
@@ -30,6 +30,11 @@ const toDeclaration = (file: string, specifier: string): string =>
   file.endsWith(".d.ts") ? specifier.replace(/\.js$/, ".d.ts") : specifier;
 
 const IMPORT = /(?:[\s}*]from|^import|\bimport\()\s*"([^"\s]+)"/gm;
+
+const STATIC_IMPORT = /^import .*"(\..+)";$/gm;
+
+/** The most code that each of these files loads at once. All that `join` loads has over a million characters. */
+const MAX_LOADED_LENGTHS = { "client.js": 40_000, "index.js": 200_000, "chunks/client.js": 800_000 };
 
 const test = suite("package: contents");
 if (SKIP_REASON !== null) {
@@ -108,6 +113,23 @@ if (SKIP_REASON !== null) {
       }
     }
     assert.ok(imports > 200, "the imports were found");
+  });
+
+  slow("importing the package loads neither the client nor the node, and a client loads no node", async () => {
+    const dist = path.join((await installed).package, "dist");
+    const loadedWith = (entry: string): string => {
+      const files = new Set([path.join(dist, entry)]);
+      for (const file of files) {
+        for (const [, imported = ""] of readFileSync(file, "utf8").matchAll(STATIC_IMPORT)) {
+          files.add(path.join(file, "..", imported));
+        }
+      }
+      return [...files].map((file) => readFileSync(file, "utf8")).join("");
+    };
+    for (const [entry, maxLength] of Object.entries(MAX_LOADED_LENGTHS)) {
+      const { length } = loadedWith(entry);
+      assert.ok(length < maxLength, `${entry} loads ${length} characters`);
+    }
   });
 
   slow("the code uses only features of Node 20", async () => {

@@ -1,4 +1,4 @@
-/** The tracing channels of `node:diagnostics_channel`. They do not exist in browsers, and can't be loaded on Node 20.15. */
+/** The tracing channels of `node:diagnostics_channel`. They do not exist in browsers. */
 
 /**
  * The context objects of the tracing channels, by the name of the channel. They contain names and keys, and never values.

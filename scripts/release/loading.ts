@@ -1,0 +1,115 @@
+/**
+ * Decides what a program loads of the package, and when. Most of the time of an import goes into parsing code and
+ * finding files.
+ *
+ * The sources load everything at once: in virtual time, a call must not wait for a file.
+ */
+
+import * as path from "node:path";
+import { pathToFileURL } from "node:url";
+import type { ChunkingContext, Plugin } from "rolldown";
+import type { AnyMachine } from "../../src/index.ts";
+
+const source = (file: string): string => path.join(import.meta.dirname, "..", "..", "src", file);
+
+/** For each entry, its asynchronous functions and the files that have them. */
+const LATE_FUNCTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  client: { connect: "client.ts" },
+  index: { connect: "client.ts", join: "join/join.ts", bootstrap: "join/bootstrap.ts", saveBackup: "backup.ts" },
+};
+
+const ENTRY = "\0entry:";
+
+/** The inputs for `lightEntries`, by their names in dist/. */
+export const LIGHT_ENTRIES = Object.fromEntries(Object.keys(LATE_FUNCTIONS).map((name) => [name, ENTRY + name]));
+
+/** Writes entries that load the client at the first `connect`, and the node at the first `join`. */
+export const lightEntries: Plugin = {
+  name: "light-entries",
+  resolveId: (id) => (id.startsWith(ENTRY) ? id : null),
+  load(id) {
+    if (!id.startsWith(ENTRY)) return null;
+    const entry = id.slice(ENTRY.length);
+    const functions = Object.entries(LATE_FUNCTIONS[entry] ?? {}).map(([name, file]) => {
+      const loaded = `await import(${JSON.stringify(source(file))})`;
+      return `export async function ${name}(...args) { return (${loaded}).${name}(...args); }`;
+    });
+    return [`export * from ${JSON.stringify(source(`${entry}.ts`))};`, ...functions].join("\n");
+  },
+};
+
+const NAMES = "\0names:";
+
+/** Gives the client only the names of the built-in machines and of their methods. Only nodes run their code. */
+export const machineNames: Plugin = {
+  name: "machine-names",
+  resolveId(id, importer) {
+    const isMachine = importer === source("features/client.ts") && id.endsWith("/machine.ts");
+    return isMachine ? `${NAMES}${path.posix.dirname(id)}` : null;
+  },
+  async load(id) {
+    if (!id.startsWith(NAMES)) return null;
+    const exported: object = await import(pathToFileURL(source(`features/${id.slice(NAMES.length)}/machine.ts`)).href);
+    const namesOf = (methods: object = {}) => Object.fromEntries(Object.keys(methods).map((name) => [name, null]));
+    return Object.entries(exported)
+      .filter((entry): entry is [string, AnyMachine] => entry[1].commands !== undefined)
+      .map(([variable, { name, version, key, commands, queries }]) => {
+        const names = { name, version, key, commands: namesOf(commands), queries: namesOf(queries) };
+        return `export const ${variable} = ${JSON.stringify(names)};`;
+      })
+      .join("\n");
+  },
+};
+
+/** Each part has these files, and all that they import. */
+const PARTS = {
+  definitions: ["machine/typed/definition.ts", "features/actors/definition.ts", "features/queue/unrecoverable.ts"],
+  secrets: ["platform/security/secret.ts"],
+  environment: ["platform/runtime/real-environment.ts"],
+  client: ["client.ts"],
+  node: ["join/embedded-node.ts", "join/environment.ts"],
+  join: ["join/index.ts", "backup.ts"],
+};
+
+/**
+ * Returns a function that names the chunk of a module: the first part that has it. The bundler would write a chunk for
+ * each combination of entries, and `join` would load dozens of files.
+ */
+export function chunkNames(): (id: string, context: ChunkingContext) => string | null {
+  let parts: Map<string, Set<string>> | undefined;
+  return (id, context) => {
+    parts ??= new Map(Object.entries(PARTS).map(([name, files]) => [name, loadedWith(files, context)]));
+    const names = [...parts].filter(([, modules]) => modules.has(id)).map(([name]) => name);
+    // The thread of a node needs no client.
+    return names[0] === "client" && names.includes("node") ? "shared" : (names[0] ?? null);
+  };
+}
+
+function loadedWith(files: readonly string[], context: ChunkingContext): Set<string> {
+  const modules = new Set(files.map(source));
+  for (const id of modules) {
+    const info = context.getModuleInfo(id);
+    if (info === null && path.isAbsolute(id)) throw new Error(`The package has no module ${id}.`);
+    for (const imported of info?.importedIds ?? []) modules.add(imported);
+  }
+  return modules;
+}
+
+const HTTP = "\0http";
+
+/**
+ * Since Node 22, `import` of `node:http` reads all its properties, which loads the library behind `fetch`. That takes
+ * 7 MB, and longer than to load the client.
+ */
+export const plainHttp: Plugin = {
+  name: "plain-http",
+  resolveId: (id) => (id === "http" || id === "node:http" ? HTTP : null),
+  load: (id) => (id === HTTP ? 'module.exports = process.getBuiltinModule("node:http");' : null),
+};
+
+/** V8 keeps the text of each file. One character such as "…" doubles its size. */
+export const onlyAscii: Plugin = {
+  name: "only-ascii",
+  renderChunk: (code) =>
+    code.replaceAll(/[\x80-\uffff]/g, (one) => `\\u${one.charCodeAt(0).toString(16).padStart(4, "0")}`),
+};
