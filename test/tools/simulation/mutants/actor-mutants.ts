@@ -240,7 +240,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "actor-hides-gap",
     rule: "A subscriber of an actor learns that messages may be missing.",
-    profile: "faulty",
+    profile: "calm",
     features: ["actors"],
     caughtBy: ["resources-released"],
     edits: [

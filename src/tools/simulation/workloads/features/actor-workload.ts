@@ -56,6 +56,8 @@ const MAX_LATE_MS = 2_500;
 /** Some are so late that the cluster has forgotten their calls, if the run lasts that long. */
 const VERY_LATE_SHARE = 0.1;
 const MAX_VERY_LATE_MS = 600_000;
+/** Some of the late broadcasts never arrive, as if their leader had failed. */
+const LOST_BROADCAST_SHARE = 0.5;
 /** The share of runs that list the actors at their end, which takes a query for each slot. */
 const LIST_CHANCE = 0.3;
 /** A client follows each of the first actors with this probability. */
@@ -437,12 +439,13 @@ async function leave(member: Member): Promise<void> {
   if (member.client !== member.worker.client) await member.client.close();
 }
 
-/** Returns a messenger that delays some messages, so that later ones overtake them. */
+/** Returns a messenger that delays some messages, so that later ones overtake them, and loses some broadcasts. */
 function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number): Messenger {
   return {
     listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options),
     send: async (route, message) => {
       if (prng.chance(lateShare)) {
+        if (route.type === "broadcast" && prng.chance(LOST_BROADCAST_SHARE)) throw unknownOutcome("it is lost", null);
         // Followers have to receive each broadcast before the run ends.
         const isVeryLate = route.type !== "broadcast" && prng.chance(VERY_LATE_SHARE);
         await sleep(prng.between(0, isVeryLate ? MAX_VERY_LATE_MS : MAX_LATE_MS));
