@@ -96,6 +96,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     retry: job,
     changeDelay: { ...job, delayMs: 1 },
     ack: { ...taken, result: bytes, resultError: "why" },
+    ackBulk: { queue: "q", acks: [{ id: "a", taker: "t", token: 1 }] },
     leave: { queue: "q", taker: "t" },
     remove: job,
     setPaused: { queue: "q", isPaused: true },

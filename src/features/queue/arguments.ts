@@ -27,7 +27,7 @@ import { JOB_STATES, type JobData, jobIdOf, type KeepJobs, MAX_TEXT_LENGTH, SCHE
 export const MAX_REASON_LENGTH = 1_000;
 /** The most jobs in one command. */
 export const MAX_BULK_SIZE = 500;
-/** The most jobs that one command takes. */
+/** The most jobs that one command takes, or completes. */
 export const MAX_TAKE_COUNT = 100;
 const MAX_ITEMS = 10_000_000;
 const MAX_BYTES = 4 * 1024 * 1024 * 1024;
@@ -86,6 +86,8 @@ const JOB_REQUEST = args({ ...JOB, serial: v.optional(COUNT), isBrief: v.optiona
 const TAKER = { queue: NAME, taker: NAME };
 const TAKEN_JOB = { ...JOB, ...TAKER, serial: v.optional(COUNT), token: COUNT };
 const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES) };
+const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
+const { queue: _, ...ACK_OF_QUEUE } = ACK;
 const SCHEDULE = { queue: NAME, id: NAME };
 const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.isSafeInteger, "an integer") });
 
@@ -104,7 +106,8 @@ export const QUEUE_ARGS = {
   extend: args(TAKEN_JOB),
   leave: args(TAKER),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
-  ack: args({ ...REPORT, result: v.optional(BYTES), resultError: REASON }),
+  ack: args(ACK),
+  ackBulk: args({ queue: NAME, acks: list(fields(ACK_OF_QUEUE), MAX_TAKE_COUNT) }),
   nack: args({ ...REPORT, delayMs: DURATION, reason: REASON, isUnrecoverable: v.optional(BOOLEAN) }),
   moveToDelayed: args({ ...REPORT, delayMs: DURATION }),
   watchJob: JOB_REQUEST,

@@ -17,6 +17,7 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
 import { translateRejections } from "../shared/rejections.ts";
+import { Acks } from "./acks.ts";
 import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
 import type { Job, QueueClientOptions, TakenJob } from "./job.ts";
@@ -102,7 +103,8 @@ export class WorkQueue<T> implements Queue<T> {
     const { environment } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
-    return new FunctionWorker({ environment, visibilityTimeoutMs, take }, run, options);
+    const acks = new Acks(this.#client.machine, this.#name);
+    return new FunctionWorker({ environment, visibilityTimeoutMs, acks, take }, run, options);
   }
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {

@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { safeTtlMs } from "../../client/lease.ts";
+import { released, safeTtlMs } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
@@ -14,6 +14,7 @@ import { tracing } from "../../platform/runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
+import type { Acks } from "./acks.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { encodeData, readData } from "./data.ts";
 import { type EventMessage, eventTopic } from "./events.ts";
@@ -162,8 +163,12 @@ export class TakenJob<T> implements Job<T> {
   }
 
   /** Like `ack`, with the result encoded. */
-  async complete(outcome: Pick<Outcome, "result" | "resultError">, options: CallOptions): Promise<void> {
-    const isDone = await this.#end((report) => this.#client.machine().ack({ ...report, ...outcome }, options));
+  async complete(
+    outcome: Pick<Outcome, "result" | "resultError">,
+    options: CallOptions,
+    sender: Pick<Acks, "ack"> = this.#client.machine(),
+  ): Promise<void> {
+    const isDone = await this.#end((report) => sender.ack({ ...report, ...outcome }, options));
     this.#expiringSignal.abort(isDone ? this.#releasedError() : this.#lostError());
     if (!isDone) throw this.#lostError();
   }
@@ -257,8 +262,8 @@ export class TakenJob<T> implements Job<T> {
     }
   }
 
-  #releasedError(): ConclaveError {
-    return new ConclaveError("RELEASED", `Job "${this.id}" was acknowledged or returned.`);
+  #releasedError(): Error {
+    return released(`Job "${this.id}"`) as Error;
   }
 
   #lostError(): ConclaveError {

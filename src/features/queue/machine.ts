@@ -11,7 +11,7 @@ import { expire, findFinished, type ListKind, makeRoom } from "./history.ts";
 import { notifyTakers, passOver } from "./idle.ts";
 import { producerCommands } from "./producers.ts";
 import { type JobAnswer, type JobRequest, metricsOf, ownJob, queueQueries } from "./queries.ts";
-import { MAX_PROGRESS_BYTES, type OfJob, type OfTakenJob, type OfTaker, type Outcome, type Report } from "./records.ts";
+import { type Ack, MAX_PROGRESS_BYTES, type OfJob, type OfTakenJob, type OfTaker, type Report } from "./records.ts";
 import { scheduleCommands } from "./schedules.ts";
 import {
   type Context,
@@ -62,6 +62,7 @@ export const queues = defineMachine({
     leave: "take",
     progress: "take",
     ack: "take",
+    ackBulk: "take",
     nack: "take",
     moveToDelayed: "take",
     continueSchedule: "take",
@@ -109,15 +110,10 @@ export const queues = defineMachine({
       return found !== null;
     },
 
-    /** Completes a job. False if another taker has it or has completed it. */
-    ack(state, request: Report & Pick<Outcome, "result" | "resultError">, context): boolean {
-      const { id, token, result, resultError } = request;
-      checkBytes("result", result);
-      const found = report(state, request, context);
-      if (found !== null) finish(state, found.queue, id, { state: "completed", token, result, resultError }, context);
-      // A retry of an acknowledgement whose answer was lost succeeds again.
-      const finished = found === null ? findFinished(state.history, request) : undefined;
-      return found !== null || (finished?.state === "completed" && finished.token === token);
+    ack,
+
+    ackBulk(state, { queue, acks }: { readonly queue: string; readonly acks: readonly Omit<Ack, "queue">[] }, context) {
+      return acks.map((one) => ack(state, { queue, ...one }, context));
     },
 
     /** Reports a failed attempt. Returns the new state of the job; null if another taker has it. */
@@ -186,6 +182,17 @@ export const queues = defineMachine({
   },
   queries: queueQueries,
 });
+
+/** Completes a job. False if another taker has it or has completed it. */
+function ack(state: State, request: Ack, context: Context): boolean {
+  const { id, token, result, resultError } = request;
+  checkBytes("result", result);
+  const found = report(state, request, context);
+  if (found !== null) finish(state, found.queue, id, { state: "completed", token, result, resultError }, context);
+  // A retry of an acknowledgement whose answer was lost succeeds again.
+  const finished = found === null ? findFinished(state.history, request) : undefined;
+  return found !== null || (finished?.state === "completed" && finished.token === token);
+}
 
 /** Returns the job if its taker still has it, and stores its progress. */
 function report(state: State, request: Report, context: Context): ReturnType<typeof findTaken> {

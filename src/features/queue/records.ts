@@ -150,6 +150,9 @@ export interface Report extends OfTakenJob {
   readonly progress?: Uint8Array | undefined;
 }
 
+/** The command that completes a job. */
+export type Ack = Report & Pick<Outcome, "result" | "resultError">;
+
 /** The topic of changes for clients that watch a job, or wait for its result. */
 export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
 

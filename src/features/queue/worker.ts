@@ -10,6 +10,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { Turns } from "../shared/turns.ts";
+import type { Acks } from "./acks.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
 import { MAX_EVENT_RESULT_BYTES } from "./events.ts";
 import { type Job, type TakenJob, toReason } from "./job.ts";
@@ -57,6 +58,7 @@ const EXTENSION_AT_REMAINING = 2 / 3;
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
   readonly visibilityTimeoutMs: number;
+  readonly acks: Acks;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
@@ -162,8 +164,9 @@ export class FunctionWorker<T> implements QueueWorker {
       if (!job.signal.aborted) {
         const run = this.#run;
         const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
+        const completed = hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);
         next = this.#take(); // In the same turn as the acknowledgement, so that they share a commit.
-        if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
+        await completed;
       }
     } catch (error) {
       if (!job.signal.aborted) await this.#fail(job, error);
@@ -178,7 +181,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { id, attempt, signal } = job;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     const ack = (): Promise<void> =>
-      job.complete(outcome, { signal }).catch((error: unknown) => {
+      job.complete(outcome, { signal }, this.#source.acks).catch((error: unknown) => {
         if (outcome.result === undefined || !hasCode(error, "TOO_LARGE")) throw error;
         outcome = { resultError: toReason(messageOf(error)) };
         return ack();

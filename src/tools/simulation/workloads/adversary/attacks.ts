@@ -68,6 +68,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{
       taker: "a",
       client: "a",
+      acks: [{ id: "a", taker: "a 0", token: 1 }],
       first: 0,
       count: 2,
       token: 1,
