@@ -93,8 +93,9 @@ export const shareOf = ({ idle, waiting }: IdleQueue, taker: string): number =>
 
 /** Notifies takers until there is one for each waiting job, and at least `minCount` if any job waits. */
 export function notifyTakers(queue: IdleQueue, context: Context, minCount = 0): void {
-  const { name, idle, waiting } = queue;
-  if (idle.takers.size === idle.notified || waiting.size === 0 || queue.isPaused) return;
+  const { idle } = queue;
+  if (idle.takers.size === idle.notified || queue.waiting.size === 0 || queue.isPaused) return;
+  const { name, waiting } = queue;
   for (let left = Math.max(minCount, waiting.size - idle.notified); left > 0; left--) {
     const id = shift(idle.turns);
     if (id === null) return;

@@ -63,8 +63,9 @@ export interface Pushed {
 }
 
 export const producerCommands = {
-  push(state: State, { queue, maxItems, maxBytes, ...job }: QueueLimits & NewJob, context: Context): Pushed {
-    return pushAll(state, { queue, maxItems, maxBytes, jobs: [job] }, context)[0] as Pushed;
+  push(state: State, request: QueueLimits & NewJob, context: Context): Pushed {
+    const { queue, maxItems, maxBytes } = request;
+    return pushAll(state, { queue, maxItems, maxBytes, jobs: [request] }, context)[0] as Pushed;
   },
 
   pushBulk: pushAll,
@@ -132,16 +133,14 @@ function pushAll(
 }
 
 function pushOne(state: State, queue: QueueState, request: NewJob, context: Context): Pushed {
-  const { id, data, delayMs, deduplication, ...sent } = request;
+  const { id, data, delayMs, deduplication } = request;
   checkBytes("data", data);
   if (queue.jobs.has(id)) return { id, isDuplicate: true };
   const { account } = context;
-  const options = toStoredOptions({
-    ...sent,
-    ...(account !== null && { account }),
-    ...(deduplication !== undefined && { deduplicationId: deduplication.id }),
-  });
+  const options = toStoredOptions(request);
+  if (account !== null) options.account = account;
   if (deduplication !== undefined) {
+    options.deduplicationId = deduplication.id;
     const { id: key, ttlMs = 0, extend = false, replace = false } = deduplication;
     const present = queue.deduplications.get(key);
     const restartsTtl = present === undefined || (extend && ttlMs > 0);

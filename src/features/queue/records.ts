@@ -39,20 +39,27 @@ export interface SentOptions extends Policy {
   readonly owner?: string | undefined;
 }
 
-export interface StoredOptions extends Omit<SentOptions, keyof Policy> {
+export interface StoredOptions {
+  name?: string;
+  priority?: number;
+  owner?: string;
   /** A `Policy` as JSON. Default: that of the queue. */
   readonly policy?: string;
   /** The account that has added the job, if its secret is limited. */
-  readonly account?: string;
+  account?: string;
   /** The id of the schedule that has added it. */
   readonly schedule?: string;
-  readonly deduplicationId?: string;
+  deduplicationId?: string;
 }
 
-/** Returns the options of a job as they are stored, with their `policy`. */
-export function toStoredOptions(options: SentOptions & Omit<StoredOptions, "policy">): StoredOptions {
-  const { attempts, backoff, removeOnComplete, removeOnFail, ...own } = options;
-  return { ...own, policy: JSON.stringify({ attempts, backoff, removeOnComplete, removeOnFail }) };
+/** Returns the options of a job as they are stored, with their `policy`. Rest properties would take a tenth of a push. */
+export function toStoredOptions(sent: SentOptions): StoredOptions {
+  const { name, priority, owner, attempts, backoff, removeOnComplete, removeOnFail } = sent;
+  const options: StoredOptions = { policy: JSON.stringify({ attempts, backoff, removeOnComplete, removeOnFail }) };
+  if (name !== undefined) options.name = name;
+  if (priority !== undefined) options.priority = priority;
+  if (owner !== undefined) options.owner = owner;
+  return options;
 }
 
 /** The data of a job, see `data.ts`. Short JSON stays text: a `Uint8Array` takes over 200 bytes beside its content. */

@@ -125,5 +125,5 @@ function addJobWhenDue(state: State, queue: QueueState, id: string, context: Con
   recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
   if (queue.jobs.has(job)) return;
-  addJob(state, queue, { id: job, data, delayMs: 0 }, toStoredOptions({ ...options, schedule: id }), context);
+  addJob(state, queue, { id: job, data, delayMs: 0 }, { ...toStoredOptions(options), schedule: id }, context);
 }

@@ -124,9 +124,10 @@ export const bytesOf = (id: string, data: JobData): number => id.length + byteLe
 
 /** Returns the options that a job has to store itself; undefined if there are none. */
 export function ownOptions(queue: QueueState, options: StoredOptions): StoredOptions | undefined {
-  const { policy, ...others } = options;
-  if (policy !== queue.policy) return options;
-  return Object.keys(others).length > 0 ? others : undefined;
+  if (options.policy !== queue.policy) return options;
+  if (Object.keys(options).length === 1) return undefined;
+  const { policy: _, ...others } = options;
+  return others;
 }
 
 const policyOf = (queue: QueueState, { options }: OpenJob): Policy => JSON.parse(options?.policy ?? queue.policy);

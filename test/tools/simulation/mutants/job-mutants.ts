@@ -191,7 +191,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/state.ts", find: "if (policy !== queue.policy) return options;", replace: "" }],
+    edits: [
+      { file: "features/queue/state.ts", find: "if (options.policy !== queue.policy) return options;", replace: "" },
+    ],
   },
   {
     name: "taker-gets-job-twice",
