@@ -1,5 +1,8 @@
 /** Work queues: clients add jobs, and other clients take and acknowledge them. */
 
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { callListener } from "../../client/call-listener.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -12,12 +15,12 @@ import {
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { invalidArgument, messageOf } from "../../platform/errors.ts";
-import { checkOptions, rejectInvalid } from "../../platform/options.ts";
+import { checkOptions } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { Acks } from "./acks.ts";
+import { Completions } from "./completions.ts";
 import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
 import type { Job, QueueClientOptions, TakenJob } from "./job.ts";
@@ -103,8 +106,8 @@ export class WorkQueue<T> implements Queue<T> {
     const { environment } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
-    const acks = new Acks(this.#client.machine, this.#name);
-    return new FunctionWorker({ environment, visibilityTimeoutMs, acks, take }, run, options);
+    const completions = new Completions(this.#client, this.#name);
+    return new FunctionWorker({ environment, visibilityTimeoutMs, completions, take }, run, options);
   }
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
@@ -132,15 +135,21 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#reader.result(toId(id), options.signal);
   }
 
-  subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
+  async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
+    checkOptions("queue.subscribe", options, SUBSCRIBE_OPTIONS);
+    let isClosed = false; // The listener may end the subscription between the events of one message.
     const onMessage = (message: unknown): void => {
-      const event = toQueueEvent(message);
-      if (event !== null) onEvent(event);
+      for (const one of Array.isArray(message) ? message : [message]) {
+        const event = toQueueEvent(one);
+        if (event !== null && !isClosed && !isAborted(options.signal)) callListener(onEvent, event);
+      }
     };
-    return (
-      rejectInvalid("queue.subscribe", options, SUBSCRIBE_OPTIONS) ??
-      this.#client.subscribe(eventTopic(this.#name), onMessage, options)
-    );
+    const subscription = await this.#client.subscribe(eventTopic(this.#name), onMessage, options);
+    const close = (): Promise<void> => {
+      isClosed = true;
+      return subscription.close();
+    };
+    return { topic: subscription.topic, close, [Symbol.asyncDispose]: close };
   }
 
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {

@@ -25,7 +25,7 @@ const MESSAGE = v.variant("type", [
   v.object({ ...OF_ATTEMPT, type: v.literal("progress"), progress: DATA }),
 ]);
 
-/** An event as it is published, with its data encoded. */
+/** An event as it is published, with its data encoded. A message has one, or an array of them. */
 export type EventMessage = v.InferOutput<typeof MESSAGE>;
 
 /** The topic of a queue's events. Secrets with limited access need `topics:` with the name of the queue. */

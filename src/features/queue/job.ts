@@ -14,7 +14,6 @@ import { tracing } from "../../platform/runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
-import type { Acks } from "./acks.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { encodeData, readData } from "./data.ts";
 import { type EventMessage, eventTopic } from "./events.ts";
@@ -22,7 +21,15 @@ import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
 import { toDuration } from "./options.ts";
 import { ProgressSender } from "./progress.ts";
-import { type Backoff, type JobState, MAX_PROGRESS_BYTES, type OfTaker, type Outcome, type Report } from "./records.ts";
+import {
+  type Ack,
+  type Backoff,
+  type JobState,
+  MAX_PROGRESS_BYTES,
+  type OfTaker,
+  type Outcome,
+  type Report,
+} from "./records.ts";
 import type { AssignedJob, Failure, PendingSchedule } from "./state.ts";
 
 /** Options of `nack`. */
@@ -166,7 +173,7 @@ export class TakenJob<T> implements Job<T> {
   async complete(
     outcome: Pick<Outcome, "result" | "resultError">,
     options: CallOptions,
-    sender: Pick<Acks, "ack"> = this.#client.machine(),
+    sender: { ack(ack: Ack, options: CallOptions): Promise<boolean> } = this.#client.machine(),
   ): Promise<void> {
     const isDone = await this.#end((report) => sender.ack({ ...report, ...outcome }, options));
     this.#expiringSignal.abort(isDone ? this.#releasedError() : this.#lostError());

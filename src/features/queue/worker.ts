@@ -10,7 +10,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { Turns } from "../shared/turns.ts";
-import type { Acks } from "./acks.ts";
+import type { Completions } from "./completions.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
 import { MAX_EVENT_RESULT_BYTES } from "./events.ts";
 import { type Job, type TakenJob, toReason } from "./job.ts";
@@ -58,7 +58,7 @@ const EXTENSION_AT_REMAINING = 2 / 3;
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
   readonly visibilityTimeoutMs: number;
-  readonly acks: Acks;
+  readonly completions: Completions;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
@@ -179,9 +179,10 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Completes a job also if its result can't be stored: it must not run again because of that. */
   async #complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
     const { id, attempt, signal } = job;
+    const { completions } = this.#source;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     const ack = (): Promise<void> =>
-      job.complete(outcome, { signal }, this.#source.acks).catch((error: unknown) => {
+      job.complete(outcome, { signal }, completions).catch((error: unknown) => {
         if (outcome.result === undefined || !hasCode(error, "TOO_LARGE")) throw error;
         outcome = { resultError: toReason(messageOf(error)) };
         return ack();
@@ -190,7 +191,7 @@ export class FunctionWorker<T> implements QueueWorker {
       throw hasCode(error, "ABORTED") ? signal.reason : error; // After its time, others get the job.
     });
     const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
-    job.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
+    completions.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
     if (this.#options.onError === undefined) this.#warn(`The result of a job is missing. ${outcome.resultError}`);
     void this.#report(resultNotStored(id, outcome.resultError), job);

@@ -5,7 +5,7 @@ import type { Queue } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { countEntries, withClients } from "../clients.ts";
+import { countEntries, isolate, withClients } from "../clients.ts";
 
 const test = virtualSuite("queue: takers");
 
@@ -83,6 +83,45 @@ test("jobs that were taken for aborted calls return in their order, and the othe
         [2, 1],
         [3, 1],
       ],
+    );
+  }));
+
+test("jobs that end together each get their result and their event, also beside a large result", () =>
+  withClients(async ([a, b]) => {
+    const queue = a.queue<number>("q");
+    const results = ["a", "b", "c".repeat(10_000)];
+    const events = new Map<string, unknown>();
+    await queue.subscribe((event) => events.set(event.id, event.type === "completed" && event.result));
+    let count = 0;
+    const once = await queue.subscribe(() => void (++count && once.close()));
+    const ids = await queue.pushBulk(numbers(3));
+    await using _worker = b.queue<number>("q").work(({ data }) => results[data], { concurrency: 3 });
+    assert.equal(await Promise.all(ids.map((id) => queue.result(id))), results);
+    await eventually("all events", () => events.size === 3);
+    assert.is(count, 1);
+    assert.equal(
+      ids.map((id) => events.get(id)),
+      results,
+    );
+  }));
+
+test("jobs that end together are completed if their shared command gets no answer", () =>
+  withClients(async ([a], cluster) => {
+    const queue = a.queue("q");
+    await queue.pushBulk(numbers(2));
+    const isolated = Promise.withResolvers<void>();
+    const run = (): void => {
+      isolate(cluster, "n1");
+      isolated.resolve();
+    };
+    await using _worker = cluster.node("n1").client.queue("q").work(run, { concurrency: 2 });
+    await isolated.promise;
+    await sleep(10_000); // Longer than the timeout of the command.
+    cluster.heal();
+    await untilCompleted(queue, 2);
+    assert.equal(
+      (await queue.getJobs({ state: "completed" })).map(({ attemptsMade }) => attemptsMade),
+      [1, 1],
     );
   }));
 

@@ -1,0 +1,68 @@
+/** The jobs of a worker that end in the same turn share one command for their acknowledgements, and one event message. */
+
+import type { CallOptions } from "../../client/options.ts";
+import { runSoon } from "../../platform/runtime/clock.ts";
+import { MAX_TAKE_COUNT } from "./arguments.ts";
+import { type EventMessage, eventTopic } from "./events.ts";
+import type { QueueClientOptions } from "./job.ts";
+import type { Ack } from "./records.ts";
+
+/** A job with a larger result and progress is sent alone. */
+const MAX_SHARED_BYTES = 2 * 1024;
+
+interface OpenAck {
+  readonly ack: Ack;
+  readonly options: CallOptions;
+  resolve(isDone: boolean | Promise<boolean>): void;
+}
+
+/** Returns a function that collects items until the end of the turn. */
+function collect<T>(send: (items: readonly T[]) => void): (item: T, bytes: number) => void {
+  const items: T[] = [];
+  const flush = (): void => {
+    while (items.length > 0) send(items.splice(0, MAX_TAKE_COUNT));
+  };
+  return (item, bytes) => {
+    if (bytes > MAX_SHARED_BYTES) send([item]);
+    else if (items.push(item) === 1) runSoon(flush);
+  };
+}
+
+export class Completions {
+  readonly #client: QueueClientOptions;
+  readonly #queue: string;
+  readonly #addAck = collect<OpenAck>((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)));
+  readonly #addEvent = collect<EventMessage>((events) => {
+    this.#client.publish(eventTopic(this.#queue), events, {}).catch(() => {});
+  });
+
+  constructor(client: QueueClientOptions, queue: string) {
+    this.#client = client;
+    this.#queue = queue;
+  }
+
+  /** Like the command `ack`. */
+  ack(ack: Ack, options: CallOptions): Promise<boolean> {
+    const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
+    return new Promise((resolve) => this.#addAck({ ack, options, resolve }, bytes));
+  }
+
+  /** Like `TakenJob.publish`. */
+  publish(event: EventMessage & { readonly type: "completed" }): void {
+    this.#addEvent(event, event.result?.byteLength ?? 0);
+  }
+
+  #ackEach(all: readonly OpenAck[]): void {
+    for (const { ack, options, resolve } of all) resolve(this.#client.machine().ack(ack, options));
+  }
+
+  #ackAll(all: readonly OpenAck[]): void {
+    const acks = all.map(({ ack: { queue: _, ...ack } }) => ack);
+    const resolveAll = (answers: readonly boolean[]): void => {
+      for (const [i, { resolve }] of all.entries()) resolve(answers[i] === true);
+    };
+    const acked = this.#client.machine().ackBulk({ queue: this.#queue, acks });
+    // An acknowledgement can be repeated. So after an error, each gets its own outcome.
+    acked.then(resolveAll, () => this.#ackEach(all));
+  }
+}
