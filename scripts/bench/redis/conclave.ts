@@ -38,7 +38,7 @@ export async function startConclave(folder: string, onFailure: (error: Error) =>
 }
 
 export function clientOf(client: Client, worker: Client): SystemClient {
-  const jobs = client.queue<string>(QUEUE);
+  const jobs = client.queue<string>(QUEUE, { defaultJobOptions: { removeOnComplete: true } });
   return {
     async withLock(name, work) {
       await using lock = await client.lock(name, { ttlMs: LOCK_TTL_MS });
