@@ -194,6 +194,20 @@ test("accounts that take turns with a lock and with jobs get their bytes back", 
   assert.ok((await fixture.bytesOf(EVE)) < 1_100, "only the timer of the completed jobs");
 });
 
+test("an account is stopped that leaves each job larger, by less than it has freed by returning it", () => {
+  const fixture = new Fixture();
+  const [queue, taker] = ["mail", "€".repeat(500)];
+  const jobs = Array.from({ length: 200 }, (_, i) => ({ id: `${i}`, data: "0", delayMs: 0 }));
+  fixture.call(EVE, queues, "pushBulk", { queue, jobs, maxItems: 200, maxBytes: MiB });
+  fillShare((i) => {
+    const request = { queue, taker, visibilityTimeoutMs: 1_000, maxAttempts: 1, wait: false };
+    const [{ id, token }] = (fixture.call(EVE, queues, "take", request) as { jobs: [{ id: string; token: number }] })
+      .jobs;
+    const progress = new Uint8Array(2_000 * Math.ceil((i + 1) / jobs.length));
+    fixture.call(EVE, queues, "moveToDelayed", { queue, id, token, taker: `${taker} 0`, progress, delayMs: 0 });
+  });
+});
+
 /** Returns the commands with which a host saves the calls of users. */
 function startHost(fixture: Fixture) {
   const host = { caller: "host", account: null, secretIds: [] };
