@@ -304,7 +304,7 @@ const RECORDS = {
     return (claim as { type: string }).type === "due";
   },
   "schedules of queues": (fixture: Fixture, sender: Principal, queue: string, timeMs: number): boolean => {
-    const schedule = { cron: "* * * * *", timeZone: "UTC", missed: "all", item: new Uint8Array(1), priority: 0 };
+    const schedule = { cron: "* * * * *", timeZone: "UTC", missed: "all", data: new Uint8Array(1), priority: 0 };
     const doneMs = fixture.call(sender, queues, "schedule", { queue, id: "s", ...schedule, timeMs });
     fixture.call(sender, queues, "unschedule", { queue, id: "s" });
     fixture.call(sender, queues, "remove", { queue, id: `schedule:s:${timeMs}` });

@@ -61,7 +61,7 @@ export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
       return writer.u53(fromRevision).u32(limit).finish();
     }
     default: {
-      const { key, rest } = withoutSecret(call.args, field);
+      const { key, rest } = withoutKey(call.args, field);
       writeValue(start(call.name, key), rest);
       return writer.finish();
     }
@@ -69,7 +69,7 @@ export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
 }
 
 /** Takes the key out of the arguments: it is sent in the target, and only there. "" if the arguments have no key. */
-function withoutSecret(args: unknown, field: string | undefined): { readonly key: string; readonly rest: unknown } {
+function withoutKey(args: unknown, field: string | undefined): { readonly key: string; readonly rest: unknown } {
   if (field === undefined || !isObject(args) || !isPlainObject(args)) return { key: "", rest: args };
   const { [field]: key, ...rest } = args;
   return typeof key === "string" && key !== "" ? { key, rest } : { key: "", rest: args };

@@ -156,7 +156,7 @@ test("a command that throws changes nothing, whether it is a rejection or a bug"
     /token: a symbol can't be stored/,
   );
   assert.throws(() => fixture.do("bank", "later"), /synchronous/);
-  assert.throws(() => fixture.do("bank", "clock"), /context\.elapsedMs .* context\.timeMs/);
+  assert.throws(() => fixture.do("bank", "clock"), /context\.elapsedMs .* context\.loggedAt/);
   assert.equal(piecesOf(fixture.machines), before);
   assert.equal([...fixture.set], timers);
   assert.type(Date.now(), "number");
