@@ -62,7 +62,7 @@ export class Adversary {
     const { environment } = worker.process;
     const given = parseSecret(token);
     const text = JSON.stringify(grant);
-    const key = { ...given, grants: [...given.grants, text], secret: deriveBytes(given.parent, [text]) };
+    const key = { ...given, grants: [...given.grants, text], bytes: deriveBytes(given.parent, [text]) };
     const security = { authenticator: new SecretAuthenticator({ secrets: [key] }) };
     this.#options = options;
     this.#system = new ActorSystem({
