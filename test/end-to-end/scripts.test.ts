@@ -260,7 +260,7 @@ test("start-node reports an unusable data directory on one line, and exits with 
   const args = ["--config", cluster.configFile, "--id", "n1", "--data-dir", cluster.configFile];
   const { errors, exited } = await runToEnd("start-node.ts", args);
   assert.is((await exited).code, 1);
-  assert.match(errors, /^DISK_FAILED The data directory .* can't be used: ENOTDIR[^\n]*\n$/);
+  assert.match(errors, /^DISK_FAILED The data directory .* can't be used: E[A-Z]+[^\n]*\n$/);
   await cluster.stop();
 });
 

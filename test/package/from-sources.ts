@@ -2,6 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
+import { pathToFileURL } from "node:url";
 
 const PROJECT = path.join(import.meta.dirname, "..", "..");
 /** The source file of each entry of the package, such as `./client`. */
@@ -12,7 +13,7 @@ export const EXPORTS: Readonly<Record<string, string>> = JSON.parse(
 /** Replaces imports of `conclave` and its entries by imports of the source files behind them. */
 export const fromSources = (code: string): string =>
   code.replaceAll(/ from "conclave(\/[^"]+)?";/g, (_all, entry: string = "") => {
-    return ` from ${JSON.stringify(path.join(PROJECT, EXPORTS[`.${entry}`] ?? ""))};`;
+    return ` from ${JSON.stringify(pathToFileURL(path.join(PROJECT, EXPORTS[`.${entry}`] ?? "")))};`;
   });
 
 /** A complete program of a guide that ends by itself. It begins with the name of its file. */

@@ -43,7 +43,7 @@ function outputOf(command: string, args: readonly string[]): string | null {
 /** Returns the documents in a text in YAML. */
 function parseYaml(text: string): readonly KubernetesObject[] {
   const program = "console.log(JSON.stringify(Bun.YAML.parse(process.argv[1])))";
-  const bun = path.join(PROJECT, "node_modules", ".bin", "bun");
+  const bun = path.join(PROJECT, "node_modules", "bun", "bin", "bun.exe"); // Its name on every system.
   return [JSON.parse(outputOf(bun, ["--eval", program, text]) ?? "null")].flat();
 }
 
