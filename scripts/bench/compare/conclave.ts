@@ -24,7 +24,11 @@ export async function startConclave(folder: string): Promise<Store & LocksAndJob
     return { child, ended, ready: Promise.race([once(child, "message"), early]) };
   });
   await Promise.all(nodes.map(({ ready }) => ready));
-  const connectClient = (): Promise<Client> => connect({ nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS });
+  const connectClient = async (): Promise<Client> => {
+    const client = await connect({ nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS });
+    await client.get("ready"); // Otherwise all clients would make their handshakes at once.
+    return client;
+  };
   return {
     name: "Conclave",
     pids: nodes.map(({ child }) => Number(child.pid)),
