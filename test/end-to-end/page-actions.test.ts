@@ -88,10 +88,6 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
         ["n1", "n2"],
       );
       await remove.waitFor({ state: "detached" });
-
-      await page.keyboard.press("Home");
-      await page.getByText("This is the past.").waitFor();
-      assert.ok(await page.getByRole("button", { name: "Remove: n1" }).isDisabled());
     });
   }),
 );

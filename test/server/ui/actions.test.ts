@@ -57,9 +57,8 @@ for (const [name, action, moment, text] of consequences) {
 
 test("the page changes members only if a command serves it, and only in the present", () => {
   const access: Access = { isAdmin: true, processes: null };
-  assert.match(whyReadOnly(null, false) ?? "", /npx --no-install conclave ui/);
-  assert.match(whyReadOnly(access, true) ?? "", /past/);
-  assert.is(whyReadOnly(access, false), null);
+  assert.match(whyReadOnly(null) ?? "", /npx --no-install conclave ui/);
+  assert.is(whyReadOnly(access), null);
 });
 
 test("the page offers for each process only what can happen to it now", () => {

@@ -6,7 +6,7 @@ import { buildPage } from "../../../src/server/ui/build-page.ts";
 import { getUiHeaders } from "../../../src/transport/mailbox/pages.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { suite } from "../../support/suite.ts";
-import { event, membersWith, recording, START_MS, state } from "./recordings.ts";
+import { electionRecords, event, membersWith, recording, START_MS, state } from "./recordings.ts";
 
 const test = suite("live page");
 const PAGE_URL = "http://n2/ui";
@@ -64,6 +64,65 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
     await page.getByRole("link", { name: "Members" }).click();
     await page.getByRole("rowheader", { name: "n3" }).waitFor();
     assert.equal(errors, []);
+  }),
+);
+
+/** `comeBack()` acts as if the tab had been hidden for 20 s. `headlines` has all that the page has shown since. */
+const HIDDEN_TAB = `{
+  let hiddenMs = 0;
+  const [now, request] = [Date.now, fetch];
+  Date.now = () => now() + hiddenMs;
+  fetch = (url, init) => request(hiddenMs > 0 ? url + "&later" : url, init);
+  globalThis.headlines = [];
+  globalThis.comeBack = () => {
+    const title = document.getElementById("title");
+    new MutationObserver(() => headlines.push(title.textContent)).observe(title, { childList: true });
+    hiddenMs = 20000;
+    document.dispatchEvent(new Event("visibilitychange"));
+  };
+}`;
+
+inBrowser("only the Cluster tab shows the past, says so, and does not replay what a hidden tab has missed", () =>
+  withBrowser(async (browser) => {
+    const html = await buildPage();
+    const page = await browser.newPage();
+    await page.addInitScript(HIDDEN_TAB);
+    const openedMs = Date.now();
+    await page.route("**/*", (route) => {
+      const { pathname, hostname, searchParams } = new URL(route.request().url());
+      if (pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
+      const id = pathname === "/ui/recording" ? "n2" : hostname;
+      const isLater = searchParams.has("later");
+      if (pathname === "/ui/access" || (isLater && id === "n1")) return route.abort("connectionrefused");
+      const all = [state(-9_000, { role: id === "n1" ? "leader" : "follower" })];
+      if (isLater) all.push(...(electionRecords()[id] ?? []));
+      // The clocks stand still until the tab is hidden, so that the election comes later also on a slow host.
+      const nowMs = START_MS + (isLater ? 20_000 + Date.now() - openedMs : 0);
+      const json = recording(id, all.slice(Number(searchParams.get("after"))), { nowMs, next: all.length });
+      return route.fulfill({ headers: { "access-control-allow-origin": "*" }, json });
+    });
+    const headline = page.getByRole("heading", { level: 1 });
+    await page.goto(PAGE_URL);
+    await headline.getByText("Healthy. n1 leads.").waitFor();
+    await page.evaluate("comeBack()");
+    await headline.getByText("It works, but n1 is down.").waitFor();
+    const headlines = await page.evaluate<string[]>("headlines");
+    assert.not.match(headlines.join(), "No leader");
+
+    await page.getByRole("button", { name: "Watch an election" }).click();
+    await page.getByRole("button", { name: "Pre-vote", exact: true }).click();
+    await page.getByRole("heading", { name: "Replay No leader. n2 asks for votes." }).waitFor();
+    await page.getByText("Right now: It works, but n1 is down.").waitFor();
+    await page.getByRole("link", { name: "Members" }).click();
+    await page.getByRole("rowheader", { name: "n3" }).waitFor();
+    assert.not.match(String(await headline.textContent()), /Replay|No leader/);
+    assert.not.match(String(await page.locator("#member-rows").textContent()), "candidate");
+
+    await page.locator("#plot").press("Home");
+    await headline.getByText("Replay").waitFor();
+    assert.match(page.url(), /#cluster@\d+$/, "the timeline opens the Cluster tab");
+    await page.getByRole("button", { name: "Legend" }).click();
+    await page.getByText("The leader hands over to this node").waitFor();
   }),
 );
 

@@ -63,10 +63,8 @@ export function healthyCluster(): History {
   return history;
 }
 
-/** `n1` is lost at 2000 ms, and `n2` is elected in term 2 at 2090 ms. */
-export function clusterWithElection(): History {
-  const history = healthyCluster();
-  history.addSilence("n1", true);
+/** The records of an election: `n1` is lost at 2000 ms, and `n2` is elected in term 2 at 2090 ms. */
+export function electionRecords(): Readonly<Record<string, readonly TimedRecord[]>> {
   const two = [
     event(2_000, "link-lost", { peer: "n1", code: 1006, reason: "" }),
     event(2_010, "pre-vote-started", { term: 1, reason: "leader-link-lost" }),
@@ -92,7 +90,13 @@ export function clusterWithElection(): History {
     event(2_095, "following", { term: 2, leader: "n2" }),
     state(2_110, { term: 2, leader: "n2", lastIndex: 11, lastTerm: 2, durableIndex: 11 }),
   ];
-  history.add(recording("n2", two), 0, START_MS + 4_000);
-  history.add(recording("n3", three), 0, START_MS + 4_000);
+  return { n2: two, n3: three };
+}
+
+export function clusterWithElection(): History {
+  const history = healthyCluster();
+  history.addSilence("n1", true);
+  for (const [id, records] of Object.entries(electionRecords()))
+    history.add(recording(id, records), 0, START_MS + 4_000);
   return history;
 }

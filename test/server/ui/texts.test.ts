@@ -198,9 +198,11 @@ test("live playback slows down for an election, and then catches up", () => {
   assert.is(playback.atMs, START_MS + 1_980, "it does not skip the start of the election");
   playback.advance(100, START_MS + 2_500, elections);
   assert.ok(playback.rate < 0.05);
+  assert.not(playback.isPresent(START_MS + 2_500), "a slow election is the past from its start");
   for (let i = 0; i < 400; i++) playback.advance(100, START_MS + 2_500 + i * 100, elections);
   assert.is(playback.rate, 1);
   assert.ok(playback.isLive && playback.atMs > START_MS + 41_500);
+  assert.ok(playback.isPresent(START_MS + 42_400));
 });
 
 test("of an election with many votes, live playback shows only the last 30 seconds slowly", () => {

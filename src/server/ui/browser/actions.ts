@@ -19,10 +19,8 @@ export const LABELS: Readonly<Record<ActionType, string>> = {
 };
 
 /** Returns why the page can't change the members, or null if it can. */
-export function whyReadOnly(access: Access | null, isPast: boolean): string | null {
-  if (access === null) return "To change the members, run: npx --no-install conclave ui";
-  return isPast ? "This is the past. Changes are possible when the page is live." : null;
-}
+export const whyReadOnly = (access: Access | null): string | null =>
+  access === null ? "To change the members, run: npx --no-install conclave ui" : null;
 
 /** Returns the actions that make sense for a process now. There are none if this page does not control it. */
 export function processActions(access: Access | null, id: string): readonly ActionType[] {

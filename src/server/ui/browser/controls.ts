@@ -32,7 +32,7 @@ export interface Page {
   readonly events: () => readonly number[];
   readonly select: (node: string | null) => void;
   readonly showView: (address: Address) => void;
-  /** The moment, the speed or the selection has changed. */
+  /** The user has chosen a moment, or paused or continued. */
   readonly changed: () => void;
 }
 
@@ -41,6 +41,7 @@ export interface Address {
   readonly tab: string;
   /** The listing that is shown, if any. */
   readonly command: CommandWords | null;
+  /** The moment that is shown. Only the Cluster tab has one. */
   readonly atMs: number | null;
 }
 
@@ -50,11 +51,10 @@ export function parseAddress(hash: string): Address {
   // Unlike `decodeURIComponent`, this accepts any text.
   const words = path.split("/").map((word) => new URLSearchParams(`w=${word}`).get("w") ?? "");
   const [name = ""] = words;
-  const atMs = Number(at) > 0 ? Number(at) : null;
   const tab = TABS.get(name);
-  if (tab !== undefined) return { view: "listing", tab, command: words, atMs };
+  if (tab !== undefined) return { view: "listing", tab, command: words, atMs: null };
   const view = name === "data" || name === "members" ? name : "cluster";
-  return { view, tab: view, command: null, atMs };
+  return { view, tab: view, command: null, atMs: view === "cluster" && Number(at) > 0 ? Number(at) : null };
 }
 
 export const addressOf = (command: CommandWords): string =>
@@ -95,6 +95,9 @@ function connectSecrets(page: Page): void {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     if (target instanceof HTMLSelectElement || target instanceof HTMLInputElement) return;
     if (target instanceof Element && target.closest("dialog") !== null) return;
+    if (element("legend").matches(":popover-open")) return;
+    // On the other tabs, these keys scroll.
+    if (element("view-cluster").hidden && target !== element("plot")) return;
     // The focused element uses these keys itself.
     if (event.key === " " && target instanceof HTMLButtonElement) return;
     const action = keys[event.key.length === 1 ? event.key.toLowerCase() : event.key];

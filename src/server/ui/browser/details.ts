@@ -3,6 +3,7 @@
 import { colourOfTerm, element } from "./dom.ts";
 import { entryToShow, progressOf, timesOf } from "./entry.ts";
 import type { History } from "./history.ts";
+import { LOG } from "./marks.ts";
 import { commitsPerSecond, isUp, type Moment, type NodeView, roleOf, slowest, termOfEntry } from "./moment.ts";
 import { html, nothing, render, svg, type TemplateResult } from "./template.ts";
 import { duration } from "./text.ts";
@@ -65,8 +66,7 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Templat
       return svg`${name}<text x="${left}" y="${y + 4}">${text}</text>`;
     }
     return svg`${name}
-      <path d="M${left} ${y}H${xOf(ms)}" stroke="${colour}" stroke-width="2"/>
-      <rect x="${xOf(ms) - 4}" y="${y - 4}" width="8" height="8" rx="2" fill="${colour}"/>
+      ${LOG.flush(left, xOf(ms), y, colour)}
       <text x="${width}" y="${y + 4}" text-anchor="end">${duration(ms)}</text>`;
   });
   const height = moment.nodes.length * ROW + 22;
@@ -81,11 +81,10 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Templat
   const confirmed = width > 500 && isExact ? `, once ${majority} of ${all} had confirmed it` : "";
   const result = committedMs === null ? pending : `committed after ${duration(committedMs)}${confirmed}`;
   const textX = Math.max(0, Math.min(x, width - result.length * CHARACTER_WIDTH));
-  const line = svg`<path d="M${x} 0V${height - 17}" stroke="var(--ink)" stroke-width="1.5"/>`;
   return html`<p>Time until each node had entry <b>${index}</b>, term ${term}, on its disk</p>
     <svg height="${height}" viewBox="0 0 ${width} ${height}" role="img"
       aria-label="Time until each node had entry ${index} on its disk">
-      ${rows}${committedMs === null ? nothing : line}
+      ${rows}${committedMs === null ? nothing : LOG.commit(x, 0, height - 17)}
       <text class="strong" x="${textX}" y="${height - 4}">${result}</text>
     </svg>`;
 }

@@ -43,6 +43,8 @@ export interface Outage {
   readonly fromMs: number;
   readonly toMs: number | null;
   readonly isDown: boolean;
+  /** When the page learned of it. In a hidden tab, that can be long after the last answer. */
+  readonly noticedMs: number;
 }
 
 export interface Member {
@@ -122,7 +124,7 @@ export class History {
   /** Adds an answer. `aheadMs`: how far the node's clock is ahead of the time axis. */
   add(recording: Recording, aheadMs: number, answeredMs: number): void {
     const node = this.node(recording.id);
-    if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs);
+    if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs, answeredMs);
     node.startedMs = recording.startedMs;
     this.cluster = recording.cluster;
     this.version += 1;
@@ -135,10 +137,10 @@ export class History {
   }
 
   /** Notes that a node does not answer. `isDown`: its host refuses the connection. */
-  addSilence(id: string, isDown: boolean): void {
+  addSilence(id: string, isDown: boolean, noticedMs = 0): void {
     const node = this.node(id);
     if (node.outages.at(-1)?.toMs === null) return;
-    node.outages.push({ fromMs: node.answeredMs, toMs: null, isDown });
+    node.outages.push({ fromMs: node.answeredMs, toMs: null, isDown, noticedMs });
     this.version += 1;
   }
 
@@ -156,10 +158,10 @@ export class History {
     return lostMs;
   }
 
-  #beginProcess(node: NodeHistory, startedMs: number): void {
+  #beginProcess(node: NodeHistory, startedMs: number, noticedMs: number): void {
     const last = node.outages.at(-1);
     if (last?.toMs === null) node.outages.splice(-1, 1, { ...last, toMs: startedMs, isDown: true });
-    else node.outages.push({ fromMs: node.answeredMs, toMs: startedMs, isDown: true });
+    else node.outages.push({ fromMs: node.answeredMs, toMs: startedMs, isDown: true, noticedMs });
   }
 
   /** A node that has records of the time in which it did not answer was running: only the page could not reach it. */

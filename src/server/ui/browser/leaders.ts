@@ -37,9 +37,10 @@ export const outagesOf = (history: History, node: NodeHistory): readonly Outage[
 
 const findOutages = (history: History, node: NodeHistory): readonly Outage[] =>
   node.outages.map((outage) => {
-    if (!outage.isDown) return outage;
-    // Before the first answer, only the other nodes know when the previous process ended.
-    const longestMs = outage.fromMs === 0 ? Number.POSITIVE_INFINITY : outage.fromMs + LINK_LOST_MS;
+    const expectedMs = outage.fromMs + LINK_LOST_MS;
+    if (!outage.isDown && outage.noticedMs <= expectedMs) return outage;
+    // Only the other nodes know when it began, if the page did not ask at that time.
+    const longestMs = outage.fromMs === 0 ? Number.POSITIVE_INFINITY : Math.max(expectedMs, outage.noticedMs);
     const untilMs = Math.min(longestMs, outage.toMs ?? longestMs);
     return { ...outage, fromMs: history.linkLostMs(node.id, outage.fromMs, untilMs) ?? outage.fromMs };
   });

@@ -1,6 +1,6 @@
 /** Connects the recordings with the views, and draws them. */
 
-import { type Address, addressOf, connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
+import { type Address, connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
 import { connectData } from "./data.ts";
 import { drawDetails } from "./details.ts";
 import { connectDialog } from "./dialog.ts";
@@ -9,6 +9,7 @@ import { electionAt, findElections } from "./elections.ts";
 import { drawEvents } from "./events.ts";
 import { explain, timeOfStep } from "./explanation.ts";
 import { HISTORY_MS } from "./history.ts";
+import { drawLegend } from "./legend.ts";
 import { connectListing } from "./listing.ts";
 import { drawLog } from "./log.ts";
 import { drawMembers } from "./members.ts";
@@ -52,6 +53,8 @@ let rangeMs = 60_000;
 let range: Range = { fromMs: 0, toMs: 1 };
 let elections = findElections(history);
 let sentences = describe(history, elections);
+/** The page had no current records. Elections of that time are not replayed by themselves. */
+let wasAway = false;
 let version = -1;
 let frameMs = 0;
 let textMs = 0;
@@ -77,10 +80,12 @@ function drawFrame(nowMs: number): void {
   if (isTextDue) textMs = nowMs;
   const connection = recordings.connection(Date.now());
   document.body.classList.toggle("lost", connection !== "connected");
-  const verdict = connectionVerdict(connection, recordings.answeredMs);
-  if (verdict !== null && isTextDue) drawVerdict(verdict, null);
+  const isConnecting = connection === "connected" && !recordings.isReady;
+  const verdict = connectionVerdict(isConnecting ? "connecting" : connection, recordings.answeredMs);
+  if (verdict !== null && isTextDue) drawVerdict(verdict);
   if (recordings.localUrl !== null) location.replace(recordings.localUrl + location.hash);
   document.body.classList.toggle("empty", !recordings.isReady);
+  wasAway ||= verdict !== null;
   if (!recordings.isReady) return;
 
   if (isTextDue && version !== history.version) {
@@ -96,7 +101,10 @@ function drawFrame(nowMs: number): void {
     rangeMs = HISTORY_MS;
     element<HTMLSelectElement>("range").value = String(rangeMs);
   }
-  playback.advance(elapsedMs, newestMs, elections);
+  // Only the Cluster tab shows the past.
+  if (view !== "cluster" || (wasAway && playback.isLive)) playback.follow(newestMs);
+  else playback.advance(elapsedMs, newestMs, elections);
+  wasAway = verdict !== null;
   if (isReplay() && playback.atMs >= newestMs) playback.isPlaying = false;
   const moment = momentAt(history, playback.atMs);
   if (view === "cluster") {
@@ -118,7 +126,7 @@ function drawFrame(nowMs: number): void {
 
 function showDataOnly(): void {
   document.body.className = "data-only";
-  drawVerdict(DATA_ONLY, null);
+  drawVerdict(DATA_ONLY);
   setText("access", "");
   showView(parseAddress(location.hash));
 }
@@ -140,24 +148,22 @@ function rangeAt(atMs: number, newestMs: number): Range {
 }
 
 function drawCurrentVerdict(moment: Moment, newestMs: number): void {
-  const agoMs = newestMs - moment.atMs;
-  const isPast = agoMs > 1_000;
-  const when = isReplay() ? "At the end" : "Right now";
-  drawVerdict(verdictOf(moment), isPast ? { verdict: verdictOf(momentAt(history, newestMs)), when, agoMs } : null);
+  const isPast = !playback.isPresent(newestMs);
+  const past = isPast ? { newest: verdictOf(momentAt(history, newestMs)), agoMs: newestMs - moment.atMs } : null;
+  drawVerdict(verdictOf(moment), past, isReplay());
 }
 
 function drawText(moment: Moment, newestMs: number): void {
   const { atMs } = moment;
-  const { isPlaying, isLive, rate } = playback;
+  const { isPlaying, rate } = playback;
   const agoMs = newestMs - atMs;
-  const isAtNewest = isLive && agoMs < 1_000;
+  const isAtNewest = playback.isPresent(newestMs);
   const { access } = server;
   if (view === "cluster") drawCluster(moment, isAtNewest);
   if (view === "members") {
     const changes = sentences.filter((each) => each.isMembership && each.atMs <= atMs);
-    drawMembers(history, moment, { changes, access, isPast: !isAtNewest });
+    drawMembers(history, moment, { changes, access });
   }
-  for (const id of ["data-now", "listing-now"]) element(id).hidden = isAtNewest;
   setText("access", access === null ? "Read-only" : "Can make changes");
 
   document.title = `${history.cluster} – Conclave`;
@@ -200,17 +206,20 @@ function drawCluster(moment: Moment, isAtNewest: boolean): void {
 function showView(next: Address): void {
   const shown = isDataOnly() && next.view !== "listing" ? parseAddress("#data") : next;
   view = shown.view;
+  textMs = 0;
+  if (view !== "cluster") requestedMs = null;
+  document.body.dataset["view"] = view;
   for (const each of VIEWS) element(`view-${each}`).hidden = each !== view;
   for (const link of document.querySelectorAll<HTMLAnchorElement>("nav a")) {
     link.ariaCurrent = link.hash === `#${shown.tab}` ? "page" : null;
   }
 }
 
-/** Writes the view and the moment to the address, which can be sent to a colleague. */
-function writeAddress(): void {
-  const isPast = !playback.isLive && !playback.isPlaying;
-  const path = addressOf(parseAddress(location.hash).command ?? [view]);
-  globalThis.history.replaceState(null, "", `${path}${isPast ? `@${Math.round(playback.atMs)}` : ""}`);
+/** Opens the Cluster tab, and writes the moment to the address, which can be sent to a colleague. */
+function showMoment(): void {
+  const hash = `#cluster${!playback.isLive && !playback.isPlaying ? `@${Math.round(playback.atMs)}` : ""}`;
+  globalThis.history[view === "cluster" ? "replaceState" : "pushState"](null, "", hash);
+  showView(parseAddress(hash));
 }
 
 connectControls({
@@ -224,10 +233,7 @@ connectControls({
     selected = node === selected ? null : node;
   },
   showView,
-  changed: () => {
-    textMs = 0;
-    writeAddress();
-  },
+  changed: showMoment,
 });
 element("watch-election").addEventListener("click", () => {
   const last = elections.at(-1);
@@ -240,9 +246,14 @@ element("range").addEventListener("change", ({ target }) => {
   rangeMs = Number((target as HTMLSelectElement).value);
 });
 connectTheme();
+drawLegend();
 showView(address);
 const isVisible = (): boolean => document.visibilityState === "visible";
 recordings.start(() => isVisible() && !isDataOnly());
+document.addEventListener("visibilitychange", () => {
+  textMs = 0;
+  if (isVisible() && !isDataOnly()) recordings.resume();
+});
 const ask = connectDialog(server, () => momentAt(history, newest()));
 void server.start(isVisible).then(() => {
   if (server.access === null) return;

@@ -12,16 +12,14 @@ import { clock, duration, shellWord, verb } from "./text.ts";
 export interface MembersOptions {
   readonly changes: readonly Sentence[];
   readonly access: Access | null;
-  /** The moment is not the present. */
-  readonly isPast: boolean;
 }
 
-export function drawMembers(history: History, moment: Moment, { changes, access, isPast }: MembersOptions): void {
+export function drawMembers(history: History, moment: Moment, { changes, access }: MembersOptions): void {
   const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
   const members = `${nodes.length} ${verb(nodes.length, "member", "members")}`;
   const voting = `${voters.length} ${verb(voters.length, "voter", "voters")}`;
   setText("member-count", `${members}, ${majority} of ${voting} make a majority`);
-  const reason = whyReadOnly(access, isPast);
+  const reason = whyReadOnly(access);
   setText("read-only", reason ?? "");
   for (const field of element("add").querySelectorAll<HTMLInputElement>("input, button"))
     field.disabled = reason !== null;
@@ -35,7 +33,7 @@ export function drawMembers(history: History, moment: Moment, { changes, access,
     const buttons = [
       drawButton("transfer", node.id, reason !== null || !canLead),
       drawButton("remove", node.id, reason !== null),
-      ...processActions(access, node.id).map((type) => drawButton(type, node.id, isPast)),
+      ...processActions(access, node.id).map((type) => drawButton(type, node.id)),
     ];
     return html`<tr>
       <th scope="row">${node.id}</th>
@@ -58,7 +56,7 @@ export function drawMembers(history: History, moment: Moment, { changes, access,
   render(items.length === 0 ? none : items.reverse(), element("member-changes"));
 }
 
-const drawButton = (type: keyof typeof LABELS, id: string, isDisabled: boolean): TemplateResult =>
+const drawButton = (type: keyof typeof LABELS, id: string, isDisabled = false): TemplateResult =>
   html`<button type="button" data-action="${type}" data-id="${id}" aria-label="${LABELS[type]}: ${id}"
     ?disabled="${isDisabled}">${LABELS[type]}</button> `;
 

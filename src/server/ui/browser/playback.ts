@@ -7,6 +7,8 @@ const CATCH_UP_RATE = 4;
 /** Below this distance, live playback only runs slightly faster, which is not visible. */
 const CLOSE_MS = 400;
 const CLOSE_RATE = 1.05;
+/** Live playback that is at most this far behind counts as the present. */
+const PRESENT_MS = 1_000;
 
 export class Playback {
   atMs = 0;
@@ -27,7 +29,7 @@ export class Playback {
     if (pace !== undefined) this.rate = (pace.toMs - pace.fromMs) / pace.shownMs;
     else if (!this.isLive || behindMs < CLOSE_MS) this.rate = 1;
     else this.rate = CATCH_UP_RATE;
-    // A page in the background gets no time to play.
+    // Elections can follow each other faster than they are shown.
     const isFarBehind = this.isLive && election === null && behindMs > 60_000;
     const rate = this.isLive && this.rate === 1 ? CLOSE_RATE : this.rate;
     const nextMs = isFarBehind ? newestMs : Math.min(this.atMs + elapsedMs * rate, pace?.toMs ?? newestMs);
@@ -38,7 +40,13 @@ export class Playback {
     if (this.atMs >= newestMs) this.isLive = true;
   }
 
+  /** Whether it shows the newest moment. A slow election is the past from its start. */
+  isPresent(newestMs: number): boolean {
+    return this.isLive && newestMs - this.atMs <= (this.rate < 1 ? 0 : PRESENT_MS);
+  }
+
   follow(newestMs: number): void {
+    this.rate = 1;
     this.isLive = true;
     this.isPlaying = true;
     this.atMs = newestMs;

@@ -10,8 +10,8 @@ const TIMEOUT_MS = 2_000;
 const SILENCE_MS = 1_200;
 const CONNECTION_LOST_MS = 3_000;
 
-/** `key-required`: the cluster has a key, so that only `conclave ui` can show it. */
-export type Connection = "connecting" | "connected" | "lost" | "key-required";
+/** `secret-required`: the cluster has a secret, so that only `conclave ui` can show it. */
+export type Connection = "connecting" | "connected" | "lost" | "secret-required";
 
 interface Source {
   url: string;
@@ -45,6 +45,8 @@ export class Recordings {
   /** The URL of the same node in the list of members. */
   #ownUrl: string | null = null;
   #answeredMs = 0;
+  /** When the requests began again after a pause. */
+  #resumedMs = 0;
   #isSecretRequired = false;
   /** The end of a recording that is only replayed; null if the cluster is running. */
   endMs: number | null = null;
@@ -64,15 +66,26 @@ export class Recordings {
     void this.#poll(null, this.#first);
   }
 
+  /** Call this when `isActive` has become true again. Old records are not the present, and their age is not a failure. */
+  resume(): void {
+    if (this.endMs !== null || Date.now() - this.#answeredMs < SILENCE_MS) return;
+    this.#resumedMs = Date.now();
+    for (const [id, source] of this.#sources) {
+      source.isTried = false;
+      void this.#poll(id, source);
+    }
+  }
+
   /** Whether all members have answered, or do not. */
   get isReady(): boolean {
     return this.#sources.size > 0 && [...this.#sources.values()].every(({ isTried }) => isTried);
   }
 
   connection(nowMs: number): Connection {
-    if (this.#isSecretRequired) return "key-required";
+    if (this.#isSecretRequired) return "secret-required";
     if (this.#answeredMs === 0) return "connecting";
     if (this.endMs !== null) return "connected";
+    if (this.#answeredMs < this.#resumedMs && nowMs - this.#resumedMs <= CONNECTION_LOST_MS) return "connecting";
     return nowMs - this.#answeredMs > CONNECTION_LOST_MS ? "lost" : "connected";
   }
 
@@ -109,7 +122,8 @@ export class Recordings {
       this.#noteSilence(id, !(error instanceof DOMException));
     } finally {
       source.isBusy = false;
-      source.isTried = true;
+      // A refusal counts only once another node has answered.
+      source.isTried ||= this.connection(Date.now()) !== "connecting";
     }
   }
 
@@ -171,6 +185,7 @@ export class Recordings {
 
   /** If no node answers, the fault is probably between them and this page. */
   #noteSilence(id: string | null, isDown: boolean): void {
-    if (id !== null && this.connection(Date.now()) === "connected") this.history.addSilence(id, isDown);
+    if (id === null || this.connection(Date.now()) !== "connected") return;
+    this.history.addSilence(id, isDown, this.clocks.toAxis(Date.now()));
   }
 }

@@ -2,6 +2,7 @@
 
 import { colourOfTerm, element, setText } from "./dom.ts";
 import { type History, lastBefore, type MessageAt } from "./history.ts";
+import { ELECTION, MESSAGES, NODES, type Point, RADII } from "./marks.ts";
 import { isUp, type Moment, type NodeView, roleOf, roleText, votesFor } from "./moment.ts";
 import { nothing, render, svg, type TemplateResult } from "./template.ts";
 
@@ -9,11 +10,6 @@ const CENTRE = { x: 210, y: 158 };
 const RADIUS = 126;
 /** How long a message is visible, in real time. Most take less than a millisecond. */
 const VISIBILITY_TIMEOUT_MS = 520;
-
-interface Point {
-  readonly x: number;
-  readonly y: number;
-}
 
 const placeOf = (position: number, count: number): Point => {
   const angle = -Math.PI / 2 + (position * 2 * Math.PI) / count;
@@ -45,8 +41,7 @@ function drawLinks({ nodes, leader }: Moment, places: ReadonlyMap<string, Point>
     running.slice(i + 1).flatMap((to) => {
       const [a, b] = [places.get(from.id), places.get(to.id)];
       if (a === undefined || b === undefined) return [];
-      const isLeader = from === leader || to === leader;
-      return [svg`<line x1="${a.x}" y1="${a.y}" x2="${b.x}" y2="${b.y}" class="${isLeader ? "leader" : ""}"/>`];
+      return [(from === leader || to === leader ? NODES.leaderLink : NODES.link)(a, b)];
     }),
   );
 }
@@ -62,14 +57,10 @@ function drawNode(
   const role = roleOf(node);
   const isLeader = role === "leader";
   const isAsking = role === "candidate" || role === "pre-candidate";
-  const radius = isLeader ? 28 : part === "learner" ? 19 : 24;
+  const radius = RADII[isLeader ? "leader" : part === "learner" ? "learner" : "voter"];
+  const shape = !isUp(node) ? NODES.lost : isLeader ? NODES.leader : isAsking ? NODES.candidate : NODES.follower;
   const colour = colourOfTerm(state?.term ?? 1);
-  const slash = radius * 0.7;
-  const circle = isUp(node)
-    ? svg`<circle cx="${x}" cy="${y}" r="${radius}" fill="${isLeader ? colour : "var(--background)"}"
-        stroke="${colour}" stroke-width="${isAsking ? 3 : 2}" stroke-dasharray="${isAsking ? "7 4" : nothing}"/>`
-    : svg`<circle cx="${x}" cy="${y}" r="${radius}" class="lost"/>
-        <path d="M${x - slash} ${y + slash}L${x + slash} ${y - slash}" class="lost"/>`;
+  const circle = shape === NODES.follower && part === "learner" ? NODES.learner(colour) : shape(colour, radius);
   const behind = moment.commitIndex - (state?.lastIndex ?? 0);
   const isFull = state?.isDiskFull === true;
   const second = !isUp(node)
@@ -86,7 +77,7 @@ function drawNode(
   const label = isLong ? `${id.slice(0, 4)}…` : id;
   const look = isLeader ? "strong" : isUp(node) ? "" : "bad";
   return svg`<g data-node="${id}">
-    ${circle}${id === selected ? svg`<circle cx="${x}" cy="${y}" r="${radius + 5}" class="selected"/>` : nothing}
+    <g transform="translate(${x} ${y})">${circle}${id === selected ? NODES.selected(radius) : nothing}</g>
     <text x="${x}" y="${y + 5}" class="name ${isLeader ? "leader" : isUp(node) ? "" : "lost"}">${label}</text>
     <text x="${textX}" y="${y - 1}" text-anchor="${anchor}" class="${look}">${roleText(node)}</text>
     <text x="${textX}" y="${y + 14}" text-anchor="${anchor}" class="${isFull ? "warn" : "minor"}">${second}</text>
@@ -108,10 +99,8 @@ function drawHub(history: History, moment: Moment): TemplateResult {
   const colour = colourOfTerm((candidate.state?.term ?? 0) + (isPreVote ? 1 : 0));
   const width = 17;
   const boxes = voters.map((_, i) => {
-    const fill = i < votes ? colour : "var(--background)";
-    const opacity = isPreVote && i < votes ? 0.45 : 1;
-    return svg`<rect x="${x + (i - voters.length / 2) * width + 1}" y="${y - 7}" width="14" height="14" rx="3"
-      fill="${fill}" fill-opacity="${opacity}" stroke="${colour}" stroke-width="1.5"/>`;
+    const box = i >= votes ? ELECTION.noVote : isPreVote ? ELECTION.preVote : ELECTION.vote;
+    return svg`<g transform="translate(${x + (i + 0.5 - voters.length / 2) * width} ${y})">${box(colour)}</g>`;
   });
   return svg`<text x="${x}" y="${y - 17}" class="minor">${isPreVote ? "pre-votes" : "votes"} for ${candidate.id}</text>
     ${boxes}
@@ -149,19 +138,10 @@ function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: n
   const side = direction * (5 + (isThroughCentre ? 38 * Math.sin(Math.PI * progress) : 0));
   const x = from.x + dx * progress - (dy / length) * side;
   const y = from.y + dy * progress + (dx / length) * side;
-  const colour = colourOfTerm(message.term);
-  const place = `translate(${x} ${y})`;
-  if (message.type === "heartbeat") return svg`<circle transform="${place}" r="3.2" fill="${colour}"/>`;
-  if (message.type === "append-entries") {
-    return svg`<rect transform="${place}" x="-5.5" y="-5.5" width="11" height="11" rx="2" fill="${colour}"/>`;
-  }
-  const isRejected = message.type === "request-vote-response" && message.rejection !== null;
-  const isGranted = message.type === "request-vote-response" && !isRejected;
-  const isFilled = isRejected || (isGranted && !message.isPreVote);
-  const sign = isRejected ? "✕" : isGranted ? "✓" : message.type === "timeout-now" ? "→" : "?";
-  const stroke = isRejected ? "var(--bad)" : colour;
-  return svg`<g transform="${place}" fill="${isFilled ? "var(--on-colour)" : stroke}">
-    <circle r="8.5" fill="${isFilled ? stroke : "var(--background)"}" stroke="${stroke}" stroke-width="1.7"/>
-    <text y="4.5" class="sign">${sign}</text>
-  </g>`;
+  return svg`<g transform="translate(${x} ${y})">${MESSAGES[kindOf(message)](colourOfTerm(message.term))}</g>`;
+}
+
+function kindOf(message: MessageAt["message"]): keyof typeof MESSAGES {
+  if (message.type !== "request-vote-response") return message.type;
+  return message.rejection !== null ? "rejection" : message.isPreVote ? "pre-vote" : "vote";
 }

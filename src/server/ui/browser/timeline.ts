@@ -3,6 +3,7 @@
 import { colourOfTerm, element } from "./dom.ts";
 import type { History, NodeHistory, Outage } from "./history.ts";
 import { type Leadership, leadershipsOf, outagesOf } from "./leaders.ts";
+import { type Pen, TIMELINE } from "./marks.ts";
 import { commitsPerSecond, type Moment, removedMs, slowest } from "./moment.ts";
 import { html, render } from "./template.ts";
 import { clock, duration } from "./text.ts";
@@ -45,7 +46,7 @@ const seriesOf = (history: History): readonly Series[] => [
 ];
 
 /** Draws on a canvas, in colours of the style sheet. */
-class Chart {
+class Chart implements Pen {
   readonly #context: CanvasRenderingContext2D;
   readonly #style = getComputedStyle(document.documentElement);
   readonly width: number;
@@ -69,7 +70,6 @@ class Chart {
     return Math.min(Math.max((atMs - fromMs) / (toMs - fromMs), 0), 1) * this.width;
   }
 
-  /** `colour` is a variable of the style sheet, such as `--ink` or `var(--term1)`. */
   fill(colour: string, x: number, y: number, width: number, height: number, radius = 0): void {
     this.#context.fillStyle = this.#colour(colour);
     this.#context.beginPath();
@@ -83,7 +83,6 @@ class Chart {
     this.#context.fillText(text, x, y);
   }
 
-  /** Draws lines between points; null interrupts the line. */
   line(colour: string, width: number, points: readonly (readonly [number, number] | null)[]): void {
     this.#context.strokeStyle = this.#colour(colour);
     this.#context.lineWidth = width;
@@ -161,20 +160,16 @@ function drawNode(
       const x = chart.x(part.fromMs);
       const width = chart.x(part.toMs) - x;
       if (width <= 0) continue;
-      if (first.isDiskFull) {
-        chart.fill("--warn", x, middle - 2.5, width, 1.5);
-        chart.fill("--warn", x, middle + 1, width, 1.5);
-      } else chart.fill(colourOfTerm(first.term), x, middle - 1, width, 2);
+      if (first.isDiskFull) TIMELINE.diskFull(chart, x, middle, width);
+      else TIMELINE.term(chart, x, middle, width, colourOfTerm(first.term));
     }
   }
   for (const { fromMs, toMs } of outages) {
     const [from, to] = [chart.x(fromMs), chart.x(Math.min(toMs ?? untilMs, untilMs))];
     // Nothing is known about the time before the first start.
     if (to <= 0 || fromMs === 0 || fromMs > untilMs) continue;
-    for (let x = from + 2; x < to - 2; x += 6) chart.fill("--minor", x, middle - 0.5, 2, 1);
-    if (from <= 0) continue;
-    const [left, right, upper, lower] = [from - 3, from + 3, middle - 3, middle + 3];
-    chart.line("--bad", 2, [[left, upper], [right, lower], null, [right, upper], [left, lower]]);
+    TIMELINE.outage(chart, from, middle, to - from);
+    if (from > 0) TIMELINE.failure(chart, from, middle);
   }
 }
 
@@ -196,8 +191,8 @@ function drawLeadership(chart: Chart, leadership: Leadership, top: number, heigh
   const x = chart.x(fromMs);
   const width = chart.x(toMs ?? newestMs) - x;
   if (width <= 0) return;
-  chart.fill(colourOfTerm(term), x, top + 1, Math.max(3, width - 1), height - 2, 2);
-  if (width > 50 && height > 12) chart.text(`term ${term}`, "--on-colour", x + 6, top + height / 2 + 0.5, true);
+  TIMELINE.leader(chart, x, top, width, height, colourOfTerm(term));
+  if (width > 50 && height > 12) chart.text(`term ${term}`, "var(--on-colour)", x + 6, top + height / 2 + 0.5, true);
 }
 
 function drawGaps(
@@ -212,8 +207,8 @@ function drawGaps(
     if (toMs === null || nextMs <= toMs) return;
     const [from, to] = [chart.x(toMs), chart.x(nextMs)];
     if (to <= 0 || from >= chart.width) return;
-    chart.fill("--gap", from, 0, Math.max(1.5, to - from), height);
-    if (textY !== null && to - from > 62) chart.text("no leader", "--bad", from + 6, textY, true);
+    TIMELINE.gap(chart, from, 0, to - from, height);
+    if (textY !== null && to - from > 62) chart.text("no leader", "var(--bad)", from + 6, textY, true);
   });
 }
 
@@ -233,20 +228,16 @@ function drawSeries(
   }
   const highest = Math.max(isLogarithmic ? 1 : 5, ...values.map((value) => value?.[1] ?? 0));
   const bottom = top + SERIES_HEIGHT - 3;
-  chart.line("--line", 1, [
-    [0, bottom + 0.5],
-    [chart.width, bottom + 0.5],
-  ]);
   const points = values.map((value): readonly [number, number] | null =>
     value === null ? null : [value[0], bottom - (value[1] / highest) * (SERIES_HEIGHT - 7)],
   );
-  chart.line("--secondary", 1.4, points);
+  TIMELINE.series(chart, 0, bottom, chart.width, points);
 }
 
 function drawTicks(chart: Chart, { fromMs, toMs }: Range, y: number): void {
   const stepMs = TICKS_MS.find((each) => (toMs - fromMs) / each <= chart.width / 90) ?? 120_000;
   for (let atMs = Math.ceil(fromMs / stepMs) * stepMs; atMs < toMs; atMs += stepMs) {
     const x = chart.x(atMs) - 24;
-    if (x >= 0 && x < chart.width - 50) chart.text(clock(atMs), "--minor", x, y);
+    if (x >= 0 && x < chart.width - 50) chart.text(clock(atMs), "var(--minor)", x, y);
   }
 }
