@@ -37,17 +37,21 @@ const markdown = ([header = [], ...rows]: readonly (readonly string[])[]): strin
 const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6);
 
 /** The rate of the first system, which is Conclave, as a multiple of that of each other one, round by round. */
-export function ratiosText({ measurements }: Comparison): string {
-  const rows = measurements.flatMap((other) => {
+export const ratiosOf = ({ measurements }: Comparison) =>
+  measurements.flatMap((other) => {
     const { work, callers, system, rounds } = other;
     const first = measurements.find((one) => one.work === work && one.callers === callers) ?? other;
     if (first === other) return [];
     const ratios = rounds.map(({ ops }, round) => (first.rounds[round]?.ops ?? 0) / ops);
     const range = [Math.min(...ratios), Math.max(...ratios)].map(short).join(" to ");
-    return [[work, grouped(callers), system, `**${short(median(ratios))} x**`, range]];
+    return [{ work, callers, system, ratio: short(median(ratios)), range }];
   });
-  return markdown([["work", "callers", "against", "Conclave's rate", "range"], ...rows]);
-}
+
+export const ratiosText = (comparison: Comparison): string =>
+  markdown([
+    ["work", "callers", "against", "Conclave's rate", "range"],
+    ...ratiosOf(comparison).map((one) => [one.work, grouped(one.callers), one.system, `**${one.ratio} x**`, one.range]),
+  ]);
 
 /** A process that uses this share of a core, or a host that uses this share of all, has no time left. */
 const BUSY = 0.85;

@@ -7,7 +7,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
-import { type Comparison, detailsText, ratiosText } from "../../../scripts/bench/ratios.ts";
+import { type Comparison, detailsText, ratiosOf, ratiosText } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
 import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
@@ -19,16 +19,29 @@ const TABLES = { ratios: ratiosText, details: detailsText };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
 const PUBLISHED = /^(<!-- (ratios|details) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
-test("the tables in the guides show the published results", () => {
+/** A ratio in a sentence, such as `2.2<!-- puts 64 -->`. It is against etcd, or Redis with fsync. */
+const QUOTED = /[\d.,]+(<!-- (\w+) (\d+) -->)/g;
+
+const readResults = (name: string): Comparison =>
+  JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
+
+function quote(_: string, comment: string, work: string, callers: string): string {
+  const found = ratiosOf(readResults("compare.json")).find(
+    (one) => one.work === work && one.callers === Number(callers),
+  );
+  assert.ok(found, `${comment} was not measured`);
+  return `${found.ratio}${comment}`;
+}
+
+test("the tables and ratios in the guides show the published results", () => {
   const shown = new Set<string>();
   const generate = (_: string, comment: string, table: keyof typeof TABLES, name: string): string => {
     shown.add(name);
-    const json = readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8");
-    return `${comment}${TABLES[table](JSON.parse(json))}\n`;
+    return `${comment}${TABLES[table](readResults(name))}\n`;
   };
   for (const guide of GUIDES) {
     const text = readFileSync(path.join(PROJECT, guide), "utf8");
-    const generated = text.replace(PUBLISHED, generate);
+    const generated = text.replace(PUBLISHED, generate).replace(QUOTED, quote);
     if (process.env["RESULTS"] === "write") writeFileSync(path.join(PROJECT, guide), generated);
     else assert.ok(text === generated, `${guide} is out of date: run "RESULTS=write npm test -- bench/compare"`);
   }
