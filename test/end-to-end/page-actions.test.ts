@@ -154,7 +154,6 @@ inBrowser("the page of conclave start isolates a leader, and connects it again",
     await withPage(args, {}, async (url, start) => {
       const page = await browser.newPage();
       await page.goto(`${url}#members`);
-      await page.getByLabel("Slow down elections").uncheck();
       await heading(page, /^Healthy/);
       const client = await cluster.client();
       await client.put("greeting", "hello");

@@ -87,6 +87,7 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
     const html = await buildPage();
     const page = await browser.newPage();
     await page.addInitScript(HIDDEN_TAB);
+    let hiddenAtMs: number | undefined;
     const openedMs = Date.now();
     await page.route("**/*", (route) => {
       const { pathname, hostname, searchParams } = new URL(route.request().url());
@@ -95,9 +96,13 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
       const isLater = searchParams.has("later");
       if (pathname === "/ui/access" || (isLater && id === "n1")) return route.abort("connectionrefused");
       const all = [state(-9_000, { role: id === "n1" ? "leader" : "follower" })];
-      if (isLater) all.push(...(electionRecords()[id] ?? []));
-      // The clocks stand still until the tab is hidden, so that the election comes later also on a slow host.
-      const nowMs = START_MS + (isLater ? 20_000 + Date.now() - openedMs : 0);
+      const elapsedMs = Date.now() - openedMs;
+      if (isLater) {
+        hiddenAtMs ??= elapsedMs;
+        const delayMs = hiddenAtMs + 8_000;
+        all.push(...(electionRecords()[id] ?? []).map((record) => ({ ...record, atMs: record.atMs + delayMs })));
+      }
+      const nowMs = START_MS + elapsedMs + (isLater ? 20_000 : 0);
       const json = recording(id, all.slice(Number(searchParams.get("after"))), { nowMs, next: all.length });
       return route.fulfill({ headers: { "access-control-allow-origin": "*" }, json });
     });

@@ -252,6 +252,7 @@ const isVisible = (): boolean => document.visibilityState === "visible";
 recordings.start(() => isVisible() && !isDataOnly());
 document.addEventListener("visibilitychange", () => {
   textMs = 0;
+  wasAway = true;
   if (isVisible() && !isDataOnly()) recordings.resume();
 });
 const ask = connectDialog(server, () => momentAt(history, newest()));
