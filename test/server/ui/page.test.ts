@@ -112,7 +112,7 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
     await page.evaluate("comeBack()");
     await headline.getByText("It works, but n1 is down.").waitFor();
     const headlines = await page.evaluate<string[]>("headlines");
-    assert.not.match(headlines.join(), "No leader");
+    assert.not.match(headlines.join(), "asks for votes", "the election is not replayed");
 
     await page.getByRole("button", { name: "Watch an election" }).click();
     await page.getByRole("button", { name: "Pre-vote", exact: true }).click();
