@@ -12,11 +12,12 @@ const PACKAGES = { next: "16.5.3", react: "19.3.1", "react-dom": "19.3.1" };
 const ENV = { NEXT_TELEMETRY_DISABLED: "1", HOSTNAME: "127.0.0.1" };
 const LONG = { timeoutMs: 600_000 };
 
+/** `buy` is a query: a node does not start if a command in its log now has another outcome. */
 const definitionsOf = (code: string): string => `
   import { defineActor, defineMachine, Rejection } from "conclave";
 
   const refuse = () => { throw new Rejection("${code}"); };
-  export const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: { buy: refuse } });
+  export const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: {}, queries: { buy: refuse } });
   export const clerk = defineActor({ name: "clerk", state: () => ({}), methods: { ask: refuse } });`;
 
 /** Starts work when it is imported, and so also in the build. */
