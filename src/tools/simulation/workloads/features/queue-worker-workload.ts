@@ -47,7 +47,12 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   };
 
   /** @param isBackoffChecked the worker does not return its jobs when it is closed */
-  const run = async (worker: Worker, taken: Job<string>, isBackoffChecked: boolean): Promise<number> => {
+  const run = async (
+    worker: Worker,
+    taken: Job<string>,
+    maxSteps: number,
+    isBackoffChecked: boolean,
+  ): Promise<number> => {
     const { id, data, attempt, fencingToken: token, signal } = taken;
     const job = jobs.get(id);
     if (job === undefined || data !== id) {
@@ -61,7 +66,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     if (token > job.token) job.mayBeDue = () => true;
     job.token = Math.max(job.token, token);
     context.count("grants");
-    for (let steps = worker.prng.below(MAX_STEPS); steps >= 0; steps--) {
+    for (let steps = worker.prng.below(maxSteps); steps >= 0; steps--) {
       checkHolder(worker, taken, job);
       if (steps > 0) await worker.sleep(worker.prng.skewed(0, MAX_STEP_MS));
     }
@@ -89,7 +94,9 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const workForAWhile = async (worker: Worker): Promise<void> => {
     const { prng, sleep } = worker;
     const options = prng.chance(0.3) ? { timeoutMs: prng.between(0, MAX_STEP_MS) } : {};
-    const running = startWorker(worker, (job) => run(worker, job, !("timeoutMs" in options)));
+    // Jobs without a pause end together, and share their acknowledgement.
+    const maxSteps = prng.pick([1, MAX_STEPS]);
+    const running = startWorker(worker, (job) => run(worker, job, maxSteps, !("timeoutMs" in options)));
     await sleep(prng.between(0, MAX_WAIT_MS));
     await running.close(options);
   };
