@@ -25,6 +25,7 @@ export async function checkSilentTakers({ report }: FeatureContext, worker: Work
   await Promise.all(Array.from({ length: clients * TAKERS_PER_CLIENT }, wait));
   const queue = client.queue(QUEUE);
   const taken = queue.take({ signal: abortAfter(worker, MAX_WAIT_MS) }).catch(() => null);
+  await worker.sleep(1); // Its request is sent before the job is added.
   await Promise.all([queue.push(null), prng.chance(0.5) ? lease.release() : null]);
   const job = await taken;
   if (job?.attempt !== 1) report("queue-exact", "a job waits for takers that do not answer, or has lost an attempt");
