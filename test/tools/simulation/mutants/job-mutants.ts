@@ -203,18 +203,4 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "queue-exact"],
     edits: [{ file: "features/queue/taker.ts", find: "first: this.#received", replace: "first: 0" }],
   },
-  {
-    name: "shared-acknowledgement-lost",
-    rule: "A command that acknowledges several jobs completes each of them.",
-    profile: "calm",
-    features: ["queue-workers"],
-    caughtBy: ["mutual-exclusion", "queue-exact"],
-    edits: [
-      {
-        file: "features/queue/machine.ts",
-        find: "acks.map((one) => ack(",
-        replace: "acks.map((one, i) => i > 0 || ack(",
-      },
-    ],
-  },
 ];

@@ -52,7 +52,9 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
 
   const keepSome: Operation = async (worker, queue, name) => {
     expiring.add(name);
-    const ids = await queue.pushBulk([1, 2, 3].map((data) => ({ data, removeOnComplete: KEEP })));
+    // The queue stores the options of the first job, and the others differ from those.
+    const limits = [{ ...KEEP, count: 10 }, KEEP, KEEP];
+    const ids = await queue.pushBulk(limits.map((removeOnComplete, data) => ({ data, removeOnComplete })));
     for (const _ of ids) await (await take(worker, queue)).ack();
     const { completed } = await queue.getJobCounts();
     if (completed > KEEP.count) report(`${completed} jobs are kept instead of ${KEEP.count}`);
