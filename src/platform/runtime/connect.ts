@@ -1,5 +1,6 @@
 /** Opens WebSocket connections on Node, Deno and Bun, encrypted as the secrets of the process require. */
 
+import type { ClientRequest } from "node:http";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { WebSocket } from "ws";
 import { LOOPBACK } from "../security/admission.ts";
@@ -53,13 +54,18 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
   let certificate: string | undefined;
   let current: Socket;
 
+  const finishRequest = (request: ClientRequest): void => {
+    request.once("socket", (socket) => socket.once("connect", () => handlers.onConnect?.()));
+    request.end();
+  };
+
   const open = (protection: Protection, isFallback: boolean): void => {
     const tls = protection === "none" ? {} : tlsOptions(protection, encryption, (seen) => (certificate = seen));
     const address = protection === "none" ? url : url.replace(/^ws:/, "wss:");
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
     // Bun reads TLS options from `tls`.
     const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, tls, maxPayload: maxMessageBytes };
-    const socket = new WebSocket(address, settings);
+    const socket = new WebSocket(address, { ...settings, finishRequest });
     let hasOpened = false;
     let failure: Error | undefined;
     socket.once("error", (error) => (failure = error));

@@ -175,6 +175,8 @@ export interface AcceptedSocket extends Socket {
 }
 
 export interface SocketHandlers {
+  /** The host has accepted the connection. TLS and the upgrade follow. Not every runtime reports this. */
+  onConnect?(): void;
   onOpen(): void;
   /** A binary message was received. The bytes belong to the receiver. */
   onMessage(message: Uint8Array): void;

@@ -5,9 +5,9 @@ export interface LinkLimits {
   readonly maxMessageBytes: number;
   /** A link that holds more than this for a slow reader is closed. */
   readonly maxSendBufferBytes: number;
-  /** The time to connect, after `Network.maxConnectDelayMs`. A host that does not answer delays a retry this long. */
+  /** The time for TCP, after `Network.maxConnectDelayMs`. A host that does not answer delays a retry this long. */
   readonly connectTimeoutMs: number;
-  /** How long the handshake may take after that. Clients may have to fetch a token for it. */
+  /** The time for TLS and the upgrade, and again for the handshake, for which clients may have to fetch a token. */
   readonly handshakeTimeoutMs: number;
   /** A ping is sent if nothing was received for this long. */
   readonly pingAfterMs: number;

@@ -137,17 +137,26 @@ export class Link {
   /** Connects to the process that listens at `url`. */
   static dial(owner: LinkOwner, network: Network, url: string): Link {
     const options = { maxMessageBytes: owner.limits.maxMessageBytes, security: owner.security };
-    const onOpen = (link: Link): void => {
+    // Many TLS handshakes at once take longer than `connectTimeoutMs`. If they all started again, none would finish.
+    const onConnect = (link: Link): void => {
       if (link.#state !== "connecting") return;
-      link.#state = "hello";
       link.#timer.cancel();
       link.#timer = link.#openWithin(owner.limits.handshakeTimeoutMs);
+    };
+    const onOpen = (link: Link): void => {
+      if (link.#state !== "connecting") return;
+      onConnect(link);
+      link.#state = "hello";
       const dialerHello = withAuthentication(encodeHello(owner.hello), link.#authenticator.offer());
       link.#exchange = { ...link.#exchange, dialerHello, certificate: link.#socket.certificate ?? null };
       link.#socket.send(linkFrame(LinkKind.hello, 0, dialerHello));
     };
     return new Link(owner, true, owner.limits.connectTimeoutMs + (network.maxConnectDelayMs ?? 0), (link) =>
-      network.connect(url, options, { ...link.#handlers(), onOpen: () => onOpen(link) }),
+      network.connect(url, options, {
+        ...link.#handlers(),
+        onConnect: () => onConnect(link),
+        onOpen: () => onOpen(link),
+      }),
     );
   }
 

@@ -1,3 +1,5 @@
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import * as assert from "uvu/assert";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { network } from "../../../src/platform/runtime/network.ts";
@@ -220,6 +222,18 @@ test("a server that sends nothing is closed with 4005 when the handshake has las
   await isClosedWith(left, CloseCode.handshakeTimeout, /did not finish in time/);
   await server.listener.close();
 });
+
+test.skipIf("Bun" in globalThis ? "Bun does not report that a host has accepted a connection" : null)(
+  "a host that has accepted the connection has the time of a handshake for TLS and the upgrade",
+  async () => {
+    const silent = createServer((socket) => socket.on("error", () => {}).resume()).listen(0, "127.0.0.1");
+    await once(silent, "listening");
+    const left = linkEnd("left", { limits: { connectTimeoutMs: 600_000, handshakeTimeoutMs: 30 } });
+    Link.dial(left.owner, network, `ws://127.0.0.1:${(silent.address() as AddressInfo).port}`);
+    await isClosedWith(left, CloseCode.handshakeTimeout, /did not finish in time/);
+    silent.close();
+  },
+);
 
 test("the timeout of the handshake includes the time that verify takes", async () => {
   const right = linkEnd("right", { limits: { handshakeTimeoutMs: 30 }, verify: () => new Promise(() => {}) });
