@@ -27,5 +27,5 @@ function findFile(): string {
   const [, built] = /^(file:.*\/dist)(\/require)?\/chunks\/[^/]*$/.exec(url) ?? [];
   if (sources !== undefined) return fileURLToPath(`${sources}/features/queue/threads/conclave-job.ts`);
   if (built !== undefined) return fileURLToPath(`${built}/chunks/conclave-job.js`);
-  throw new Error("Conclave is not loaded from its files. Install it from npm, and mark it as external in a bundle.");
+  throw new Error("Conclave is not loaded from its files. Install it as a package, and keep it out of bundles.");
 }
