@@ -4,7 +4,7 @@
 
 import { decodeFromUser, decodeUntrusted, encodeValue, MAX_USER_NUMERIC_KEYS } from "../platform/codec/value-codec.ts";
 import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
-import { MAX_TOPIC_LENGTH } from "../platform/limits.ts";
+import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
@@ -223,7 +223,8 @@ export class Topics {
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 function checkTopic(topic: unknown): void {
-  if (typeof topic === "string" && topic !== "" && topic.length <= MAX_TOPIC_LENGTH && topic.isWellFormed()) return;
+  const isText = typeof topic === "string" && topic !== "" && topic.isWellFormed();
+  if (isText && fitsWithSuffix(topic, MAX_TOPIC_LENGTH)) return;
   throw invalidArgument(`A topic must be a string with 1 to ${MAX_TOPIC_LENGTH} characters.`);
 }
 

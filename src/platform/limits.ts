@@ -143,3 +143,13 @@ export const DEFAULT_LIMITS: Limits = deriveLimits(DEFAULT_LIMIT_SETTINGS);
 
 /** The longest name of a topic, in UTF-16 units. */
 export const MAX_TOPIC_LENGTH = 512;
+/** Enough for a random id. */
+export const MAX_SUFFIX_LENGTH = 24;
+
+/**
+ * Features and adapters derive the names of topics, locks and rate limiters by appending a word, as in "mail:events".
+ * That word does not count for the length, so that they can use the longest name of a user.
+ */
+export const fitsWithSuffix = (name: string, maxLength: number): boolean =>
+  name.length <= maxLength ||
+  (name.length <= maxLength + MAX_SUFFIX_LENGTH && name.replace(/[:#][\w-]+$/, "").length <= maxLength);

@@ -1,7 +1,12 @@
 /** The times and limits that the guides of the features state, with default options. All in virtual time. */
 
 import * as assert from "uvu/assert";
+import { keyvStore } from "../../src/adapters/keyv.ts";
+import { Redlock } from "../../src/adapters/redlock.ts";
+import { ServerGroup } from "../../src/adapters/socket.io/server-group.ts";
 import { RATE_LIMITS } from "../../src/features/key-value/spaces.ts";
+import { Windows } from "../../src/features/rate-limit/windows.ts";
+import { ScheduledJob } from "../../src/features/schedule/client.ts";
 import { type Client, defineActor } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { Programs } from "../join/simulated-programs.ts";
@@ -162,6 +167,8 @@ test("a message has at most 1 MiB, and 32,768 objects and properties", async () 
 test("every feature accepts a name of 512 characters, and none of 513", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
+  const cronJob = (name: string): ScheduledJob =>
+    new ScheduledJob({ client, name, next: () => null, run() {}, onError() {}, mayOverlap: false });
   const uses: ((name: string) => Promise<unknown>)[] = [
     (name) => client.lock(name),
     (name) => client.semaphore(name, { permits: 2 }),
@@ -173,8 +180,20 @@ test("every feature accepts a name of 512 characters, and none of 513", async ()
     (name) => client.register(name, { id: name, address: "a" }),
     (name) => client.queue(name).push("job", { id: name }),
     (name) => client.queue(name).take(),
+    (name) => client.queue(name).subscribe(() => {}),
+    (name) => client.queue(name).schedule(name, "job", { everyMs: 3_600_000 }),
     (name) => client.publish(name, "hello"),
+    (name) => client.presence(name, { value: 1 }),
+    (name) => cronJob(name).runDue(1),
+    (name) => cronJob(name).runInterval(1_000),
+    (name) => new Redlock(client).acquire([name.replaceAll("€", "₤")], 1_000),
+    async (name) => keyvStore(client, { space: name }).set(name, "value"),
+    async (name) => new Windows(client.space(RATE_LIMITS), name).child(name).add(name, 1, 1_000),
   ];
+  const servers = [1, 2].map(() => new ServerGroup(client, { name: "€".repeat(512), timeoutMs: 1_000, history: null }));
+  await sleep(100);
+  assert.equal(await Promise.all(servers.map((server) => server.count())), [2, 2], "servers of Socket.IO");
+  for (const server of servers) server.removeNamespace("/");
   for (const use of uses) {
     await use("€".repeat(512));
     assert.is(await codeOf(use("x".repeat(513))), "INVALID_ARGUMENT", `${use}`);

@@ -6,7 +6,7 @@
 import type { CallOptions } from "../../client/options.ts";
 import type { ElectedLeader, LockBackend } from "../../features/lock/backend.ts";
 import type { LockOwner, LockRequest } from "../../features/lock/machine.ts";
-import { checkInteger, checkNames } from "../../features/shared/checks.ts";
+import { checkInteger } from "../../features/shared/checks.ts";
 import { watchState } from "../../features/shared/watch-state.ts";
 import { hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -77,7 +77,6 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
 
   /** Creates the record of an owner whose lease is open. Returns null if the lock is not free, and `wait` is false. */
   const enter = async ({ name, owner, permits, value, wait }: LockRequest, options: CallOptions) => {
-    checkNames(name, owner);
     checkInteger("permits", permits, 1, MAX_PERMITS);
     if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
     // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.

@@ -7,7 +7,7 @@
 import type { Leases } from "../../client/leases.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { checkNames, SEPARATOR } from "../shared/checks.ts";
+import { checkName, SEPARATOR } from "../shared/checks.ts";
 import { translateRejection } from "../shared/rejections.ts";
 import type { KeyValueStore } from "./client.ts";
 
@@ -31,7 +31,7 @@ export interface SpaceClientOptions {
  */
 export function prefixOf(name: string): string {
   try {
-    checkNames(name);
+    checkName(name);
   } catch (error) {
     throw translateRejection(error);
   }

@@ -11,7 +11,7 @@ import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
-import { checkNames } from "../shared/checks.ts";
+import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejection, translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
@@ -306,7 +306,7 @@ export const lockKey = (name: string): string => keyOf("lock", name);
  */
 function keyOf(kind: "lock" | "semaphore" | "election", name: string): string {
   try {
-    checkNames(name);
+    checkName(name);
   } catch (error) {
     throw translateRejection(error);
   }

@@ -7,6 +7,7 @@
 import { type CommandContext, defineChanges, defineMachine } from "../../machine/typed/definition.ts";
 import { stateCopy } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { MAX_SUFFIX_LENGTH } from "../../platform/limits.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
 import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS } from "../shared/arguments.ts";
 import { full, invalid, isName, joinNames, MAX_NAME_LENGTH, NAME_RULE, nameOf } from "../shared/checks.ts";
@@ -90,8 +91,11 @@ export const MAX_OWNERS_SHOWN = 1_000;
 /** Observers can decode the values of `MAX_HOLDERS_SHOWN` holders, however many objects they consist of. */
 const MAX_VALUE_BYTES = 16 * 1024;
 
-/** A name that the user has chosen, and the kind of its lock. */
-const KEY = matching<string>((key) => isName(key, MAX_NAME_LENGTH + ":semaphore".length), NAME_RULE);
+/** A name that `checkName` accepts, and the kind of its lock. */
+const KEY = matching<string>(
+  (key) => isName(key, MAX_NAME_LENGTH + MAX_SUFFIX_LENGTH + ":semaphore".length),
+  NAME_RULE,
+);
 const OWNER = { name: KEY, owner: NAME };
 /** The time of a lock without a lease. Nothing renews it, so the limits of leases do not apply. */
 const DURATION = integer(1, Number.MAX_SAFE_INTEGER);

@@ -4,6 +4,7 @@
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
+import { fitsWithSuffix } from "../../platform/limits.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
 export const MAX_NAME_LENGTH = 512;
@@ -25,9 +26,10 @@ export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, with
 export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is string =>
   typeof name === "string" && name !== "" && name.length <= maxLength && !name.includes("\0");
 
-/** @throws Rejection `INVALID_ARGUMENT` */
-export function checkNames(...names: readonly unknown[]): void {
-  if (!names.every((name) => isName(name))) throw invalid(`A name must be ${NAME_RULE}.`);
+/** Checks a name that a user has chosen, or a feature has derived from one. @throws Rejection `INVALID_ARGUMENT` */
+export function checkName(name: unknown): void {
+  if (isName(name, Number.POSITIVE_INFINITY) && fitsWithSuffix(name, MAX_NAME_LENGTH)) return;
+  throw invalid(`A name must be ${NAME_RULE}.`);
 }
 
 /** Ends the name at the start of a key or topic. No name contains it. */

@@ -7,7 +7,7 @@
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
-import { MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
+import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { findMissingScope, scopeOf } from "../../platform/security/rights.ts";
@@ -190,7 +190,7 @@ export class Topics {
 
   /** Returns the answer. @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN` */
   *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
-    if (name === "" || name.length > MAX_TOPIC_LENGTH) {
+    if (name === "" || !fitsWithSuffix(name, MAX_TOPIC_LENGTH)) {
       throw invalidArgument(`A topic has 1 to ${MAX_TOPIC_LENGTH} characters.`);
     }
     if (isSending(type)) checkSize("value", value.byteLength, this.#options.limits.maxValueBytes);

@@ -29,6 +29,11 @@ export const locks: Feature = {
       assert.ok((await next).fencingToken > lock.fencingToken);
     });
 
+    test("the name of a lock can have 512 characters", async ([client]) => {
+      await using lock = await client.semaphore("x".repeat(512), { permits: 1 });
+      assert.ok(lock.isHeld);
+    });
+
     test("waiting clients are notified when they get the lock, and do not have to wait for their next renewal", async (clients) => {
       const ttlMs = 3_600_000; // Renewed after a third of this time.
       const callers = clients.flatMap((client) => Array.from({ length: 20 }, () => client));
