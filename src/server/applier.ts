@@ -19,6 +19,8 @@ export interface AppliedEntry {
 type ApplierContext = Pick<NodeContext, "clock" | "raft" | "replica" | "readLog" | "wake">;
 
 export class Applier {
+  /** How long all entries so far have taken. */
+  workMs = 0;
   readonly #context: ApplierContext;
   #commitIndex: LogIndex = NO_INDEX;
   /** How many snapshots are being restored. */
@@ -73,6 +75,7 @@ export class Applier {
         const startMs = clock.nowMs();
         const applied = replica.apply(entry.index, payload, entry.term);
         const nowMs = clock.nowMs();
+        this.workMs += nowMs - startMs;
         yield { entry, applied, workMs: nowMs - startMs };
         if (nowMs < endMs) continue;
         if (!this.isCurrent) wake();

@@ -14,6 +14,7 @@ import {
   logIndex,
 } from "../../raft/index.ts";
 import type { SnapshotInfo } from "../../storage/index.ts";
+import type { Applier } from "../applier.ts";
 import { isStateRight, type NodeContext } from "../context.ts";
 import { stateDiverged } from "../requests/admission.ts";
 
@@ -22,6 +23,12 @@ const LOG_SHARE = 0.75;
 /** It is also written after this many entries, which a start applies again, once they have this many times its size. */
 const MAX_ENTRIES = 10_000;
 const GROWTH_FACTOR = 4;
+/**
+ * And once its entries have taken this long, because small ones can be slow, such as the changes of a large actor. The
+ * size of the last snapshot adds time at a rate that is far below that of writing one.
+ */
+const MAX_WORK_MS = 5_000;
+const BYTES_PER_WORK_MS = 5_000;
 /** Checks, and attempts after a failure, follow when the log has grown by this share of its limit. */
 const CHECK_SHARE = 1 / 16;
 /** A snapshot is encoded in slices of this length, with pauses between them, so that commands are not delayed. */
@@ -42,6 +49,9 @@ export class SnapshotWriter {
   readonly #context: SnapshotWriterContext;
   /** Snapshots that must not be removed, in addition to those that the core needs. */
   readonly #getHeld: () => readonly number[];
+  readonly #applier: Pick<Applier, "workMs">;
+  /** That of the applier when the last snapshot began. */
+  #lastWorkMs = 0;
   #writing: Promise<void> | null = null;
   #isForced = false;
   /** Requests that are answered by the next snapshot, not by one in progress. */
@@ -50,9 +60,10 @@ export class SnapshotWriter {
   #nextBytes = 0;
   #stopped = false;
 
-  constructor(context: SnapshotWriterContext, getHeld: () => readonly number[]) {
+  constructor(context: SnapshotWriterContext, getHeld: () => readonly number[], applier: Pick<Applier, "workMs">) {
     this.#context = context;
     this.#getHeld = getHeld;
+    this.#applier = applier;
   }
 
   /** Starts to write a snapshot if one is due. */
@@ -61,7 +72,9 @@ export class SnapshotWriter {
     if (!isStateRight(health)) this.#rejectRequests(stateDiverged(health.divergedAt ?? 0));
     if (this.#writing !== null || this.#stopped || replica.appliedIndex === 0 || !isStateRight(health)) return;
     if (replica.outcomes.isUnchecked()) return;
-    if (!this.#isForced && this.#requests.length === 0) {
+    const maxWorkMs = MAX_WORK_MS + (store.latest?.bytes ?? 0) / BYTES_PER_WORK_MS;
+    const isSlow = this.#applier.workMs - this.#lastWorkMs > maxWorkMs && replica.appliedIndex > raft.snapshot.index;
+    if (!this.#isForced && this.#requests.length === 0 && !isSlow) {
       if (wal.bytes < this.#nextBytes || replica.appliedIndex <= raft.snapshot.index) return;
       const bytes = wal.bytesAfter(raft.snapshot.index);
       const leftBytes = limits.maxLogBytes * LOG_SHARE - bytes;
@@ -74,6 +87,7 @@ export class SnapshotWriter {
     // A joining node does not know the members before the first entry that names them.
     if (getConfigurationAt(raft, logIndex(replica.appliedIndex)).members.length === 0) return;
     this.#isForced = false;
+    this.#lastWorkMs = this.#applier.workMs;
     this.#writing = this.#write().finally(() => {
       this.#writing = null;
       if (this.#isForced || this.#requests.length > 0) this.#context.wake();

@@ -49,7 +49,7 @@ export class Snapshots {
     this.#applier = applier;
     this.#onRestored = onRestored;
     this.#snapshotIndex = raft.snapshot.index;
-    this.#writer = new SnapshotWriter(context, () => this.served.held);
+    this.#writer = new SnapshotWriter(context, () => this.served.held, applier);
     const isNeeded = (index: number): boolean =>
       index > raft.commitIndex || index === this.#replacement?.source.snapshot.index;
     this.#fetcher = new SnapshotFetcher(context, isNeeded);

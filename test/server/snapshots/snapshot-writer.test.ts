@@ -28,6 +28,9 @@ function bench(maxLogBytes = MAX_LOG_BYTES) {
     isDiskBlocked: false,
     /** How long it takes to read each of the 10 pieces of the state. */
     pieceMs: 0,
+    /** How long all entries have taken, and each further one. */
+    workMs: 0,
+    entryMs: 0,
   };
   let firstIndex = 1;
   let lastIndex = 0;
@@ -84,13 +87,14 @@ function bench(maxLogBytes = MAX_LOG_BYTES) {
       }
     },
   };
-  const writer: SnapshotWriter = new SnapshotWriter(context, () => []);
+  const writer: SnapshotWriter = new SnapshotWriter(context, () => [], state);
   /** Appends and applies entries, one in each turn. */
   const append = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
       const index = logIndex(++lastIndex);
       raft.log.append({ index, term: term(1), kind: EntryKind.noop, payload: new Uint8Array(0) });
       replica.apply(index, null);
+      state.workMs += state.entryMs;
       raft.commitIndex = index;
       raft.appliedIndex = index;
       state.logBytesMost = Math.max(state.logBytesMost, bytesAfter(0));
@@ -122,6 +126,14 @@ test("a snapshot is also written after 10,000 small entries, which a start would
     one.written.map((index) => Math.round(index / 100) * 100),
     [12_500, 37_500],
   );
+});
+
+test("a snapshot is also written after entries that have taken 5 seconds, and later if it is large", async () => {
+  const one = bench(1_000_000);
+  one.entryMs = 100;
+  one.snapshotBytes = 50_000_000;
+  await one.append(400);
+  assert.equal(one.written, [51, 202, 353]);
 });
 
 test("a snapshot is written in short slices with pauses, so that commands are not delayed", async () => {
