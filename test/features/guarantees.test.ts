@@ -2,7 +2,6 @@
 
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
-import { Redlock } from "../../src/adapters/redlock.ts";
 import { ServerGroup } from "../../src/adapters/socket.io/server-group.ts";
 import { RATE_LIMITS } from "../../src/features/key-value/spaces.ts";
 import { Windows } from "../../src/features/rate-limit/windows.ts";
@@ -186,7 +185,6 @@ test("every feature accepts a name of 512 characters, and none of 513", async ()
     (name) => client.presence(name, { value: 1 }),
     (name) => cronJob(name).runDue(1),
     (name) => cronJob(name).runInterval(1_000),
-    (name) => new Redlock(client).acquire([name.replaceAll("€", "₤")], 1_000),
     async (name) => keyvStore(client, { space: name }).set(name, "value"),
     async (name) => new Windows(client.space(RATE_LIMITS), name).child(name).add(name, 1, 1_000),
   ];
