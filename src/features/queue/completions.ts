@@ -1,6 +1,7 @@
 /** The jobs of a worker that end in the same turn share one command for their acknowledgements, and one event message. */
 
 import type { CallOptions } from "../../client/options.ts";
+import { hasCode } from "../../platform/errors.ts";
 import { runSoon } from "../../platform/runtime/clock.ts";
 import { MAX_TAKE_COUNT } from "./arguments.ts";
 import { type EventMessage, eventTopic } from "./events.ts";
@@ -32,9 +33,7 @@ export class Completions {
   readonly #client: QueueClientOptions;
   readonly #queue: string;
   readonly #addAck = collect<OpenAck>((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)));
-  readonly #addEvent = collect<EventMessage>((events) => {
-    this.#client.publish(eventTopic(this.#queue), events, {}).catch(() => {});
-  });
+  readonly #addEvent = collect<EventMessage>((events) => this.#publishAll(events));
 
   constructor(client: QueueClientOptions, queue: string) {
     this.#client = client;
@@ -50,6 +49,13 @@ export class Completions {
   /** Like `TakenJob.publish`. */
   publish(event: EventMessage & { readonly type: "completed" }): void {
     this.#addEvent(event, event.result?.byteLength ?? 0);
+  }
+
+  #publishAll(events: readonly EventMessage[]): void {
+    this.#client.publish(eventTopic(this.#queue), events, {}).catch((error: unknown) => {
+      // `maxValueBytes` can be low.
+      if (events.length > 1 && hasCode(error, "TOO_LARGE")) for (const event of events) this.#publishAll([event]);
+    });
   }
 
   #ackEach(all: readonly OpenAck[]): void {
