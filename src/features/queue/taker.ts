@@ -134,7 +134,8 @@ class Taker {
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
-      if (wanted > 1) return this.#ask(1, lease, signal);
+      this.#returnUnanswered(); // Otherwise each further request would have to ask for as many.
+      if (count > 1) return this.#ask(1, lease, signal);
       // Even the reserve of the quota is used up. Jobs that end make room.
       throw new ConclaveError("BUSY", error.message, { cause: error });
     }

@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Queue } from "../../../src/index.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -124,5 +125,34 @@ test("jobs that end together are completed if their shared command gets no answe
       [1, 1],
     );
   }));
+
+test("jobs that end together get their events if these exceed the limit for one message", async () => {
+  await using cluster = await testCluster({ nodes: 1, config: { limits: { maxValueBytes: 4_096 } } });
+  const queue = cluster.client.queue("q");
+  const ids: string[] = [];
+  await queue.subscribe(({ id }) => ids.push(id));
+  const pushed = await queue.pushBulk(numbers(5));
+  await using _worker = queue.work(() => "x".repeat(1_000), { concurrency: 5 });
+  await eventually("all events", () => ids.length === 5);
+  assert.equal(ids, pushed);
+});
+
+test("a worker whose request for many jobs got no answer goes on with one if the quota is used up", async () => {
+  await using cluster = await testCluster({ nodes: 1, config: { quotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} });
+  const queue = cluster.client.queue("q");
+  const ids = await queue.pushBulk(numbers(102));
+  for (const length of [500_000, 50_000, 5_000]) {
+    while ((await queue.push("x".repeat(length), { delayMs: 3_600_000 }).catch(() => null)) !== null);
+  }
+  for (const job of await Promise.all([queue.take(), queue.take()])) {
+    await job.progress("x".repeat(60_000)); // Uses up the reserve.
+    await job.moveToDelayed({ delayMs: 3_600_000 });
+  }
+  cluster.kill("n1");
+  await using _worker = queue.work(() => {}, { concurrency: 100 });
+  await sleep(15_000); // Longer than the timeout of the command.
+  await cluster.restart("n1");
+  await queue.result(ids[2] ?? "", { signal: AbortSignal.timeout(60_000) });
+});
 
 test.run();
