@@ -167,7 +167,7 @@ export class LeaderTracker {
     const canChange = this.#options.environment.security?.authenticator.canChange === true;
     const links = [this.#links.get(this.#search.ownNode ?? ""), ...this.#links.values()];
     const reason = links.find((link) => link?.peer && link.reason !== undefined)?.reason;
-    return noLeaderError(timeoutMs, this.#search.sources, { wasAccepted: this.#hadLink, canChange }, reason);
+    return noLeaderError(timeoutMs, this.#search, { wasAccepted: this.#hadLink, canChange }, reason);
   }
 
   /** The error of a call that has timed out after this rejection. */

@@ -4,6 +4,8 @@ import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import * as assert from "uvu/assert";
 import { WebSocket } from "ws";
+import { createSearch, stepSearch } from "../../src/client/leader-search.ts";
+import { noLeaderError } from "../../src/client/no-leader.ts";
 import { type ConnectOptions, realEnvironment } from "../../src/index.ts";
 import { network as browserNetwork } from "../../src/platform/runtime/browser-network.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
@@ -118,5 +120,18 @@ test("NO_LEADER tells to start a majority of the nodes if a directory or a node 
       assert.is(await failRead(lost), `${actor.url}: it knows no leader. ${START_MAJORITY}`);
     }
   }));
+
+test("a revocation is final although a directory, which knows no revocations, accepts the client", () => {
+  const search = createSearch(["d"], [], null);
+  for (const event of [
+    { type: "link-up", url: "d", name: "d" },
+    { type: "report", from: "d", view: { term: 1, leader: { id: "n1", url: "n" } } },
+    { type: "link-failed", url: "n", closing: { code: 4010, reason: "the secret was revoked", byUs: false } },
+  ] as const)
+    stepSearch(search, event, { nowMs: 0, random: 0, openSinceMs: 0 });
+  const { code, message, details } = noLeaderError(1, search, { wasAccepted: true, canChange: false });
+  assert.equal([code, details["isFinal"]], ["SECRET_EXPIRED", true]);
+  assert.match(message, "d: the last known leader is n1; n: the secret was revoked");
+});
 
 test.run();

@@ -487,12 +487,17 @@ export class Link {
 
   #closed(code: number, reason: string): void {
     if (this.#state === "closed") return;
+    // An expiry ends the loops of a client, so it only counts from a process that has proved to be a node.
+    const isUnproven = code === CloseCode.secretExpired && this.#state !== "accepted" && !this.#hasOpened;
     this.#state = "closed";
     this.#timer.cancel();
     this.#expiryTimer?.cancel();
     this.#outbox = [];
     this.#parts = null;
-    this.#owner.onClose(this, this.#closing ?? { code, reason, byUs: false });
+    this.#owner.onClose(
+      this,
+      this.#closing ?? { code: isUnproven ? CloseCode.wrongSecret : code, reason, byUs: false },
+    );
   }
 }
 
