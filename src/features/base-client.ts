@@ -78,7 +78,7 @@ export abstract class BaseClient implements KeyValueStore {
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
-    this.#locks = new Locks(environment.clock, leases, locks);
+    this.#locks = new Locks(environment, leases, locks);
     this.#registry = { environment, leases, store: space(SERVICES) };
   }
 
@@ -367,8 +367,9 @@ export abstract class BaseClient implements KeyValueStore {
   /**
    * Runs a function in one of all the processes that call this: in the one that is elected. If that fails, another one takes over,
    * by default within ten seconds. The function must stop when its signal is aborted; it runs again when this process is elected
-   * again. When it returns or throws, the call ends, and another process is elected: it runs the function as well. For a job that
-   * should run only once, use `runOnce`.
+   * again. When it returns or throws, the call ends, and another process is elected: it runs the function as well. If its
+   * signal has fired before, the call does not get the result or error: an error that the signal has not caused is
+   * emitted as a warning. For a job that should run only once, use `runOnce`.
    *
    * When this client is closed, another process is elected as soon as the function has ended, or after `ttlMs` if that
    * takes more than half a second. The call then returns undefined.
@@ -380,7 +381,7 @@ export abstract class BaseClient implements KeyValueStore {
    * });
    * ```
    *
-   * @throws any error of the function; ConclaveError `ABORTED`, `CLOSED`
+   * @throws an error of the function before its signal has fired; ConclaveError `ABORTED`, `CLOSED`
    */
   runSingleton<T>(
     name: string,

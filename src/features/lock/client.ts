@@ -9,10 +9,11 @@ import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/opti
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import type { ClientEnvironment, Clock } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
 import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import { warnOfLateError } from "../shared/late-error.ts";
 import { translateRejection, translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
@@ -105,7 +106,12 @@ export interface LeaderContext {
   readonly fencingToken: number;
 }
 
-type AcquireOptions = { readonly ttlMs?: number | undefined; readonly signal?: AbortSignal | undefined };
+interface AcquireOptions {
+  readonly ttlMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** How errors call it. Default: by its kind and name. */
+  readonly what?: string | undefined;
+}
 
 /** Only the first of several reentrant locks is acquired; the others share it. */
 interface ReentrantLock {
@@ -122,13 +128,15 @@ interface HeldLock extends GrantedLock {
 }
 
 export class Locks {
+  readonly #environment: ClientEnvironment;
   readonly #clock: Clock;
   readonly #leases: Leases;
   readonly #backend: LockBackend;
   readonly #reentrant = new Map<string, ReentrantLock>();
 
-  constructor(clock: Clock, leases: Leases, backend: LockBackend) {
-    this.#clock = clock;
+  constructor(environment: ClientEnvironment, leases: Leases, backend: LockBackend) {
+    this.#environment = environment;
+    this.#clock = environment.clock;
     this.#leases = leases;
     this.#backend = backend;
   }
@@ -160,15 +168,15 @@ export class Locks {
     );
     const update = async (value: unknown, callOptions: CallOptions = {}): Promise<void> => {
       if (await this.#backend.update({ name: held.name, owner: held.owner, value }, callOptions)) return;
-      throw new ConclaveError("LOST", `"${held.name}" is no longer held.`);
+      throw new ConclaveError("LOST", `This process no longer leads the election "${name}".`);
     };
     const proclaim: Leadership["proclaim"] = (value, callOptions) =>
       rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions);
     return Object.assign(toLock(held, name), { proclaim });
   }
 
-  #elect(name: string, { value = null, ttlMs }: ElectOptions, signal: AbortSignal | undefined): Promise<HeldLock> {
-    return this.#acquire(keyOf("election", name), 1, { ttlMs, signal }, value);
+  #elect(name: string, { value = null, ttlMs }: ElectOptions, signal?: AbortSignal, what?: string): Promise<HeldLock> {
+    return this.#acquire(keyOf("election", name), 1, { ttlMs, signal, what }, value);
   }
 
   async *observe(name: string, signal: AbortSignal): AsyncGenerator<ElectedLeader | null, void, undefined> {
@@ -180,11 +188,12 @@ export class Locks {
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions,
   ): Promise<T | undefined> {
+    const what = `The singleton "${name}"`;
     const wasOpen = !this.#leases.isClosing;
     for (;;) {
       let leadership: HeldLock;
       try {
-        leadership = await this.#elect(name, options, options.signal);
+        leadership = await this.#elect(name, options, options.signal, what);
       } catch (error) {
         if (wasOpen && hasCode(error, "CLOSED")) return undefined;
         throw error;
@@ -197,6 +206,7 @@ export class Locks {
         if (lease.isHeld) return result;
       } catch (error) {
         if (lease.isHeld && options.signal?.aborted !== true) throw error;
+        warnOfLateError(this.#environment, what, error, signal);
       } finally {
         await lease.release();
       }
@@ -207,7 +217,8 @@ export class Locks {
   /** Waits for a permit. */
   async #acquire(key: string, permits: number, options: AcquireOptions, value: unknown = null): Promise<HeldLock> {
     const held = await this.#request(key, permits, options, value, true);
-    if (held === null) throw new ConclaveError("LOST", `The request for "${key}" has expired.`);
+    if (held === null)
+      throw new ConclaveError("LOST", `${options.what ?? describe(key)} was not granted: the request has expired.`);
     return held;
   }
 
@@ -215,12 +226,12 @@ export class Locks {
   async #request(
     key: string,
     permits: number,
-    { ttlMs, signal }: AcquireOptions,
+    { ttlMs, signal, what = describe(key) }: AcquireOptions,
     value: unknown,
     wait: boolean,
   ): Promise<HeldLock | null> {
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
-      this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what: `The lock "${key}"` }, (handle) =>
+      this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what }, (handle) =>
         // The backend may wait for the opening of the lease, which has no signal.
         translateRejections(
           rejectOnAbort(this.#backend.acquire({ name: key, permits, value, wait }, handle, signal), signal),
@@ -293,6 +304,12 @@ function toLock({ token, lease }: HeldLock, name: string, release = lease.releas
     release,
     [Symbol.asyncDispose]: release,
   };
+}
+
+/** Returns how errors call the lock with this key of the backend, such as `The semaphore "uploads"`. */
+function describe(key: string): string {
+  const colon = key.lastIndexOf(":");
+  return `The ${key.slice(colon + 1)} "${key.slice(0, colon)}"`;
 }
 
 /** The key of a lock for the backend. @throws ConclaveError `INVALID_ARGUMENT` */

@@ -11,6 +11,7 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { prefixOf, type SpaceClientOptions } from "../key-value/spaces.ts";
 import type { LeaderContext } from "../lock/client.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import { warnOfLateError } from "../shared/late-error.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import { watchPrefix } from "../shared/watch-state.ts";
 
@@ -65,7 +66,12 @@ export async function runOnce(
     const signal = linkExpiringSignal(lease.signal, callerSignal);
     try {
       signal.throwIfAborted();
-      await run({ signal, fencingToken: token });
+      try {
+        await run({ signal, fencingToken: token });
+      } catch (error) {
+        if (signal.aborted) warnOfLateError(environment, `The job "${name}"`, error, signal);
+        throw error;
+      }
       signal.throwIfAborted();
       // The run counts only if its claim is still there. A repeated transaction finds its own mark.
       const finish = {

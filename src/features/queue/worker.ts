@@ -9,6 +9,7 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warnOfLateError } from "../shared/late-error.ts";
 import { Turns } from "../shared/turns.ts";
 import type { Completions } from "./completions.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
@@ -170,6 +171,8 @@ export class FunctionWorker<T> implements QueueWorker {
       }
     } catch (error) {
       if (!job.signal.aborted) await this.#fail(job, error);
+      else if (this.#options.onError === undefined)
+        warnOfLateError(this.#source.environment, "A job of a queue", error, job.signal);
       void this.#report(error, job);
     }
     this.#running.delete(job);

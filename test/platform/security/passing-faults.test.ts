@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import * as assert from "uvu/assert";
+import { WebSocketServer } from "ws";
 import { type Client, type ClusterNode, connect, createSecret, defineActor, join } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { CERTIFICATE } from "../../support/certificate.ts";
@@ -76,6 +77,19 @@ test("a call fails with NO_LEADER if a proxy answers with its own self-signed ce
   });
   await new Promise((resolve) => client.on("link-failed", resolve));
   assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "NO_LEADER");
+  server.close();
+});
+
+test("a process that has not proved to be a node can't make a client believe in a revocation", async () => {
+  const server = new WebSocketServer({ host: "127.0.0.1", port: 0 });
+  server.on("connection", (socket) => socket.close(4010, "the secret was revoked"));
+  await once(server, "listening");
+  await using client = await connect({
+    nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`],
+    secret: SECRET,
+  });
+  await new Promise((resolve) => client.on("link-failed", resolve));
+  assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "WRONG_SECRET");
   server.close();
 });
 
@@ -163,6 +177,69 @@ test.virtual("loops end with the reason if their secret was never accepted, or w
   await client.put("a", "2");
   await node.client.cluster.revokeSecret("shop");
   assert.equal(await Promise.all(ended), ["SECRET_EXPIRED", "SECRET_EXPIRED"]);
+});
+
+const DEAD = "ws://127.0.0.1:7002";
+
+async function warningsOf(run: () => Promise<void>): Promise<string> {
+  const warnings: string[] = [];
+  const onWarning = ({ message }: Error): void => void warnings.push(message);
+  process.on("warning", onWarning);
+  await run().finally(() => process.off("warning", onWarning));
+  return warnings.join();
+}
+
+test.virtual("one node that reports a revocation ends calls and loops, although another address is dead", async () => {
+  await using node = await start([SECRET]);
+  await using client = await connect({ nodes: [DEAD, PEERS.a], secret: secretFor({ right: "write", id: "shop" }) });
+  const loops = startLoops(client);
+  await sleep(1_000);
+  await node.client.cluster.revokeSecret("shop");
+  await sleep(OUTAGE_MS);
+  assert.is(loops.all.filter((event) => /^ended: .*was revoked/.test(event)).length, 4);
+  for (const call of [() => client.get("a"), () => client.lock("a"), () => client.runOnce("a", () => {})])
+    assert.is(await codeOf(call()), "SECRET_EXPIRED");
+});
+
+for (const [secret, code, warning] of [
+  [secretFor({ right: "write", expiresAt: 1 }), "SECRET_EXPIRED", /has expired.* keeps trying/],
+  [createSecret(), "NO_LEADER", /some addresses reject this client.* keeps trying/],
+] as const) {
+  test.virtual(`loops warn and go on if a single node rejects them, and calls fail with ${code}`, async () => {
+    await using _node = await start([SECRET]);
+    await using client = await connect({ nodes: [DEAD, PEERS.a], secret });
+    const loops = startLoops(client);
+    assert.match(await warningsOf(() => sleep(OUTAGE_MS)), warning);
+    assert.equal(loops.all, []);
+    assert.is(await codeOf(client.get("a")), code);
+  });
+}
+
+test.virtual("an error after the signal has fired is a warning, unless the signal has caused it", async () => {
+  await using node = await start([SECRET]);
+  const client = await connect({ nodes: [PEERS.a], secret: SECRET });
+  const failing =
+    (errorOf: (signal: AbortSignal) => unknown) =>
+    async ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
+      await once(signal, "abort");
+      throw errorOf(signal);
+    };
+  const bug = failing(() => new TypeError("a bug"));
+  const stop = failing(({ reason }) => new Error("stopped", { cause: reason }));
+  await node.client.queue("mails").push("mail");
+  client.queue("mails").work(bug);
+  const calls = [client.runSingleton("a", bug), client.runOnce("b", bug), client.runSingleton("c", stop)];
+  const ended = Promise.allSettled(calls);
+  await sleep(1_000);
+  const warnings = await warningsOf(async () => {
+    await node.close();
+    await sleep(2 * OUTAGE_MS);
+  });
+  for (const what of ['The singleton "a"', 'The job "b"', "A job of a queue"])
+    assert.match(warnings, `${what} has failed after its signal had fired: a bug`);
+  assert.not.match(warnings, "stopped");
+  await client.close();
+  await ended;
 });
 
 test.virtual(
