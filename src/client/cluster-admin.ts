@@ -141,8 +141,11 @@ export class ClusterAdmin {
   }
 
   /**
-   * Revokes a secret that was derived from the secret of the cluster: its connections are closed, and it can't be used again. Logs
-   * and `conclave secret` show the ids of secrets. If the call fails, some nodes may reject the secret already: repeat it.
+   * Revokes a secret that was derived from the secret of the cluster: its connections are closed, and it can't be used
+   * again. If the call fails, some nodes may reject the secret already: repeat it.
+   *
+   * @param id the one that `conclave secret` has printed, or the option `id` of `accessToken`; not the subject. The
+   * cluster has no list of secrets, so the call also succeeds if none has this id.
    *
    * @example
    * ```ts

@@ -159,3 +159,11 @@ function authorityOf(publicKey: KeyObject): Authority {
 
 const derive = (bytes: Uint8Array, purpose: string, length = SECRET_BYTES): Buffer =>
   Buffer.from(hkdfSync("sha256", bytes, "conclave", purpose, length));
+
+/** Returns the id that revokes a derived secret. @throws ConclaveError `SECRET_INVALID`, `INVALID_ARGUMENT` */
+export function idOfSecret(text: string): string {
+  const last = parseSecret(text).grants.at(-1);
+  const id = last === undefined ? undefined : parseGrant(last).id;
+  if (id === undefined) throw invalidArgument("The secret of a cluster can't be revoked. Replace it instead.");
+  return id;
+}

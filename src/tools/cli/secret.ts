@@ -3,7 +3,7 @@
 import { type Command, Option } from "commander";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { Grant } from "../../platform/security/rights.ts";
-import { createSecret, deriveSecret, parseSecret } from "../../platform/security/secret.ts";
+import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../platform/security/secret.ts";
 import { readOwnSecret } from "../../platform/security/secret-variables.ts";
 import { integer, repeated } from "./processes/command.ts";
 
@@ -51,8 +51,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   };
   const derived = deriveSecret(parseSecret(secret), grant);
   console.log(derived);
-  const { id }: Grant = JSON.parse(parseSecret(derived).grants.at(-1) ?? "{}");
-  console.error(`To revoke this secret later: conclave client revoke-secret ${id}`);
+  console.error(`Keep its id, to revoke this secret later: conclave client revoke-secret ${idOfSecret(derived)}`);
 }
 
 function parseAllow(texts: readonly string[]): NonNullable<Grant["allow"]> {

@@ -3,6 +3,7 @@
 import { once } from "node:events";
 import type { MembershipChange, MemberView, NodeReport } from "../../../client.ts";
 import { WARNING_SHARE } from "../../../machine/index.ts";
+import { hasSecretPrefix, idOfSecret } from "../../../platform/security/secret.ts";
 import type { NodeStatus } from "../../../transport/protocol/node.ts";
 import {
   type Arguments,
@@ -236,12 +237,15 @@ const compare: ConsoleCommand = {
 
 const revokeSecret: ConsoleCommand = {
   name: "revoke-secret",
-  usage: "revoke-secret ID",
-  help: "reject a client's secret from now on; logs show the ids of secrets",
+  usage: "revoke-secret (ID | SECRET)",
+  help: 'reject a client\'s secret from now on; "conclave secret" has printed its id, which is not its subject',
   words: [1, 1],
-  run: async ({ words: [id = ""] }, { client, signal, print }) => {
+  run: async ({ words: [word = ""] }, { client, signal, print }) => {
+    const isSecret = hasSecretPrefix(word);
+    const id = isSecret ? idOfSecret(word) : word;
     await client.cluster.revokeSecret(id, { signal });
-    print("ok");
+    print(`revoked the id ${JSON.stringify(id)}`);
+    if (!isSecret) print("The cluster can't tell whether a secret has this id. To be sure, pass the secret itself.");
     return { id };
   },
 };

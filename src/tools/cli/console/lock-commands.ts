@@ -53,11 +53,11 @@ const readLocks = (args: Arguments, context: ConsoleContext) =>
     },
   });
 
-/** A client states its process itself. The cluster has verified only the subject of its key. */
+/** A client states its process itself. The cluster has verified only the subject of its secret. */
 function ownerText({ process, caller, value }: LockItem["owners"][number]): string {
   const parts = [
     process === undefined ? 'needs the verb "manage"' : process && textOf(process),
-    caller && `key of ${textOf(caller)}`,
+    caller && `secret of ${textOf(caller)}`,
     value === null ? null : `value ${textOf(value)}`,
   ];
   return parts.filter(Boolean).join(", ") || "a client without a name";

@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
+import { codeOf } from "../../../support/network.ts";
 import { outcomeOf, tokenFor } from "../../../support/secure-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
@@ -31,12 +32,12 @@ test("locks shows which process holds each lock since when, and holders also sho
     const holders = async (line: string) => (await run(line)).slice(1).map((text) => text.replace(/\S+Z /, ""));
     assert.equal(await holders("holders invoices"), [
       "holds | PROCESS | (5 s ago) | 1",
-      "waits | PROCESS, key of ann | (2 s ago) | –",
+      "waits | PROCESS, secret of ann | (2 s ago) | –",
     ]);
     assert.is((await holders("holders uploads --limit 1"))[1], "In all, 2 hold it and 0 wait.");
     await lock.release();
     await waiting;
-    assert.equal(await holders("holders invoices"), ["holds | PROCESS, key of ann | (now) | 5"]);
+    assert.equal(await holders("holders invoices"), ["holds | PROCESS, secret of ann | (now) | 5"]);
     assert.equal(await run("holders invoice"), ['No process holds "invoice".']);
   }));
 
@@ -138,6 +139,17 @@ test("the Tab key completes commands, options and names, but no name with contro
     assert.equal(await complete("actors "), ["room "]);
     const user = await connect({ secret: tokenFor("ann", { keys: ["a"] }) });
     assert.equal(await user.complete("holders "), []);
+  }));
+
+test("revoke-secret takes the secret itself, and says that it can't check an id", () =>
+  withPrompt(async ({ run }, connect) => {
+    const secret = tokenFor("ann", { keys: ["a"] });
+    const ann = await connect({ secret });
+    assert.match((await run("revoke-secret nobody")).join(), "can't tell whether a secret has this id");
+    await ann.client.put("a", "1");
+    assert.match((await run(`revoke-secret ${secret}`)).join(), /^revoked the id "[^"]+"$/);
+    await sleep(1_000);
+    assert.is(await codeOf(ann.client.get("a")), "SECRET_EXPIRED");
   }));
 
 test.run();
