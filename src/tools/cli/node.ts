@@ -79,7 +79,9 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
       onEvent,
       getDirectoryListener: (url) => logger(directoryName(config, url), values),
       onFatal: (error) => {
-        onEvent({ type: "failed", code: error.code, error: error.message });
+        // A person reads the error once, on standard error. Programs read the log.
+        if (process.env[SUPERVISED] !== undefined || values.logFormat !== "pretty")
+          onEvent({ type: "failed", code: error.code, error: error.message });
         fail(error);
       },
     }),

@@ -92,7 +92,8 @@ const ROLES = {
   leaving: " (leaving)",
 } as const;
 
-/** Close codes of WebSockets (RFC 6455, 7.4.1): the other process is stopping, or the connection broke. */
+/** Close codes of WebSockets (RFC 6455, 7.4.1): the link is not needed, the other process is stopping, or it broke. */
+const NORMAL = 1000;
 const GOING_AWAY = 1001;
 const ABNORMAL = 1006;
 
@@ -124,6 +125,7 @@ function describe(event: ProcessEvent): LogMessage {
     case "link-up":
       return debug(`connected to ${node(event.peer)}`);
     case "link-lost":
+      if (event.code === NORMAL) return debug(`the connection to ${node(event.peer)} is closed: ${event.reason}`);
       if (event.code === GOING_AWAY) return debug(`${node(event.peer)} closed the connection: ${event.reason}`);
       return warn(`lost the connection to ${node(event.peer)}${event.code === ABNORMAL ? "" : `: ${event.reason}`}`);
     case "link-rejected":
