@@ -378,7 +378,7 @@ export class RequestQueue<R extends Request> {
     this.#backoff.fail(soonest);
     this.schedule();
     if (soonest !== undefined && !errors.some(isRetryable)) this.cancelAll(soonest);
-    // A request without a deadline has no other occasion to report that the key is rejected.
+    // A request without a deadline has no other occasion to report that the secret is rejected.
     if (this.#requests.first?.deadlineMs !== Number.POSITIVE_INFINITY) return;
     const noLeader = this.#context.leaderTracker.timeoutError(0);
     if (!isRetryable(noLeader)) this.cancelAll(noLeader);

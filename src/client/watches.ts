@@ -33,7 +33,7 @@ const FIRST_POLL_MS = 500;
 const POLL_GRACE_MS = 1_000;
 /** The most changes in one page, and so in memory. */
 const MAX_PAGE_SIZE = 1_000;
-/** For one attempt to find the start of a watch. A rejected key is reported after this time. */
+/** For one attempt to find the start of a watch. A rejected secret is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */

@@ -9,30 +9,30 @@ import { addSharedTests, EMBEDDED } from "./suite.ts";
 
 const test = suite("backends: embedded nodes");
 
-async function open({ key, ...setup }: Setup): Promise<Store> {
-  if (key !== undefined) return openWithSecret(key);
+async function open({ secret, ...setup }: Setup): Promise<Store> {
+  if (secret !== undefined) return openWithSecret(secret);
   const cluster = await testCluster(setup);
   return {
     clients: [await cluster.connect(), await cluster.connect(), await cluster.connect()],
     repeatsWrites: true,
     killLeader: async () => cluster.kill((await cluster.leader()).id),
-    connectUser: () => Promise.reject(new Error("the setup has no key")),
+    connectUser: () => Promise.reject(new Error("the setup has no secret")),
     [Symbol.asyncDispose]: cluster.close,
   };
 }
 
 /** A test cluster has no keys. */
-async function openWithSecret(key: string): Promise<Store> {
+async function openWithSecret(secret: string): Promise<Store> {
   const peers = Object.fromEntries((await choosePorts(3)).map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
-  const nodes = await Promise.all(Object.keys(peers).map((id) => join({ id, peers, dataDir: "/data", secret: [key] })));
+  const nodes = await Promise.all(Object.keys(peers).map((id) => join({ id, peers, dataDir: "/data", secret })));
   const opened: { close(): Promise<void> }[] = [];
-  const connectWith = async (key: string) => {
-    const client = await connect({ nodes: Object.values(peers), secret: key });
+  const connectWith = async (secret: string) => {
+    const client = await connect({ nodes: Object.values(peers), secret });
     opened.push(client);
     return client;
   };
   return {
-    clients: [await connectWith(key), await connectWith(key), await connectWith(key)],
+    clients: [await connectWith(secret), await connectWith(secret), await connectWith(secret)],
     repeatsWrites: true,
     killLeader: async () => nodes.find(({ isLeader }) => isLeader)?.close(),
     connectUser: connectWith,

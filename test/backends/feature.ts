@@ -10,7 +10,7 @@ export type Clients = readonly [Client, Client, Client];
 export interface Setup extends Pick<JoinOptions, "machines" | "actors"> {
   readonly machine?: () => StateMachine;
   /** The secret of the cluster, which all three clients have. */
-  readonly key?: string;
+  readonly secret?: string;
   /** The path of a backup, from which the store starts. */
   readonly restore?: string;
 }
@@ -22,7 +22,7 @@ export interface Store extends AsyncDisposable {
   readonly repeatsWrites: boolean;
   /** Ends the leader's process, which has none of the three clients. A test may call this once. */
   killLeader(): Promise<void>;
-  /** Connects a user with a token. It needs a `key` in the setup. */
+  /** Connects a user with a token. It needs a `secret` in the setup. */
   connectUser(token: string): Promise<Client>;
 }
 

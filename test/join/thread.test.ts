@@ -183,7 +183,7 @@ test("a thread has the keys and the heap limit of its process, loads none of its
     Worker.prototype.postMessage = function (message) { hasThread = true; postMessage.call(this, message); };
     const node = await join(${JSON.stringify(options)});
     await node.client.put("a", "1", { timeoutMs: 60_000 });
-    // With a key, a page requires TLS: 426.
+    // With a secret, a page requires TLS: 426.
     const { status } = await fetch("${options.url.replace("ws:", "http:")}/metrics");
     console.log([hasThread, status, node.status().quotaBytes].join());
     process.exit();`,

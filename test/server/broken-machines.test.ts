@@ -62,8 +62,8 @@ test(
   withHosts(async (hosts) => {
     const start = starter(hosts, ["a"]);
     await (await start("a", [till])).client.machine(till).add({ euros: 1, clerk: "ann" }, LONG);
-    const { key: _, ...withoutSecret } = till;
-    for (const changed of [{ ...till, state: () => ({ euros: Date.now() }) }, withoutSecret]) {
+    const { key: _, ...withoutKey } = till;
+    for (const changed of [{ ...till, state: () => ({ euros: Date.now() }) }, withoutKey]) {
       await start("a", [changed]);
       await refusalOf(hosts, "a");
     }

@@ -105,16 +105,16 @@ export class Tables {
     throw new ConclaveError("DATA_TOO_NEW", `${found}. Use the release that has written them, or a newer one.`);
   }
 
-  /** Creates what is missing, and returns the stored key. Several processes may do that at once. @throws as `readSecret` */
-  async create(newKey: string): Promise<string> {
+  /** Creates what is missing, and returns the stored secret. Several processes may do that at once. @throws as `readSecret` */
+  async create(newSecret: string): Promise<string> {
     const s = this.schema;
     const failure = await this.connection.run(null, (query) => query(createTables(s))).catch((error: unknown) => error);
     const insert = `INSERT INTO ${s}.settings VALUES (${VERSION}, $1) ON CONFLICT DO NOTHING`;
     await this.connection
-      .run(null, (query) => query(insert, [newKey]))
+      .run(null, (query) => query(insert, [newSecret]))
       // The failure does not matter if another process was faster.
       .catch((error: unknown) => Promise.reject(isMissingTable(error) && failure instanceof Error ? failure : error));
-    return (await this.readSecret()) ?? newKey;
+    return (await this.readSecret()) ?? newSecret;
   }
 
   /** Fails now, and not at a takeover, if the user may not write. @throws as `readSecret` */

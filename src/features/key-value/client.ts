@@ -100,7 +100,7 @@ export class KeyValueClient implements KeySpace {
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change> = {
-      // The answer contains the revision of the store, and the key of the client may only allow the prefix.
+      // The answer contains the revision of the store, and the secret of the client may only allow the prefix.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
       newest: (answer) => decodePage(answer).revision,
       query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }, this.#space),

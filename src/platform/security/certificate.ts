@@ -88,20 +88,20 @@ function createCertificate({ issuer, subject, publicKey, extensions }: Certifica
 }
 
 const publicBytes = ({ publicKey }: CertificateAuthority): Buffer => publicKey.export({ format: "der", type: "spki" });
-const secretId = (publicKey: Uint8Array): Buffer => createHash("sha256").update(publicKey).digest().subarray(0, 20);
+const keyId = (publicKey: Uint8Array): Buffer => createHash("sha256").update(publicKey).digest().subarray(0, 20);
 
 /** Each authority has a name of its own, so that a process can trust several while a secret is replaced. */
 const authorityName = (authority: CertificateAuthority): string =>
-  `Conclave ${secretId(publicBytes(authority)).toString("hex", 0, 8)}`;
+  `Conclave ${keyId(publicBytes(authority)).toString("hex", 0, 8)}`;
 
 /** Names the key with which a certificate is signed (authorityKeyIdentifier). */
 const signedBy = (issuer: CertificateAuthority): Buffer =>
-  extension("551d23", false, sequence(der(0x80, secretId(publicBytes(issuer)))));
+  extension("551d23", false, sequence(der(0x80, keyId(publicBytes(issuer)))));
 
 const authorityExtensions = (publicKey: Uint8Array): Buffer[] => [
   extension("551d13", true, sequence(TRUE)), // basicConstraints: an authority.
   extension("551d0f", true, bits(Buffer.from([0x04]), 2)), // keyUsage: keyCertSign.
-  extension("551d0e", false, octets(secretId(publicKey))), // subjectKeyIdentifier.
+  extension("551d0e", false, octets(keyId(publicKey))), // subjectKeyIdentifier.
 ];
 
 /** Returns the certificate of an authority, for the trusted certificates of a client. */

@@ -35,7 +35,7 @@ export interface Grant {
   /**
    * The names that the secret may use, by machine and verb: `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list
    * in place of the verbs stands for `read` and `write`. A name that ends with "/" stands for all that begin with it,
-   * and "" for all. `secrets` is the key-value store. Default: nothing.
+   * and "" for all. `keys` is the key-value store. Default: nothing.
    */
   readonly allow?: "all" | Readonly<Record<string, readonly string[] | Readonly<Record<string, readonly string[]>>>>;
   /** The time of day, in milliseconds since 1970, at which the secret expires. Default: never. */

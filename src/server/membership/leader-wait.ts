@@ -87,7 +87,7 @@ export class LeaderWait {
     if (awaitedStart === "all" && missing.length > 0) {
       return (
         `The first start needs all nodes, and it waits for ${this.#describeAll(missing)}. Start them with the same ` +
-        'peers and key. If one can\'t run yet, use "conclave bootstrap".'
+        'peers and secret. If one can\'t run yet, use "conclave bootstrap".'
       );
     }
     if (awaitedStart === "leader") {

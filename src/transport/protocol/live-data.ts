@@ -5,7 +5,7 @@ import type { MachineDescription } from "./machine-calls.ts";
 
 /** The answer of `GET /ui/access`. */
 export interface Access {
-  /** Whether the key of the page allows recordings and changes. Otherwise the page shows only data. */
+  /** Whether the secret of the page allows recordings and changes. Otherwise the page shows only data. */
   readonly isAdmin: boolean;
   /** The processes of the nodes, by id; null if only `conclave start` can control them. */
   readonly processes: Readonly<Record<string, ProcessState>> | null;

@@ -16,11 +16,11 @@ const HOST = "127.0.0.1";
 let schemas = 0;
 
 /** The first replica runs the node. When it ends, one of those that have the three clients takes over. */
-async function open({ machine, key, restore, ...program }: Setup): Promise<Store> {
+async function open({ machine, secret, restore, ...program }: Setup): Promise<Store> {
   afterTest(skipStalls());
   const storage = postgres((await getServer()).url, { schema: `test_${schemas++}` });
   // Users find the node at one port, as behind a load balancer.
-  const forUsers = key === undefined ? {} : { secret: [key], port: (await freePorts(1))[0] };
+  const forUsers = secret === undefined ? {} : { secret, port: (await freePorts(1))[0] };
   const start = (backup?: string): Promise<ClusterNode> =>
     join({ storage, host: HOST, ...program, ...forUsers, machine: machine?.(), restore: backup });
   const first = await start(restore);

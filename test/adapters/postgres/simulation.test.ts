@@ -209,7 +209,7 @@ test("join fails if the database goes away at any write of the first start", asy
   }
 });
 
-test("join fails with another key, also if an attempt to connect is in progress at that time", async (host) => {
+test("join fails with another secret, also if an attempt to connect is in progress at that time", async (host) => {
   const { launch, start } = createCluster(host);
   const [, holder] = await start({ secret: [createSecret()] });
   const code = codeOf(launch({ secret: [createSecret()] }).joined);

@@ -35,7 +35,7 @@ export const tokens: Feature = {
           assert.is(await codeOf(call()), "FORBIDDEN");
         }
       },
-      { setup: { key: createSecret() } },
+      { setup: { secret: createSecret() } },
     );
   },
 };

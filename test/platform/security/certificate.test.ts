@@ -41,7 +41,7 @@ async function verify(trusted: string, chain: string): Promise<{ isValid: boolea
 const hasOpenSsl = spawnSync("openssl", ["version"]).status === 0;
 const opensslTest = hasOpenSsl ? test : (name: string) => test.skip(name, "needs the command openssl");
 
-opensslTest("OpenSSL accepts the certificate of a node, for the authority of its key only", async () => {
+opensslTest("OpenSSL accepts the certificate of a node, for the authority of its secret only", async () => {
   // Keys and signatures with leading zeros are encoded differently, so several are tried.
   for (let i = 0; i < 20; i++) {
     const authority = newAuthority();
@@ -53,7 +53,7 @@ opensslTest("OpenSSL accepts the certificate of a node, for the authority of its
 });
 
 opensslTest(
-  "while a key is replaced, OpenSSL accepts the certificate for the authority of the old key, too",
+  "while a secret is replaced, OpenSSL accepts the certificate for the authority of the old secret, too",
   async () => {
     const [fresh, old] = [newAuthority(), newAuthority()];
     const certificate = createServerCertificate([fresh, old])?.cert ?? "";

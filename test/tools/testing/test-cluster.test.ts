@@ -48,7 +48,7 @@ test("a killed node starts again with the machines that were deployed last", asy
   assert.is(await Promise.race([node.stopped, "running"]), "running");
 });
 
-test("a test cluster ignores the key in CONCLAVE_SECRET", async () => {
+test("a test cluster ignores the secret in CONCLAVE_SECRET", async () => {
   process.env["CONCLAVE_SECRET"] = createSecret();
   try {
     await using cluster = await testCluster({ nodes: 1 });

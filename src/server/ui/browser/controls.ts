@@ -61,7 +61,7 @@ export const addressOf = (command: CommandWords): string =>
   `#${command.map((word) => encodeURIComponent(word.toWellFormed())).join("/")}`;
 
 export function connectControls(page: Page): void {
-  connectSecrets(page);
+  connectKeys(page);
   connectPlot(page);
   connectClicks(page);
 }
@@ -77,7 +77,7 @@ function toggle({ playback, isReplay, oldest, newest, changed }: Page): void {
   changed();
 }
 
-function connectSecrets(page: Page): void {
+function connectKeys(page: Page): void {
   const { playback, newest, events, select } = page;
   const keys: Readonly<Record<string, (isShift: boolean) => void>> = {
     ArrowLeft: (isShift) => show(page, playback.atMs - (isShift ? SMALL_STEP_MS : STEP_MS)),

@@ -37,12 +37,12 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "join/takeover",
     "join/next-build",
   ],
-  "TLS, and keys from variables and files": [
+  "TLS, and secrets from variables and files": [
     "platform/security/admission",
     "platform/security/certificate",
     "platform/security/create-security",
     "platform/security/encryption",
-    "platform/security/key-variables",
+    "platform/security/secret-variables",
     "platform/security/secret-files",
     "platform/security/token-authenticator",
   ],
@@ -70,7 +70,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
 
 /** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
-  "called only by the command line": /^platform\/security\/key.ts (createSecret|parseInvitation)$/,
+  "called only by the command line": /^platform\/security\/secret.ts (createSecret|idOfSecret|parseInvitation)$/,
   "called only by `conclave copy`":
     /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get))$/,
   "called only by `conclave backup`": /^(backup.ts (testRestore|isEmpty)|storage\/backup-file.ts readBackupHead)$/,

@@ -27,7 +27,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "verb-ignored",
-    rule: "A key allows a name only for the verbs that it has for it.",
+    rule: "A secret allows a name only for the verbs that it has for it.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
     edits: [
@@ -53,7 +53,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "derived-key-widens",
-    rule: "A derived secret allows no more than the keys from which it is derived.",
+    rule: "A derived secret allows no more than the secrets from which it is derived.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
     edits: [
@@ -66,7 +66,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "forged-subject-accepted",
-    rule: "A node rejects a key that names a subject which its parent does not allow.",
+    rule: "A node rejects a secret that names a subject which its parent does not allow.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
@@ -110,7 +110,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "command-after-revocation",
-    rule: "A command that follows the revocation of its key in the log is not applied.",
+    rule: "A command that follows the revocation of its secret in the log is not applied.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [{ file: "machine/replica.ts", find: "!isRevoked && ", replace: "" }],
@@ -189,7 +189,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "user-can-host",
-    rule: "Only a key with the verb `host` gets the calls of actors.",
+    rule: "Only a secret with the verb `host` gets the calls of actors.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [
@@ -235,7 +235,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "users-see-lock-processes",
-    rule: "Only keys with the verb `manage` can read which process holds a lock.",
+    rule: "Only secrets with the verb `manage` can read which process holds a lock.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [{ file: "features/lock/machine.ts", find: ".map(({ token, value }) => ({ token, value }))", replace: "" }],
@@ -255,13 +255,13 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "snapshot-without-lease-holders",
-    rule: "Snapshots contain the keys that hold leases.",
+    rule: "Snapshots contain the secrets that hold leases.",
     ...RESTARTS,
     edits: [{ file: "machine/leases.ts", find: "this.#holders.clone()", replace: "emptyTree()" }],
   },
   {
     name: "snapshot-without-principals",
-    rule: "Snapshots contain the keys that have opened sessions.",
+    rule: "Snapshots contain the secrets that have opened sessions.",
     ...RESTARTS,
     edits: [
       {

@@ -250,7 +250,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "revoked-secret-stays-connected",
-    rule: "The connections of a key are closed when it is revoked.",
+    rule: "The connections of a secret are closed when it is revoked.",
     profile: "calm",
     features: ["clients"],
     caughtBy: ["access-limited"],

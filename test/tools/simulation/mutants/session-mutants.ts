@@ -44,7 +44,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "reset-taken-for-wrong-secret",
-    rule: "A connection that breaks says nothing about the key of a client, and does not end its loops.",
+    rule: "A connection that breaks says nothing about the secret of a client, and does not end its loops.",
     profile: "faulty",
     features: ["key-value"],
     faultKinds: ["broken-proxy"],

@@ -1,4 +1,4 @@
-/** A process with a narrow key that sends messages without a client. Reports each secret in the bytes that it receives. */
+/** A process with a narrow secret that sends messages without a client. Reports what is confidential in the bytes that it receives. */
 
 import { ByteWriter } from "../../../../platform/codec/bytes.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
@@ -62,8 +62,8 @@ export class Adversary {
     const { environment } = worker.process;
     const given = parseSecret(token);
     const text = JSON.stringify(grant);
-    const key = { ...given, grants: [...given.grants, text], bytes: deriveBytes(given.parent, [text]) };
-    const security = { authenticator: new SecretAuthenticator({ secrets: [key] }) };
+    const secret = { ...given, grants: [...given.grants, text], bytes: deriveBytes(given.parent, [text]) };
+    const security = { authenticator: new SecretAuthenticator({ secrets: [secret] }) };
     this.#options = options;
     this.#system = new ActorSystem({
       environment: { ...environment, security, network: findingSecrets(environment.network, report) },

@@ -18,7 +18,7 @@ import { TOPIC_REQUESTS, type TopicRequest } from "../../../../transport/protoco
 import type { Prng } from "../../engine/prng.ts";
 import { ADVERSARY, INBOX, idOf, MACHINES, NEWS, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
 
-/** The facts with which the adversary aims its messages. Its key does not allow it to read all of them. */
+/** The facts with which the adversary aims its messages. Its secret does not allow it to read all of them. */
 export interface Knowledge {
   readonly term: number;
   readonly sinceMs: number;

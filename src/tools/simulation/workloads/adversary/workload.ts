@@ -73,7 +73,7 @@ class AdversaryWorkload implements FeatureWorkload {
   readonly #roles = new Map<Worker, Adversary | Victim>();
   /** The process that runs the actors. With several, their moves would take most events of the run. */
   #host: Worker["process"] | null = null;
-  /** The token from which the adversary derives its keys. Without a subject, its id is the caller. */
+  /** The token from which the adversary derives its secrets. Without a subject, its id is the caller. */
   #grant: Pick<Grant, "subject"> & { readonly id: string };
   #created = 0;
 
@@ -105,7 +105,7 @@ class AdversaryWorkload implements FeatureWorkload {
     }
   }
 
-  /** A new adversary does what its key allows, and takes all that it can. Then every call of the others has to succeed. */
+  /** A new adversary does what its secret allows, and takes all that it can. Then every call of the others has to succeed. */
   async finish(worker: Worker): Promise<void> {
     await worker.client.cluster.revokeSecret(this.#grant.id);
     this.#grant = { id: "last", subject: ADVERSARY };
@@ -224,7 +224,7 @@ class AdversaryWorkload implements FeatureWorkload {
     return leases?.some((one) => one.type === "applied" && decodeLeaseResult(one.result).status === "full") === true;
   }
 
-  /** A key takes a lock, and another one while it is revoked. It may use the session of a key that stays valid. */
+  /** A secret takes a lock, and another one while it is revoked. It may use the session of a secret that stays valid. */
   async #checkRevocation(worker: Worker, other: Adversary): Promise<void> {
     const { client, prng, process } = worker;
     const id = `revoked ${++this.#created}`;

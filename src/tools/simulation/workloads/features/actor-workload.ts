@@ -63,7 +63,7 @@ const LIST_CHANCE = 0.3;
 /** A client follows each of the first actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
-/** In runs with keys, the share of callers whose key is limited. They have few subjects, so that some share one. */
+/** In runs with secrets, the share of callers whose secret is limited. They have few subjects, so that some share one. */
 const LIMITED_SHARE = 0.6;
 /** The share of runs with wallets, and of their operations that use them. */
 const WALLETS_SHARE = 0.4;

@@ -18,7 +18,7 @@ export class ReadProbes {
   #error: string | null = null;
 
   /** Returns a key to read once. It is never written. */
-  createSecret(): string {
+  createKey(): string {
     const key = `${PREFIX}${this.#requiredIndexes.size}`;
     this.#requiredIndexes.set(key, this.#appliedIndex);
     return key;

@@ -151,7 +151,7 @@ export function keyValueWorkload({
       try {
         if (isNewWorker && prng.chance(WATCH_SHARE)) await run(() => startWatch(worker, recorded, options.timeoutMs));
         else if (choice === 0 && prng.chance(0.5)) {
-          await run(() => client.get(probes.createSecret(), { ...options, ...randomConsistency(worker) }));
+          await run(() => client.get(probes.createKey(), { ...options, ...randomConsistency(worker) }));
         } else if (choice < 0.25) await run(() => recorded.get(key, { ...options, ...randomConsistency(worker) }));
         else if (choice < 0.4) await readStale(worker, key, Math.min(options.timeoutMs, MAX_STALE_READ_TIMEOUT_MS));
         else if (choice < 0.43) {
