@@ -145,7 +145,7 @@ test("revoke-secret takes the secret itself, and says that it can't check an id"
   withPrompt(async ({ run }, connect) => {
     const secret = tokenFor("ann", { keys: ["a"] });
     const ann = await connect({ secret });
-    assert.match((await run("revoke-secret nobody")).join(), "can't tell whether a secret has this id");
+    assert.match((await run("revoke-secret unknown")).join(), "can't tell whether a secret has this id");
     await ann.client.put("a", "1");
     assert.match((await run(`revoke-secret ${secret}`)).join(), /^revoked the id "[^"]+"$/);
     await sleep(1_000);
