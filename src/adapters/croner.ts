@@ -83,7 +83,7 @@ export function runInOneProcess<Job extends CronerJob>(
     ...options,
   });
   const runNow = async (nowMs: number): Promise<void> => {
-    await run(job, context, { timeMs: nowMs, signal: new AbortController().signal });
+    await run(job, context, { scheduledAt: nowMs, signal: new AbortController().signal });
   };
   /** `croner` calls the function in the same way for all of these. */
   let reason: "due" | "started" | "triggered" = "due";

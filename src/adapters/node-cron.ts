@@ -152,7 +152,7 @@ class CoordinatedTask {
     if (latestMs !== null) await this.#job.runMissed(latestMs);
   }
 
-  #run({ timeMs }: ScheduledRun): unknown {
+  #run({ scheduledAt: timeMs }: ScheduledRun): unknown {
     const start = this.#starts.get(timeMs);
     // The time of a missed run has passed, so node-cron does not start it.
     if (start === undefined) return this.#task?.execute();

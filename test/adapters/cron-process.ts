@@ -22,7 +22,7 @@ const START: Readonly<Record<string, () => Promise<unknown>>> = {
     const { Cron } = await import("croner");
     const { runInOneProcess } = await import("../../src/adapters/croner.ts");
     const job = new Cron("* * * * * *", { name: "report" });
-    return runInOneProcess(client, job, (_job, _context, { timeMs }) => count(timeMs));
+    return runInOneProcess(client, job, (_job, _context, { scheduledAt: timeMs }) => count(timeMs));
   },
   "node-cron": async () => {
     const { default: cron } = await import("node-cron");

@@ -36,7 +36,7 @@ for (const [missed, count] of [
   test(`with "${missed}", ${count} of 3 missed runs are made when the first process starts`, () =>
     withClients(async (clients) => {
       const years: number[] = [];
-      const run = (_job: Cron, _context: unknown, { timeMs }: ScheduledRun): void =>
+      const run = (_job: Cron, _context: unknown, { scheduledAt: timeMs }: ScheduledRun): void =>
         void years.push(new Date(timeMs).getUTCFullYear());
       const thisYear = new Date().getUTCFullYear();
       await clients[0].machine(schedules).finish({ name: "report", timeMs: Date.UTC(thisYear - 3, 0, 1) });

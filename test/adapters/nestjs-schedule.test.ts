@@ -55,7 +55,7 @@ test("missed runs are made when the first application starts", () =>
   withClients(async (clients) => {
     const years: number[] = [];
     class Reports {
-      send({ timeMs }: ScheduledRun): void {
+      send({ scheduledAt: timeMs }: ScheduledRun): void {
         years.push(new Date(timeMs).getUTCFullYear());
       }
     }
@@ -96,7 +96,7 @@ test("applications with equal class names share a job only if they have the same
     const applications: INestApplicationContext[] = [];
     for (const name of ["billing", "mail", "mail"]) {
       class Tasks {
-        run({ timeMs }: ScheduledRun): void {
+        run({ scheduledAt: timeMs }: ScheduledRun): void {
           runs.push(`${timeMs} ${name}`);
         }
       }

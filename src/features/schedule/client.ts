@@ -46,7 +46,7 @@ export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
 /** A run of a scheduled job. */
 export interface ScheduledRun {
   /** The time for which the run is scheduled, in milliseconds since 1970. */
-  readonly timeMs: number;
+  readonly scheduledAt: number;
   /** Aborted before another process may repeat the run. */
   readonly signal: AbortSignal;
 }
@@ -145,7 +145,7 @@ export class ScheduledJob {
     } catch (error) {
       return isRetryable(error) ? this.report("unanswered", timeMs, error) : this.#giveUp(timeMs, error);
     }
-    await run({ timeMs, signal: new AbortController().signal });
+    await run({ scheduledAt: timeMs, signal: new AbortController().signal });
   }
 
   /**
@@ -180,7 +180,7 @@ export class ScheduledJob {
     try {
       if (lock === null && !mayOverlap) return this.report("overlap", timeMs);
       this.#checkLastRun(claim, timeMs);
-      await run({ timeMs, signal: lock?.signal ?? new AbortController().signal });
+      await run({ scheduledAt: timeMs, signal: lock?.signal ?? new AbortController().signal });
     } finally {
       this.#recordEnd(timeMs);
       await lock?.release();
@@ -316,7 +316,7 @@ export class ScheduledJob {
       timeMs = missed === "all" ? Math.min(next(timeMs) ?? untilMs, untilMs) : untilMs;
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;
       try {
-        await run({ timeMs, signal });
+        await run({ scheduledAt: timeMs, signal });
       } catch (error) {
         failures.set(timeMs, error);
       }

@@ -49,7 +49,7 @@ export class Reporter {
     const name = this.#name;
     const run = `The run of the job "${name}" for ${formatTime(Math.min(timeMs, MAX_TIME_MS))}`;
     const message = `${run} ${PROBLEMS[problem]}${cause === undefined ? "" : ` ${messageOf(cause)}`}`;
-    const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, timeMs, problem } });
+    const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, scheduledAt: timeMs, problem } });
     const onError = this.#onError;
     if (onError === undefined) this.#warn(problem, message);
     else {

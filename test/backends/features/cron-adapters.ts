@@ -31,7 +31,8 @@ export const croner: Feature = {
     /** Schedules a job in each process. Returns the times of its runs. */
     const schedule = ({ clients }: Store, missed: "skip" | "all") => {
       const timesMs: number[] = [];
-      const run = (_job: Cron, _context: unknown, { timeMs }: ScheduledRun): void => void timesMs.push(timeMs);
+      const run = (_job: Cron, _context: unknown, { scheduledAt: timeMs }: ScheduledRun): void =>
+        void timesMs.push(timeMs);
       const jobs = clients.map((client) => {
         scheduledJobs.length = 0; // In a process of its own, no other job has this name.
         return runInOneProcess(client, new Cron(EACH_SECOND, { name: "report", unref: true }), run, { missed });
@@ -94,7 +95,7 @@ export const nestjsSchedule: Feature = {
         constructor(log: string) {
           this.log = log;
         }
-        send({ timeMs }: ScheduledRun): void {
+        send({ scheduledAt: timeMs }: ScheduledRun): void {
           if (this.log === "injected") timesMs.push(timeMs);
         }
       }

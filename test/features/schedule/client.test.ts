@@ -114,7 +114,7 @@ test("the only process continues with the missed runs after it has lost its lock
   withClients(async ([first], cluster) => {
     const hours: number[] = [];
     await scheduleHourly(first, hours).runDue(hour(0));
-    const run: ScheduledJobOptions["run"] = async ({ timeMs, signal }) => {
+    const run: ScheduledJobOptions["run"] = async ({ scheduledAt: timeMs, signal }) => {
       if (hours.push((timeMs - START_MS) / HOUR_MS) > 2) return;
       cluster.partition(["client"], cluster.ids);
       await whenAborted(signal);
@@ -219,7 +219,7 @@ test("a run that is due while the cluster can't be reached is made when it is ba
 /** Returns an `onError` that records the reason and the hour of each report. */
 function recordReports(): { readonly reports: string[]; onError(error: ConclaveError): void } {
   const reports: string[] = [];
-  const onError = ({ details: { problem, timeMs } }: ConclaveError): void =>
+  const onError = ({ details: { problem, scheduledAt: timeMs } }: ConclaveError): void =>
     void reports.push(`${problem} ${(Number(timeMs) - START_MS) / HOUR_MS}`);
   return { reports, onError };
 }

@@ -59,7 +59,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
   };
 
   const run = async (worker: Worker, name: JobName, scheduled: ScheduledRun): Promise<void> => {
-    const { timeMs, signal } = scheduled;
+    const { scheduledAt: timeMs, signal } = scheduled;
     const job = getObserved(name);
     if (timeMs > (name === "early" ? log.latestTimeMs : job.dueMs)) report(name, `runs before its time, ${timeMs}`);
     if (job.started.has(timeMs) && name !== "repeated") report(name, `runs twice for ${timeMs}`);
@@ -68,19 +68,20 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     const isExclusive = ["all", "repeated", "exclusive"].includes(name) && hasAllowedClock(context, worker);
     const holdsLock = (): boolean => isExclusive && !signal.aborted;
     if (holdsLock()) {
-      const lastMs = job.newest?.timeMs ?? 0;
+      const lastMs = job.newest?.scheduledAt ?? 0;
       if (name !== "exclusive" && timeMs < lastMs) report(name, `runs for ${timeMs} after ${lastMs}`);
       job.newest = scheduled;
     }
     for (let steps = worker.prng.below(MAX_STEPS); steps > 0; steps--) {
       await worker.sleep(worker.prng.skewed(0, MAX_STEP_MS));
-      if (holdsLock() && job.newest !== scheduled) report(name, `runs for ${timeMs} and ${job.newest?.timeMs} at once`);
+      if (holdsLock() && job.newest !== scheduled)
+        report(name, `runs for ${timeMs} and ${job.newest?.scheduledAt} at once`);
     }
   };
 
   /** All processes have the same times, and a run that is reported as skipped does not happen. */
   const checkReport = (name: JobName, { details, message }: ConclaveError): void => {
-    const { problem, timeMs } = details;
+    const { problem, scheduledAt: timeMs } = details;
     if (problem === "foreign") report(name, `has a false report: ${message}`);
     if (problem === "missed") getObserved(name).missed.add(Number(timeMs));
     if (problem === "missed" && getObserved(name).started.has(Number(timeMs))) report(name, `has run: ${message}`);
