@@ -75,6 +75,19 @@ test("without `onError`, a job whose client is closed causes a warning, but not 
     assert.is(warnings.filter((text) => /"report".*client is closed/.test(text)).length, 1);
   }));
 
+test("a client that is closed while a job looks for missed runs causes no report", () =>
+  withClients(async ([client]) => {
+    const errors: unknown[] = [];
+    await client.close();
+    const job = runInOneProcess(client, createJob("0 3 1 1 *"), () => {}, {
+      missed: "last",
+      onError: (error) => errors.push(error),
+    });
+    await eventually("the end of the search", () => !job.isBusy());
+    job.stop();
+    assert.equal(errors, []);
+  }));
+
 test("a job without a name is an error", () =>
   withClients(async ([client]) => {
     assert.throws(() => runInOneProcess(client, new Cron("* * * * * *"), () => {}), /needs a name/);

@@ -241,6 +241,8 @@ export class ScheduledJob {
         await sleep(this.#environment.clock, Math.min(claim.leftMs, MAX_EARLY_WAIT_MS));
         this.#earlyCount--;
       } catch (error) {
+        // The process that starts next looks for missed runs again.
+        if (!mayBeFirst && hasCode(error, "CLOSED")) return DONE;
         if (!isRetryable(error)) return this.#giveUp(timeMs, error) ?? DONE;
         // The next run replaces this one.
         if (timeMs < this.#latestMs) {
