@@ -7,8 +7,9 @@
  */
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
-import { checkVersion, dataError, toDiskError } from "./files.ts";
+import { checkVersion, dataError, isNotFoundError, toDiskError } from "./files.ts";
 import { clusterSaltOf } from "./identity.ts";
 import { readSnapshot, type VerifiedSnapshot, verifySnapshot } from "./snapshot-file.ts";
 import {
@@ -49,7 +50,8 @@ export function encodeBackupHeader({ cluster, clusterId, savedAt }: BackupOrigin
 /**
  * Reads a whole backup and checks it.
  *
- * @throws ConclaveError `DATA_CORRUPT` with the offset of the first damaged chunk, `DATA_TOO_NEW`, `DISK_FAILED`
+ * @throws ConclaveError `DATA_CORRUPT` with the offset of the first damaged chunk, `DATA_TOO_NEW`, `DISK_FAILED`;
+ * `INVALID_ARGUMENT` if there is no such file
  */
 export async function verifyBackup(disk: Disk, path: string): Promise<VerifiedBackup> {
   const { origin, end } = await readBackupHeader(disk, path);
@@ -102,6 +104,7 @@ async function readBackupHeader(disk: Disk, path: string): Promise<BackupHeader>
     }
     return { origin: decodeOrigin(path, result.chunk.content), end: result.end, bytes };
   } catch (error) {
+    if (isNotFoundError(error)) throw invalidArgument(`The backup ${path} does not exist. Check its path.`, error);
     throw toDiskError(error, `${path} can't be read`);
   } finally {
     await file?.close();

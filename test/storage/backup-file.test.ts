@@ -71,7 +71,7 @@ test("a snapshot without a header, with the name of another cluster, or with two
     other.putFile(PATH, twice);
     assert.is((await damageOf(verifyBackup(other, PATH))).offset, headerFor(cluster).byteLength);
   }
-  assert.is(await codeOf(verifyBackup(disk, `${FOLDER}/none`)), "DISK_FAILED");
+  assert.is(await codeOf(verifyBackup(disk, `${FOLDER}/none`)), "INVALID_ARGUMENT");
 });
 
 test("the header of a backup is rejected within a snapshot", () => {

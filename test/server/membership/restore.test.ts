@@ -351,7 +351,7 @@ test(
     await hosts.replaceDisk("b");
     const disk = new MemoryDisk(["/backups"]);
     for (const [content, code] of [
-      [null, "DISK_FAILED"],
+      [null, "INVALID_ARGUMENT"],
       [backup.slice(0, -1), "DATA_CORRUPT"],
       [backup, "MACHINE_MISSING"],
     ] as const) {
