@@ -6,7 +6,7 @@ import {
   describeOtherOutcomes,
   describeResumed,
 } from "../machine/index.ts";
-import { describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../platform/errors.ts";
+import { describeRestored, describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../platform/errors.ts";
 import { MAX_BLOCK_MS, warnOnce } from "../platform/runtime/warning.ts";
 import type { NodeEvent } from "../server/index.ts";
 import { SUSPENSION_REASONS } from "../transport/protocol/machine-entries.ts";
@@ -41,6 +41,7 @@ export function warnOfFailures(event: NodeEvent): void {
   else if (event.type === "no-leader") warnOnce(event.reason);
   else if (event.type === "second-cluster") warnOnce(describeSecondCluster(event));
   else if (event.type === "vote-kept") warnOnce(VOTE_KEPT);
+  else if (event.type === "backup-restored") warnOnce(describeRestored(event));
   else if (event.type === "restore-skipped") warnOnce(`${event.file} is not restored: ${event.reason}`);
   else if (event.type === "stalled" && event.lagMs > MAX_BLOCK_MS)
     warnOnce(BLOCKED, `It was blocked for ${event.lagMs} ms.`);

@@ -158,6 +158,15 @@ export const describeSecondCluster = ({ id, url }: { readonly id: string; readon
   `TWO CLUSTERS: ${id} at ${url} belongs to another cluster than this replica. They share neither data nor locks. Stop ` +
   "the replicas of the wrong one, and keep their data until you are sure.";
 
+/** The text of the event `backup-restored`, for logs and warnings. */
+export const describeRestored = (event: {
+  readonly file: string;
+  readonly savedAt: string;
+  readonly index: number;
+}): string =>
+  `RESTORED ${event.file}, which was saved at ${event.savedAt}. Later writes are lost. Revisions and fencing tokens ` +
+  `continue from ${event.index}.`;
+
 export const VOTE_KEPT =
   "This replica stops without giving its vote away, because it has reached no leader. Keep its data: the cluster may " +
   "need it for a majority.";

@@ -6,7 +6,7 @@ import {
   describeOtherOutcomes,
   describeResumed,
 } from "../../../machine/index.ts";
-import { describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../../../platform/errors.ts";
+import { describeRestored, describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../../../platform/errors.ts";
 import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/mailbox/index.ts";
@@ -115,10 +115,7 @@ function describe(event: ProcessEvent): LogMessage {
     case "new-cluster-forced":
       return warn(newClusterText(event));
     case "backup-restored":
-      return warn(
-        `RESTORED ${event.file}, which was saved at ${event.savedAt}. Later writes are lost. Revisions and fencing ` +
-          `tokens continue from ${event.index}.`,
-      );
+      return warn(describeRestored(event));
     case "restore-skipped":
       return warn(`${event.file} is not restored: ${event.reason}`);
 
