@@ -1,6 +1,7 @@
 /** Rate limits that all clients of a cluster share. */
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { KeySpace } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
@@ -31,6 +32,8 @@ export function limitOfKey(key: string): number | null {
 export const rateLimiter = (store: KeySpace, name: string, { limit, windowMs }: RateLimit): RateLimiter => ({
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
+    if (typeof cost !== "number")
+      throw invalidArgument("The cost of rateLimiter.take must be a number. Options follow it.");
     // The same name with other numbers is another rate limit.
     const bucket = `${prefixOf(name)}${limit}/${windowMs}${SEPARATOR}${hashKey(key)}`;
     const request: RateLimitRequest = { type: "take", limit, windowMs, cost };
