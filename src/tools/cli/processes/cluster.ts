@@ -145,7 +145,7 @@ export async function chooseConfig({ url = [], config }: ClusterValues): Promise
   if (url.length > 0) return null;
   if (config === undefined && !existsSync(CONFIG_FILE) && configOfInvitation() === null) {
     throw invalidArgument(
-      `No ${CONFIG_FILE} in this folder. Name a node with --url before other arguments, such as --url ws://10.0.0.1:7101.`,
+      `No ${CONFIG_FILE} in this folder. Name a node right after the command, as in "client --url ws://10.0.0.1:7101 status".`,
     );
   }
   return configOf(config);
