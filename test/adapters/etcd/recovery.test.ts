@@ -132,7 +132,7 @@ add("all features go on while answers are lost or late, and leaders are killed a
     for (let i = 1; !ended.signal.aborted; i++) await step(i);
   };
   const work = (client: EtcdClient): Promise<unknown>[] => {
-    const run = ({ timeMs }: { timeMs: number }): void => record("cron", timeMs);
+    const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => record("cron", timeMs);
     const job = new ScheduledJob({ client, name: "cron", next: (afterMs) => afterMs + 1, run, mayOverlap: false });
     const lead = ({ signal }: LeaderContext): void => hold("runSingleton", signal);
     const watch = client.watchElection("leader");

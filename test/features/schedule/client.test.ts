@@ -19,7 +19,7 @@ const nextHour = (afterMs: number): number => (Math.floor(afterMs / HOUR_MS) + 1
 
 /** A job that a process has scheduled for each hour. `hours` receives those in which it has run. */
 function scheduleHourly(client: Client, hours: number[], options: Partial<ScheduledJobOptions> = {}): ScheduledJob {
-  const run = ({ timeMs }: { readonly timeMs: number }): void => void hours.push((timeMs - START_MS) / HOUR_MS);
+  const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => void hours.push((timeMs - START_MS) / HOUR_MS);
   return new ScheduledJob({ client, name: "report", next: nextHour, run, onError() {}, ...options });
 }
 
@@ -102,7 +102,7 @@ test("a missed run is not made if another process has made it since, after this 
   withClients(async ([first, second]) => {
     const hours: number[] = [];
     await scheduleHourly(first, hours).runDue(hour(0));
-    const run = async ({ timeMs }: { readonly timeMs: number }): Promise<void> => {
+    const run = async ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): Promise<void> => {
       hours.push((timeMs - START_MS) / HOUR_MS);
       await second.machine(schedules).finish({ name: "report", timeMs: hour(2) });
     };
@@ -128,7 +128,7 @@ test("all missed runs are made even if some of them fail", () =>
   withClients(async ([first]) => {
     const hours: number[] = [];
     await scheduleHourly(first, hours).runDue(hour(0));
-    const run = ({ timeMs }: { readonly timeMs: number }): void => {
+    const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => {
       hours.push(timeMs);
       throw new Error("no paper");
     };
@@ -171,7 +171,7 @@ test("with `repeat`, a run that is due while another one lasts starts after it, 
   withClients(async (clients) => {
     const hours: number[] = [];
     let running = 0;
-    const run = async ({ timeMs }: { readonly timeMs: number }): Promise<void> => {
+    const run = async ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): Promise<void> => {
       assert.is(++running, 1);
       hours.push((timeMs - START_MS) / HOUR_MS);
       await clients[0].put("report", "sent");
