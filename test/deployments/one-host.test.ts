@@ -103,7 +103,7 @@ const RELOADS = `
   const loads = [];
   async function load(number) {
     cpSync(new URL("node_modules/conclave", import.meta.url), "copy" + number, { recursive: true });
-    const { actor, join, machine, Rejection } = await import(pathToFileURL("copy" + number + "/dist/index.js"));
+    const { defineActor, defineMachine, join, Rejection } = await import(pathToFileURL("copy" + number + "/dist/index.js"));
     const module = { number };
     loads.push(new WeakRef(module));
     const reject = () => {

@@ -67,7 +67,12 @@ add("a cron job makes each run once, whichever of its requests is lost or late",
         proxy.faultOf = () => (count++ === failing ? fault : null);
         const name = `${JSON.stringify(options)} ${fault} ${failing}`;
         const runs: number[] = [];
-        const job = { ...options, name, next, run: ({ scheduledAt: timeMs }: { readonly scheduledAt: number }) => runs.push(timeMs) };
+        const job = {
+          ...options,
+          name,
+          next,
+          run: ({ scheduledAt: timeMs }: { readonly scheduledAt: number }) => runs.push(timeMs),
+        };
         await new ScheduledJob({ ...job, client }).runDue(1_000);
         assert.equal(runs, [1_000], name);
         await proxy.deliverLate();

@@ -19,7 +19,8 @@ const nextHour = (afterMs: number): number => (Math.floor(afterMs / HOUR_MS) + 1
 
 /** A job that a process has scheduled for each hour. `hours` receives those in which it has run. */
 function scheduleHourly(client: Client, hours: number[], options: Partial<ScheduledJobOptions> = {}): ScheduledJob {
-  const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => void hours.push((timeMs - START_MS) / HOUR_MS);
+  const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void =>
+    void hours.push((timeMs - START_MS) / HOUR_MS);
   return new ScheduledJob({ client, name: "report", next: nextHour, run, onError() {}, ...options });
 }
 
