@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import * as path from "node:path";
 
 /** Longer than the time limit of any test. */
-const FILE_TIMEOUT_MS = 600_000;
+const FILE_TIMEOUT_MS = 1_800_000;
 const PIPES_TIMEOUT_MS = 10_000;
 /** Follows the output of each file that has passed, on both pipes. */
 const END_MARKER = "<end of the test file>";

@@ -10,10 +10,9 @@ import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { isMissingTable, toDatabaseError } from "./errors.ts";
-import type { OpenPool, PostgresPool, Row } from "./pool.ts";
+import type { OpenPool, PoolClient, Row } from "./pool.ts";
 
 export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
-type PoolClient = Awaited<ReturnType<PostgresPool["connect"]>>;
 
 /** A silent connection is replaced after this time. It doubles with each timeout, so that slow statements end, too. */
 const MIN_TIMEOUT_MS = 3_000;
@@ -127,14 +126,18 @@ export class Connection {
   }
 
   #connect(): Promise<PoolClient> {
-    this.#client ??= this.#pool.pool.connect().then((client) => {
-      client.on("error", () => {}); // The next statement fails, too. Without a listener, the process would end.
-      client.on("notice", ({ routine, message }) => {
-        // If the wait for the standby is cancelled, PostgreSQL only warns, and reports a commit that it may lose.
-        if (routine === "SyncRepWaitForLSN") this.#giveUp(new Error(message));
-      });
-      return client;
-    });
+    // Not the promise of the pool: an error can arrive before it resolves, and without a listener it ends the process.
+    this.#client ??= new Promise((resolve, reject) =>
+      this.#pool.pool.connect((error, client) => {
+        if (client === undefined) return reject(error);
+        client.on("error", () => {}); // The next statement fails, too.
+        client.on("notice", ({ routine, message }) => {
+          // If the wait for the standby is cancelled, PostgreSQL only warns, and reports a commit that it may lose.
+          if (routine === "SyncRepWaitForLSN") this.#giveUp(new Error(message));
+        });
+        resolve(client);
+      }),
+    );
     return this.#client;
   }
 

@@ -4,18 +4,21 @@ import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors
 
 export type Row = Readonly<Record<string, unknown>>;
 
+/** A connection that a pool has lent. */
+export interface PoolClient {
+  query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
+  on(event: "error", listener: (error: Error) => void): unknown;
+  on(
+    event: "notice",
+    listener: (notice: { routine: string | undefined; message: string | undefined }) => void,
+  ): unknown;
+  release(destroy: boolean): void;
+  readonly user?: string | undefined;
+}
+
 /** The part of a `Pool` of the package `pg` that Conclave uses. */
 export interface PostgresPool {
-  connect(): Promise<{
-    query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
-    on(event: "error", listener: (error: Error) => void): unknown;
-    on(
-      event: "notice",
-      listener: (notice: { routine: string | undefined; message: string | undefined }) => void,
-    ): unknown;
-    release(destroy: boolean): void;
-    readonly user?: string | undefined;
-  }>;
+  connect(callback: (error: Error | undefined, client: PoolClient | undefined) => void): void;
   readonly totalCount: number;
   readonly options?: { readonly max?: number | undefined };
 }

@@ -91,7 +91,7 @@ export class Tables {
   }
 
   /**
-   * Returns the stored key; null if there are no tables yet.
+   * Returns the stored secret; null if there are no tables yet.
    *
    * @throws ConclaveError `DATABASE_UNREACHABLE`, `DATABASE_REJECTED`, `DATA_TOO_NEW`
    */

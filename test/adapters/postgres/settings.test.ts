@@ -1,11 +1,15 @@
 /** Settings of the database and of a pool, and what other users of both do. */
 
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import pg from "pg";
 import * as assert from "uvu/assert";
+import { Connection } from "../../../src/adapters/postgres/connection.ts";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { join } from "../../../src/index.ts";
+import { openPool } from "../../../src/adapters/postgres/pool.ts";
+import { join, realEnvironment } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
-import { eventually } from "../../support/network.ts";
+import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
 import { DatabaseProxy } from "./proxy.ts";
@@ -17,6 +21,24 @@ const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 const start = (database: Parameters<typeof postgres>[0], schema: string) =>
   join({ storage: postgres(database, { schema }), host: "127.0.0.1" });
+
+test("a session that is ended in the moment in which it starts does not end the process", async () => {
+  const message = (type: string, text: string): Buffer =>
+    Buffer.from(`${type}\0\0\0${String.fromCharCode(text.length + 4)}${text}`);
+  const parts = [message("R", "\0\0\0\0"), message("Z", "I"), message("E", "SFATAL\0C57P01\0Mterminating\0\0")];
+  const stop = new AbortController();
+  let sessions = 0;
+  const server = createServer((socket) => {
+    socket.on("error", () => {}).once("data", () => socket.end(Buffer.concat(parts)));
+    if (++sessions === 2) stop.abort();
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const pool = await openPool(`postgres://ann@127.0.0.1:${(server.address() as AddressInfo).port}/shop`);
+  const connection = new Connection(pool, "conclave", realEnvironment);
+  assert.is(await codeOf(connection.run(stop.signal, (query) => query("SELECT 1"))), "ABORTED");
+  await connection.close();
+  server.close();
+});
 
 test.slow("replicas start together and take over with unusual settings and parsers", async () => {
   const { url } = await getServer();

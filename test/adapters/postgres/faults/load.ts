@@ -176,7 +176,7 @@ export class Load {
       const all = await Promise.all(this.#replicas.current.map((one) => one.call<JobCounts>("jobCounts")));
       isEmpty = all.every(({ waiting, delayed, active }) => waiting + delayed + active === 0);
     }
-    const done = new Set(this.#replicas.eventsOf<{ item: number }>("done").map(({ item }) => item));
+    const done = new Set(this.#replicas.eventsOf<{ data: number }>("done").map(({ data }) => data));
     assert.equal(
       this.#pushed.filter((item) => !done.has(item)),
       [],

@@ -38,10 +38,10 @@ export class Replica {
       if (loss !== null) throw new Error("Connection terminated unexpectedly");
       return { rows };
     };
-    const connect: PostgresPool["connect"] = async () => {
+    const connect: PostgresPool["connect"] = (lend) => {
       const client = { query, on: () => {}, release: () => void this.open.delete(client) };
       this.open.add(client);
-      return client;
+      queueMicrotask(() => lend(undefined, client));
     };
     const clock: Clock = { ...standardClock, setTimer, defer: (run) => void setTimer(0, run) };
     const { connect: dial, listen } = host.network.at(name);
