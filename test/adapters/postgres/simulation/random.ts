@@ -11,6 +11,7 @@ import { type Loss, Replica } from "./replica.ts";
 const FAULTS = 10;
 const LONG_TIMEOUT = { timeoutMs: 60_000 };
 /** So small that the log gets new segments, and snapshots replace old ones. */
+const MAX_FREEZE_MS = 6_000;
 const LIMITS = { maxLogBytes: 256 << 10 };
 
 interface Member {
@@ -106,7 +107,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     () => lose(members, 1, prng.pick(["request", "silence"])),
     () => lose([pick()], 1, prng.pick(["request", "answer", "delay"])),
     () => lose([pick()], 1, "silence"),
-    () => pick().replica.freeze(prng.between(1_000, 6_000)),
+    () => pick().replica.freeze(prng.between(1_000, MAX_FREEZE_MS)),
     () => host.network.cut(pick().replica.name, pick().replica.name),
     () => replace(pick(), prng.chance(0.6)),
     () => {
@@ -151,6 +152,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   assert.equal(violations, []);
   const last = [...members];
   members.clear();
+  await sleep(MAX_FREEZE_MS); // A frozen replica keeps the timers of this test.
   await Promise.all(last.map(({ node }) => node?.close()));
   await sleep(1_000);
   for (const { replica } of last) assert.is(replica.open.size, 0, "a closed replica has timers or connections");
