@@ -21,7 +21,7 @@ import { hasSecurityOptions } from "./platform/security/security.ts";
 
 export type { ClusterAdmin, NodeReport } from "./client/cluster-admin.ts";
 export type { LeaderInfo } from "./client/leader-tracker.ts";
-export type { Emission, MachineClient } from "./client/machine-client.ts";
+export type { ClientOf, Emission, MachineClient } from "./client/machine-client.ts";
 export type { Presence, PresenceChange, PresentMember } from "./client/presence.ts";
 export type { Subscription } from "./client/topics.ts";
 export {
@@ -29,9 +29,10 @@ export {
   type ActorClient,
   type ActorContext,
   type ActorOptions,
+  type AnyActor,
   defineActor,
 } from "./features/actors/definition.ts";
-export type { ActorsStatus, SetAsideCall } from "./features/actors/status.ts";
+export type { ActorProcess, ActorsStatus, SetAsideCall } from "./features/actors/status.ts";
 export * from "./features/base-exports.ts";
 export type { Client } from "./features/client.ts";
 export type { AccessTokenOptions, ConnectOptions } from "./features/options.ts";

@@ -35,6 +35,7 @@ export {
   type MachineOptions,
   type QueryContext,
   Rejection,
+  type StandardSchema,
   type StateMachine,
 } from "./machine/index.ts";
 export type { Environment } from "./platform/runtime/environment.ts";

@@ -134,7 +134,10 @@ async function writeWebSockets(): Promise<void> {
   });
 }
 
-/** Writes the declarations that the entries need. */
+/**
+ * Writes the declarations that the entries need. `./internal/*.js` in package.json lets the compiler refer to all of
+ * them: without that, a program with `declaration` can't export a value whose type has no name in an entry (TS2742).
+ */
 async function writeTypes(): Promise<void> {
   const all = "dist/all-types";
   const options = ["--declaration", "--emitDeclarationOnly", "--stripInternal", "--noCheck", "--outDir", all];

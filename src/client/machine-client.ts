@@ -40,7 +40,7 @@ export interface ChangesOptions extends WatchOptions {
 
 const CHANGES_OPTIONS: OptionTypes<ChangesOptions> = { ...WATCH_OPTIONS, topic: "string?" };
 
-/** The client of a machine, as returned by `client.machine`. */
+/** The client of a machine, as returned by `client.machine`. To write its type, use `ClientOf`. */
 export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CommandOptions> &
   MethodsOf<Q, A, ReadOptions> & {
     /**
@@ -52,7 +52,7 @@ export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CommandOptions> &
     readonly changes: (options?: ChangesOptions) => AsyncIterableIterator<Emission<Change>>;
   };
 
-/** The client of a machine, by the type of its definition. */
+/** The client of a machine, by the type of its definition: `ClientOf<typeof bank>`. */
 export type ClientOf<M> =
   M extends Machine<infer _State, infer Change, infer C, infer Q, infer A> ? MachineClient<C, Q, A, Change> : never;
 

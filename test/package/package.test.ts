@@ -281,6 +281,7 @@ async function typeCheck(project: string, name: string, text: string, options: o
     module: "nodenext",
     strict: true,
     exactOptionalPropertyTypes: true,
+    declaration: true,
     noEmit: true,
     skipLibCheck: false,
     typeRoots: [path.join(PROJECT, "node_modules", "@types")],

@@ -84,15 +84,16 @@ main();
 /** The `results` that SERVER prints. */
 export const SERVER_RESULTS = [5, ["ann", "bob"], "hello", true, 1, 2, false];
 
-/** A TypeScript program with one deliberate error. */
+/** A TypeScript program with one deliberate error. It exports values whose types the compiler has to name. */
 export const TYPED_SERVER = `
 import { type ClusterNode, join, defineMachine, type NodeEvent, Rejection } from "conclave";
+import { type AnyActor, type ClientOf, defineActor, defineChanges, saveBackup } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, ConclaveError, type ErrorCode } from "conclave/client";
 import { simulate } from "conclave/simulation";
 import { checkLinearizability, History, testCluster } from "conclave/testing";
 
-const bank = defineMachine({
+export const bank = defineMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>() }),
@@ -110,6 +111,15 @@ const code: ErrorCode = "BUSY";
 // @ts-expect-error a name is a text
 await node.client.machine(bank).open({ name: size });
 export const all = [connect, ConclaveError, checkLinearizability, History, keyvStore, simulate, testCluster, code];
+
+export const room = defineActor({ name: "room", state: () => ({}), methods: { say: ({ id }, text: string) => id + text } });
+export const actors: AnyActor[] = [room];
+export const teller: ClientOf<typeof bank> = node.client.machine(bank);
+export const clients = { bank: node.client.machine(bank), room: node.client.actor(room, "a") };
+export const methods = { ...clients.bank, ...clients.room, ...node.client.actors };
+export const status = () => node.client.actors.status();
+export const changes = defineChanges<string>();
+export const backup = await saveBackup(node.client, "file");
 `;
 
 /** The same for a web page. */

@@ -210,9 +210,9 @@ export interface StateShare {
 }
 
 /** A command: changes the state, and may return a plain value. */
-export type CommandFunction<State, Change> = (state: State, args: never, context: CommandContext<Change>) => unknown;
+type CommandFunction<State, Change> = (state: State, args: never, context: CommandContext<Change>) => unknown;
 /** A query: reads the state, and returns a plain value. */
-export type QueryFunction<State> = (state: State, args: never, context: QueryContext) => unknown;
+type QueryFunction<State> = (state: State, args: never, context: QueryContext) => unknown;
 
 /**
  * Thrown by a command to reject it. The state does not change, and the caller gets a `Rejection` with the same code,

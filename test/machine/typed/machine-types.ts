@@ -1,8 +1,8 @@
 /** Checks the types of a machine's client methods. Only `npm run check` uses this file. It never runs. */
 
 import * as v from "valibot";
-import type { MachineClient } from "../../../src/client/machine-client.ts";
-import { defineChanges, defineMachine, type Machine } from "../../../src/machine/typed/definition.ts";
+import type { ClientOf } from "../../../src/client/machine-client.ts";
+import { defineChanges, defineMachine } from "../../../src/machine/typed/definition.ts";
 
 const counter = defineMachine({
   name: "counter",
@@ -43,7 +43,6 @@ const plain = defineMachine({
   commands: { keep: (state, text: string) => void state.set(text, text) },
 });
 
-type ClientOf<M> = M extends Machine<infer _S, infer E, infer C, infer Q, infer A> ? MachineClient<C, Q, A, E> : never;
 declare const one: ClientOf<typeof counter>;
 declare const other: ClientOf<typeof plain>;
 
