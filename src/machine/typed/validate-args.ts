@@ -58,7 +58,11 @@ const invalid = ({ name }: Callee, method: string, why: string): ConclaveError =
   invalidArgument(`${name}.${method}: ${why}`);
 
 function issueText({ message, path = [] }: SchemaIssue): string {
-  const location = path.map((step) => stepText(typeof step === "object" ? step.key : step)).join(".");
+  const keys = path.map((step) => (typeof step === "object" ? step.key : step));
+  // The arguments of an actor's method are a list, and a position alone would be unclear.
+  const location = keys
+    .map((key, i) => (i === 0 && typeof key === "number" ? `args[${key}]` : stepText(key)))
+    .join(".");
   const text = shorten(message, MAX_TEXT_LENGTH);
   return location === "" ? text : `${shorten(location, MAX_TEXT_LENGTH)}: ${text}`;
 }

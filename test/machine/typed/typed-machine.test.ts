@@ -689,6 +689,8 @@ test("arguments are validated with their schema, which has to be synchronous", (
   assert.equal(validateArgs(bank, "open", { name: "a", more: 1 }), { name: "a" });
   assert.equal(validateArgs(bank, "transfer", "anything"), "anything");
   assert.throws(() => validateArgs(bank, "open", { name: "" }), /bank\.open: name: /);
+  const auction = { name: "auction", args: { bid: v.tuple([v.object({ cents: v.number() })]) } };
+  assert.throws(() => validateArgs(auction, "bid", [{ cents: "7" }]), /auction\.bid: args\[0\]\.cents: /);
   const slow = { "~standard": { version: 1 as const, vendor: "test", validate: async () => ({ value: 1 }) } };
   assert.throws(() => validateArgs({ ...bank, args: { open: slow } }, "open", 1), /must be synchronous/);
 });
