@@ -16,6 +16,8 @@ import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { disk } from "../../platform/runtime/disk.ts";
 import { MemoryDisk } from "../../platform/runtime/memory-disk.ts";
 import { MemoryNetwork } from "../../platform/runtime/memory-network.ts";
+import { createSecurity } from "../../platform/security/create-security.ts";
+import { NO_SECRET } from "../../platform/security/secret-variables.ts";
 import { startDirectory } from "../../server/directory/index.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { readFile, toDiskError } from "../../storage/index.ts";
@@ -28,6 +30,11 @@ export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "acto
   readonly machine?: () => NonNullable<JoinOptions["machine"]>;
   /** The path of a backup, with whose state the cluster starts. */
   readonly restore?: string;
+  /**
+   * The secret of the cluster, from `createSecret`, for tests with access tokens. Clients get it unless they have
+   * another `secret` or an `accessToken`. By default there is none, whatever CONCLAVE_SECRET says.
+   */
+  readonly secret?: string;
   /** Fields of the configuration file, such as `electionTimeoutMinMs`. */
   readonly config?: Readonly<Record<string, unknown>>;
   /** Called with each event of a node. By default, errors of state machines are printed as warnings. */
@@ -41,6 +48,7 @@ const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
   ...PROGRAM_OPTIONS,
   machine: "function?",
   restore: "string?",
+  secret: "string?",
   ttlMs: "number?",
   config: "object?",
   checkDeterminism: "boolean?",
@@ -87,6 +95,8 @@ const BACKUP = "/restore.backup";
 const PORT = 7_000;
 /** The maximum for a configuration. */
 const MAX_NODES = 31;
+const WITHOUT_SECRET =
+  "This test cluster has no secret to check that of a client with. Use `testCluster({ secret: createSecret() })`.";
 
 const getUrl = (host: string): string => `ws://${host}:${PORT}`;
 
@@ -108,7 +118,7 @@ const getUrl = (host: string): string => `ws://${host}:${PORT}`;
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
-  const { nodes: count = 3, machine, machines = [], onEvent = warn } = options;
+  const { nodes: count = 3, machine, machines = [], secret = NO_SECRET, onEvent = warn } = options;
   if (!(Number.isInteger(count) && count >= 1 && count <= MAX_NODES)) {
     throw invalidArgument(`A test cluster has 1 to ${MAX_NODES} nodes, not ${count}.`);
   }
@@ -174,7 +184,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       ttlMs: options.ttlMs,
       dataDir: "/data",
       restore: restore !== undefined && id === "n1" && host.kills === 0 ? BACKUP : undefined,
-      secret: "none", // Otherwise CONCLAVE_SECRET would apply to the nodes, but not to the clients.
+      secret,
       onEvent: (event) => {
         if (["leader-elected", "admitted", "configuration-changed"].includes(event.type)) resume();
         onEvent(id, event);
@@ -211,7 +221,10 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     checkOpen();
     const environment = { clock: standardClock, random: standardRandom, network: network.at(CLIENT) };
     const urls = { directories: [getUrl(DIRECTORY)], nodes: members.map(({ url }) => url) };
-    const client = await connect({ ttlMs: options.ttlMs, ...given, ...urls, environment });
+    const hasCredentials = given.accessToken !== undefined || given.secret !== undefined;
+    if (hasCredentials && secret === NO_SECRET) throw new ConclaveError("SECRET_REQUIRED", WITHOUT_SECRET);
+    const credentials = hasCredentials || secret === NO_SECRET ? {} : { secret };
+    const client = await connect({ ttlMs: options.ttlMs, ...given, ...credentials, ...urls, environment });
     clients.push(client);
     return client;
   };
@@ -229,8 +242,9 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     return closing;
   };
 
+  const security = createSecurity({ secret });
   const directory = await startDirectory({
-    environment: { clock: standardClock, random: standardRandom, network: network.at(DIRECTORY) },
+    environment: { clock: standardClock, random: standardRandom, network: network.at(DIRECTORY), security },
     cluster: CLUSTER,
     url: getUrl(DIRECTORY),
     host: DIRECTORY,

@@ -1,7 +1,7 @@
 /** `testCluster` starts clusters in memory that survive failures, as real ones do. */
 
 import * as assert from "uvu/assert";
-import { createSecret, defineMachine } from "../../../src/index.ts";
+import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -132,6 +132,29 @@ test("partition() rejects anything but groups of known names", async () => {
     );
   }
   await cluster.client.put("a", "no connection was cut");
+});
+
+test("with a secret, a user has the rights and the subject of its access token, also after a failover", async () => {
+  const room = defineActor({ name: "room", state: () => ({}), methods: { getCaller: ({ caller }) => caller } });
+  await using cluster = await testCluster({ secret: createSecret(), actors: [room] });
+  const accessToken = cluster.client.accessToken({
+    subject: "ann",
+    allow: { actors: ["room/7"] },
+    expiresInMs: 600_000,
+  });
+  const ann = await cluster.connect({ accessToken: async () => accessToken });
+  assert.is(await ann.actor(room, "7").getCaller(), "ann");
+  await cluster.restart((await cluster.leader()).id);
+  assert.is(await codeOf(ann.put("a", "1")), "FORBIDDEN");
+  await (await cluster.connect()).put("a", "1");
+  const stranger = await cluster.connect({ secret: createSecret() });
+  assert.is(await codeOf(stranger.get("a")), "WRONG_SECRET");
+});
+
+test("without a secret, connect() rejects a secret and an access token", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  assert.is(await codeOf(cluster.connect({ secret: createSecret() })), "SECRET_REQUIRED");
+  assert.is(await codeOf(cluster.connect({ accessToken: "token" })), "SECRET_REQUIRED");
 });
 
 test("two concurrent calls of restart() restart a node once", async () => {
