@@ -164,7 +164,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
-    "MachineClient.changes(options)": (o) => client.machine(tally).changes(o),
+    "ClientOf.changes(options)": (o) => client.machine(tally).changes(o),
     "Settings.watch(options)": (o) => settings.watch(o),
     "Queue.watchJob(options)": (o) => queue.watchJob("a", o),
     "Queue.jobs(options)": (o) => queue.jobs(o),
