@@ -48,8 +48,11 @@ export function defineMachine<
   Q extends QueryFunctions<State>,
   A extends Schemas,
   Change = never,
+  Old = unknown,
 >(
-  options: MachineOptions<State, Change, C, Q, A> & KnownSchemas<C, Q, A> & CompatibleUpgrade<NoInfer<C>, NoInfer<Q>>,
+  options: MachineOptions<State, Change, C, Q, A, NoInfer<Old>> &
+    KnownSchemas<C, Q, A> &
+    CompatibleUpgrade<NoInfer<C>, NoInfer<Q>, Old>,
 ): Machine<State, Change, C, Q, A> {
   checkOptions<AnyMachine>("defineMachine", options, MACHINE_OPTIONS);
   const { name, version, commands, queries = {} as Q, timerCommands = [], args = {}, key } = options;
@@ -79,8 +82,10 @@ export function defineMachine<
   }
   if (key === "" || key === "__proto__") throw invalid(name, `can't use "${key}" as its key`);
   checkAccess(options);
-  if (options.upgrade !== undefined) checkUpgrade(options, options.upgrade);
-  else if (options.downgrade !== undefined)
+  if (options.upgrade !== undefined) {
+    checkUpgrade(options, options.upgrade);
+    checkKeptOptions(options, options.upgrade.from);
+  } else if (options.downgrade !== undefined)
     throw invalid(name, 'has a "downgrade", but no "upgrade" that names the previous version');
   return { ...options, queries };
 }
@@ -128,10 +133,35 @@ function checkUpgrade({ name, version, key, commands, queries = {} }: AnyMachine
   }
 }
 
+/** @throws ConclaveError `INVALID_ARGUMENT` if an option of the previous version was lost, or copied, by accident */
+function checkKeptOptions(next: AnyMachine, from: AnyMachine): void {
+  const { name, version, commands, queries = {}, args = {} } = next;
+  const lost = (what: string, option: string): ConclaveError =>
+    invalid(
+      name,
+      `has lost ${what} in version ${version}. Copy it from version ${from.version}, or drop it on purpose with \`${option}\``,
+    );
+  for (const [method, schema] of Object.entries(from.args ?? {})) {
+    const isKept = Object.hasOwn(commands, method) || Object.hasOwn(queries, method);
+    if (!isKept || schema === undefined || Object.hasOwn(args, method)) continue;
+    throw lost(`the schema of "${method}"`, `args: { ${method}: undefined }`);
+  }
+  for (const option of ["access", "changes", "timerCommands"] as const) {
+    if (from[option] !== undefined && !Object.hasOwn(next, option)) throw lost(`"${option}"`, `${option}: undefined`);
+  }
+  for (const option of ["snapshot", "downgrade"] as const) {
+    if (next[option] === undefined || next[option] !== from[option]) continue;
+    throw invalid(
+      name,
+      `has the "${option}" of version ${from.version} in version ${version}. Define one for the new state, or set it to undefined`,
+    );
+  }
+}
+
 const invalid = (name: string, why: string): ConclaveError => invalidArgument(`The machine "${name}" ${why}.`);
 
 /** The options of `defineMachine`. */
-export interface MachineOptions<State, Change, C, Q, A> {
+export interface MachineOptions<State, Change, C, Q, A, Old = never> {
   /** The name of the machine in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
   readonly name: string;
   /** A whole number from 1 on. Increase it whenever commands behave differently or the state has another structure. */
@@ -144,9 +174,9 @@ export interface MachineOptions<State, Change, C, Q, A> {
   readonly commands: C;
   readonly queries?: Q;
   /** The names of commands that are only for `CommandContext.setTimer` and `attach`. Calls of clients are rejected. */
-  readonly timerCommands?: readonly string[];
+  readonly timerCommands?: readonly string[] | undefined;
   /** The changes that commands emit, see `defineChanges`. */
-  readonly changes?: Changes<Change>;
+  readonly changes?: Changes<Change> | undefined;
   /**
    * Schemas for the arguments, by the name of the command or query. The client validates the arguments, and sends them
    * as they were passed. Nodes validate them again, and call the function with the output of the schema. So a schema must
@@ -160,21 +190,21 @@ export interface MachineOptions<State, Change, C, Q, A> {
    * the verb `write`, and touches nothing but the data of its `key`. `changes` declares the same for the changes whose
    * topic is that name. Every other call requires `write` or `read` for the whole machine.
    */
-  readonly access?: { readonly [_ in keyof NoInfer<C> | keyof NoInfer<Q> | "changes"]?: AccessRule };
+  readonly access?: { readonly [_ in keyof NoInfer<C> | keyof NoInfer<Q> | "changes"]?: AccessRule } | undefined;
   /** A custom format of the state in snapshots. By default, it is encoded as plain values. */
-  readonly snapshot?: SnapshotFormat<NoInfer<State>>;
+  readonly snapshot?: SnapshotFormat<NoInfer<State>> | undefined;
   /**
    * Converts the state of the previous version. Without it, a cluster that runs an older version can't change to this
    * one.
    */
-  readonly upgrade?: Upgrade<State>;
+  readonly upgrade?: Upgrade<State, Old>;
   /**
    * Returns the state for the previous version, and receives a copy of the present one. With it, the cluster goes back to
    * that version as soon as a member starts without this one, and a deployment can be rolled back. Unlike the other
    * functions, it can be added and removed without a new `version`. Until it is removed, users' tokens need the `access`
    * of both versions.
    */
-  downgrade?(state: NoInfer<State>): object;
+  readonly downgrade?: ((state: NoInfer<State>) => object) | undefined;
   /**
    * Returns metrics of the state for the page `/metrics`. It must be fast, and must not change the state, which is not a draft.
    *
@@ -300,11 +330,11 @@ export const defineChanges = <Change>(
  * new name, and keep the old one until no program calls it any longer. The compiler checks that the old version accepts
  * calls of the new one.
  */
-export interface Upgrade<State> {
+export interface Upgrade<State, Old = never> {
   /** The definition of the previous version. */
   readonly from: AnyMachine;
   /** Returns the new state. Receives a copy of the old one. */
-  readonly state: (old: never) => State;
+  readonly state: (old: Old) => State;
   /** Commands and queries that the new version no longer has. No program and no timer may call them any longer. */
   readonly removed?: readonly string[];
 }
@@ -343,7 +373,9 @@ export interface SchemaIssue {
  * The definition of a machine, as returned by `defineMachine`. Pass it to `join` on nodes, and to `client.machine` on
  * clients.
  */
-export interface Machine<State, Change, C, Q, A> extends MachineOptions<State, Change, C, Q, A> {
+export interface Machine<State, Change, C, Q, A>
+  // Without the options that fit only one state, so that the next version can start with `...previous`.
+  extends Omit<MachineOptions<State, Change, C, Q, A>, "snapshot" | "upgrade" | "downgrade"> {
   readonly queries: Q;
 }
 
@@ -354,14 +386,14 @@ export interface AnyMachine {
   readonly state: () => unknown;
   readonly commands: Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
   readonly queries?: Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
-  readonly timerCommands?: readonly string[];
-  readonly changes?: Changes<unknown>;
+  readonly timerCommands?: readonly string[] | undefined;
+  readonly changes?: Changes<unknown> | undefined;
   readonly args?: Schemas;
   readonly key?: string;
-  readonly access?: Readonly<Record<string, AccessRule | undefined>>;
-  readonly snapshot?: SnapshotFormat<unknown>;
+  readonly access?: Readonly<Record<string, AccessRule | undefined>> | undefined;
+  readonly snapshot?: SnapshotFormat<unknown> | undefined;
   readonly upgrade?: Upgrade<unknown>;
-  readonly downgrade?: (state: never) => object;
+  readonly downgrade?: ((state: never) => object) | undefined;
   /** @internal */
   metrics?(state: never): readonly Metric[];
   /** @internal */
@@ -407,9 +439,13 @@ interface KnownSchemas<C, Q, A> {
 /**
  * Requires that the previous version accepts the arguments of the new one, and returns results that its callers expect.
  */
-interface CompatibleUpgrade<C, Q> {
+interface CompatibleUpgrade<C, Q, Old> {
   readonly upgrade?: {
-    readonly from: { readonly commands: OldFunctions<OrEmpty<C>>; readonly queries?: OldFunctions<OrEmpty<Q>> };
+    readonly from: {
+      readonly state: () => Old;
+      readonly commands: OldFunctions<OrEmpty<C>>;
+      readonly queries?: OldFunctions<OrEmpty<Q>>;
+    };
   };
 }
 

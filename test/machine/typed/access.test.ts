@@ -98,6 +98,7 @@ test("while an older version runs, a key needs what both versions declare", () =
     key,
     commands,
     queries,
+    changes: chat.changes,
     access: { clear: "write" },
     upgrade,
   });

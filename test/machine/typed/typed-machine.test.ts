@@ -549,6 +549,7 @@ test("a snapshot with a machine that the program does not have is rejected with 
   assert.is((error as { code?: string }).code, "MACHINE_MISSING");
 });
 
+const REMOVED = ["audit", "clock", "later", "draw", "opened", "revision", "write"];
 const bank2 = defineMachine({
   name: "bank",
   version: 2,
@@ -569,13 +570,15 @@ const bank2 = defineMachine({
     close: (state, { name }: { name: string }) => state.accounts.delete(name),
   },
   queries: { balance: (state, { name }: { name: string }) => state.accounts.get(name)?.balance ?? null },
+  args: { open: undefined },
+  timerCommands: undefined,
   upgrade: {
     from: bank,
     state: (old: { accounts: Map<string, number> }) => ({
       accounts: new Map([...old.accounts].map(([name, balance]) => [name, { balance }])),
       fees: 0,
     }),
-    removed: ["audit", "clock", "later", "draw", "opened", "revision", "write"],
+    removed: REMOVED,
   },
 });
 
@@ -656,7 +659,7 @@ test("checking an upgrade does not change the state, even if the upgrade changes
   const changing = defineMachine({
     ...bank2,
     upgrade: {
-      ...bank2.upgrade,
+      removed: REMOVED,
       from: bank,
       state: (old: ReturnType<typeof bank.state>) => {
         old.accounts.clear();
@@ -737,6 +740,35 @@ test("the compiler rejects a new version if the old one does not accept its argu
     // @ts-expect-error: version 1 returns a number
     upgrade: { from, state },
   });
+});
+
+test("a new version loses a schema or another option only on purpose, and gets the type of the old state", () => {
+  const from = defineMachine({
+    name: "till",
+    version: 1,
+    state: () => ({ cents: 0 }),
+    commands: { add: (state, cents: number) => (state.cents += cents) },
+    args: { add: v.number() },
+    access: { add: "write" },
+    changes: defineChanges<number>(),
+    timerCommands: ["add"],
+  });
+  const next = defineMachine({
+    ...from,
+    version: 2,
+    state: () => ({ cents: 0, refunds: 0 }),
+    upgrade: { from, state: (old) => ({ ...old, refunds: 0 }) },
+    downgrade: ({ cents }) => ({ cents }),
+  });
+  // @ts-expect-error: version 1 has no euros
+  defineMachine({ ...from, version: 2, upgrade: { from, state: (old: { euros: number }) => ({ cents: old.euros }) } });
+  for (const option of ["args", "access", "changes", "timerCommands"] as const) {
+    const { [option]: _, ...rest } = next;
+    assert.throws(() => defineMachine(rest as never), new RegExp(`has lost .* on purpose with \`${option}: `));
+    defineMachine({ ...rest, [option]: option === "args" ? { add: undefined } : undefined } as never);
+  }
+  const third = { ...next, version: 3, upgrade: { from: next, state: next.state } };
+  assert.throws(() => defineMachine(third), /has the "downgrade" of version 2 in version 3/);
 });
 
 test("invalid definitions are rejected", () => {
