@@ -121,7 +121,7 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
 
 /** @internal Lets the simulator observe a node, and gives tests settings that programs cannot choose. */
 export interface JoinHooks
-  extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "discovery" | "shared"> {
+  extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "awaitsReadiness" | "discovery" | "shared"> {
   /** Replaces the port of the URL. */
   readonly port?: number;
   /** Replaces all state machines. */

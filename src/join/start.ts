@@ -26,6 +26,7 @@ type PassedOptions =
   | "onTurn"
   | "onStart"
   | "recorder"
+  | "awaitsReadiness"
   | "hasGracePeriod";
 
 export interface ConfiguredNodeOptions

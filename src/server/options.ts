@@ -108,6 +108,8 @@ export interface NodeOptions extends ReplayOptions {
   readonly onStart?: ((raft: Raft) => void) | undefined;
   /** @internal False if no client of an earlier generation can exist, so that new leases need not wait for theirs. */
   readonly hasGracePeriod?: boolean | undefined;
+  /** @internal As long as this returns true, the start waits until the node is ready, as that of a replica does. */
+  readonly awaitsReadiness?: (() => boolean) | undefined;
   /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */
   readonly recorder?: Recorder | undefined;
   /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */

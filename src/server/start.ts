@@ -164,8 +164,10 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     let running = await openLog(options, identity, restarts);
     isRunning = true;
     // Without a readiness probe, a deployment stops old replicas as soon as the programs of the new ones answer.
-    const endMs = clock.nowMs() + (options.discovery === undefined ? 0 : MAX_SETTLE_MS);
-    while (clock.nowMs() < endMs && (restart !== null || !running.hasSettled())) await sleep(clock, SETTLE_POLL_MS);
+    const { awaitsReadiness = () => options.discovery !== undefined } = options;
+    const endMs = clock.nowMs() + MAX_SETTLE_MS;
+    const isSettling = (): boolean => awaitsReadiness() && (restart !== null || !running.hasSettled());
+    while (clock.nowMs() < endMs && isSettling()) await sleep(clock, SETTLE_POLL_MS);
     if (startFailures !== null && restart === null && running.status().role === "stopped") {
       isClosed = true;
       await running.close().catch(() => {}); // It reports some failures only after it has recorded them.

@@ -228,7 +228,9 @@ test(
     const restart = (id: string, definition: AnyMachine) =>
       hosts.start(id, { peers: peersOf(...IDS), machines: [definition] });
     const nodes = await Promise.all(IDS.map((id) => restart(id, till1)));
-    assert.is((await Promise.race(nodes.map(({ stopped }) => stopped)))?.code, "MACHINE_MISSING");
+    const error = await Promise.race(nodes.map(({ stopped }) => stopped));
+    assert.is(error?.code, "MACHINE_MISSING");
+    assert.match(error?.message ?? "", /on one node again.* wait until each node is ready/);
     await Promise.all(IDS.map((id) => start(id, id === "c" ? reversible : till1)));
     await untilVersion(client, 1);
     assert.equal(await client.machine(till1).read(undefined, LONG), { euros: 1, version: 1 });

@@ -35,6 +35,8 @@ const FROM_MEMBERS =
   'Start a program that has it. To roll back, first deploy a "downgrade" for it, or suspend it with `cluster.suspendMachine`.';
 const FROM_FILES =
   "Start a program that has it. To roll back, stop that one in an orderly way, or suspend the machine with `cluster.suspendMachine`.";
+const FROM_NOBODY =
+  "No other member has offered a state that it can run. Start the program that has it on one node again, and replace that node last. In a rollback, wait until each node is ready (/readyz) before you replace the next.";
 
 /** Adds the remedy to `Replica.missing`. */
 export const explainMissing = ({ message }: ConclaveError, isOnlyMember: boolean): ConclaveError =>
@@ -214,7 +216,9 @@ export class StateRepair {
         }
       }
       const hasTimedOut = clock.nowMs() - answeredMs > MISSING_TIMEOUTS * raft.config.electionTimeoutMaxMs;
-      if (isNeeded() && (isRefused || hasTimedOut)) fail(explainMissing(missing, false));
+      if (!isNeeded()) return;
+      if (isRefused) fail(explainMissing(missing, false));
+      else if (hasTimedOut) fail(new ConclaveError("MACHINE_MISSING", `${missing.message} ${FROM_NOBODY}`));
     }
   }
 

@@ -73,7 +73,10 @@ export interface TestCluster {
   connect(options?: Omit<ConnectOptions, "nodes" | "directories" | "environment">): Promise<Client>;
   /** Stops a node as a power failure does: it loses everything that its disk has not made durable. */
   kill(id: string): void;
-  /** Starts a killed node with the data on its disk. Kills it first if it is running. */
+  /**
+   * Starts a killed node with the data on its disk. Kills it first if it is running. Resolves when the node is ready,
+   * so that the next one can be restarted, or has stopped. Does not wait during a partition, or without a majority.
+   */
   restart(id: string, options?: Pick<JoinOptions, "machines" | "actors">): Promise<ClusterNode>;
   /**
    * Cuts the connections between groups of nodes, until `heal`. Each group is an array of names. Nodes in no group can reach
@@ -144,6 +147,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   const network = new MemoryNetwork();
   const clients: Client[] = [];
   let closing: Promise<void> | null = null;
+  let isPartitioned = false;
 
   const checkOpen = (): void => {
     if (closing !== null) throw new ConclaveError("CLOSED", "The test cluster is closed.");
@@ -154,6 +158,12 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     return host;
   };
   const getRunning = (): ClusterNode[] => [...hosts.values()].flatMap(({ node }) => node ?? []);
+  const canBecomeReady = (): boolean => {
+    const present = [...hosts.values()].filter(({ node, restarting }) =>
+      node === null ? restarting !== null : node.status().role !== "stopped",
+    );
+    return closing === null && !isPartitioned && present.length > count / 2;
+  };
 
   /** Calls of `leader` that wait. Resumed when a node starts, is elected or admitted, or the members change. */
   const waiting: (() => void)[] = [];
@@ -191,7 +201,8 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       },
       environment: { clock: standardClock, random: standardRandom, network: network.at(address), disk: host.disk },
     };
-    host.node = await joinWithHooks(joinOptions, { hasGracePeriod: false });
+    const awaitsReadiness = (): boolean => host.restarting !== null && canBecomeReady();
+    host.node = await joinWithHooks(joinOptions, { awaitsReadiness, hasGracePeriod: false });
     resume();
     return host.node;
   };
@@ -282,12 +293,14 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     partition: (...groups) => {
       checkOpen();
       checkGroups(groups, [...ids, CLIENT]);
+      isPartitioned = true;
       for (const [i, group] of groups.entries()) {
         for (const other of groups.slice(i + 1).flat()) for (const one of group) network.cut(one, other);
       }
     },
     heal: () => {
       checkOpen();
+      isPartitioned = false;
       network.heal();
     },
     close,
