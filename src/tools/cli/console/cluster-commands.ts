@@ -238,7 +238,7 @@ const compare: ConsoleCommand = {
 const revokeSecret: ConsoleCommand = {
   name: "revoke-secret",
   usage: "revoke-secret (ID | SECRET)",
-  help: 'reject a client\'s secret from now on; "conclave secret" has printed its id, which is not its subject',
+  help: 'reject a client\'s secret from now on; takes the id that "conclave secret" printed',
   words: [1, 1],
   run: async ({ words: [word = ""] }, { client, signal, print }) => {
     const isSecret = hasSecretPrefix(word);
