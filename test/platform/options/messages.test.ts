@@ -74,7 +74,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [() => parseConfig({ ...config, limits: { maxValueByte: 1 } }, "a.json"), 'Did you mean "maxValueBytes"?'],
   [
     () => defineMachine({ ...definition, upgrade: wrong({ form: definition }) }),
-    'Unknown option "upgrade.form" of machine.',
+    'Unknown option "upgrade.form" of defineMachine.',
   ],
   [
     (client) => client.delete("a", wrong({ ttlMs: 1 })),

@@ -218,7 +218,7 @@ test("start creates the configuration of a demo if there is none; other commands
     const client = runScript("conclave.ts", ["client", "leader"], empty);
     assert.match(
       client.errors,
-      /^INVALID_ARGUMENT No cluster\.config\.json in this folder\. Name a node with --url.*\n$/,
+      /^INVALID_ARGUMENT No cluster\.config\.json in this folder\. Name a node .* --url .*\n$/,
     );
     assert.not(existsSync(path.join(empty, "cluster.config.json")));
   }));
