@@ -83,10 +83,10 @@ export class BenchCluster {
 
   #onLog({ event }: LogEntry): void {
     if (event.type === "failed") this.#lastError = `: ${event.error}`;
-    if (event.type !== "child-exited" || event.expected) return;
-    const { child, exitCode, signal } = event;
+    if (event.type !== "child-exited") return;
+    const { child, exitCode, signal, expected } = event;
     const how = signal === null ? `has ended with exit code ${exitCode}` : `was killed by ${signal}`;
-    const isInterrupted = this.#supervisor.wasInterrupted;
-    this.#options.onFailure(isInterrupted ? interrupted() : failed(`${child} ${how}${this.#lastError}`));
+    if (this.#supervisor.wasInterrupted) this.#options.onFailure(interrupted());
+    else if (!expected) this.#options.onFailure(failed(`${child} ${how}${this.#lastError}`));
   }
 }

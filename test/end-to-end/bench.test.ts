@@ -46,6 +46,9 @@ const pidsOf = (folder: string, args = ""): number[] =>
     .filter((line) => line.includes(args))
     .map((line) => Number.parseInt(line, 10));
 
+/** Leaves out the lines of progress, which begin after ten seconds. */
+const errorsOf = (bench: Running): string => bench.errors.replace(/^(latency.*)?\n/gm, "");
+
 /** Waits until the first cluster and its load process run. @returns the path of the configuration */
 async function untilRunning(folder: string): Promise<string> {
   while (!processesOf(folder).some((line) => line.includes('"throughput"'))) await setTimeout(50);
@@ -223,7 +226,7 @@ for (const [child, args] of [
         await Promise.race([bench.exited, setTimeout(500)]);
         await bench.kill("SIGINT");
         assert.equal(await bench.exited, { code: 130, signal: null });
-        assert.is(bench.errors, "");
+        assert.is(errorsOf(bench), "");
       }),
     SLOW,
   );
@@ -253,7 +256,7 @@ test.slow(
       await untilRunning(folder);
       for (const pid of pidsOf(folder, "--id n2")) process.kill(pid, "SIGKILL");
       assert.equal(await bench.exited, { code: 1, signal: null });
-      assert.match(bench.errors, /^FAILED n2 was killed by SIGKILL\n$/, bench.errors);
+      assert.match(errorsOf(bench), /^FAILED n2 was killed by SIGKILL\n$/, bench.errors);
     }),
   SLOW,
 );
