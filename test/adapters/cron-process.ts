@@ -3,6 +3,8 @@
  * clock of this process is ahead, in milliseconds. For `cron-processes.test.ts`.
  */
 
+import type { ScheduledRun } from "../../src/adapters/nestjs-schedule.ts";
+
 const [packageName, url = "", aheadMs] = process.argv.slice(-3);
 const RealDate = Date;
 globalThis.Date = class extends RealDate {
@@ -22,7 +24,7 @@ const START: Readonly<Record<string, () => Promise<unknown>>> = {
     const { Cron } = await import("croner");
     const { runInOneProcess } = await import("../../src/adapters/croner.ts");
     const job = new Cron("* * * * * *", { name: "report" });
-    return runInOneProcess(client, job, (_job, _context, { scheduledAt: timeMs }) => count(timeMs));
+    return runInOneProcess(client, job, (_job, _context, { scheduledAt }) => count(scheduledAt));
   },
   "node-cron": async () => {
     const { default: cron } = await import("node-cron");
@@ -38,8 +40,8 @@ const START: Readonly<Record<string, () => Promise<unknown>>> = {
     const { Cron, ScheduleModule, SchedulerRegistry } = await import("@nestjs/schedule");
     const { InOneProcess, oneProcessModule } = await import("../../src/adapters/nestjs-schedule.ts");
     class Reports {
-      send({ timeMs }: { readonly timeMs: number }): Promise<void> {
-        return count(timeMs);
+      send({ scheduledAt }: ScheduledRun): Promise<void> {
+        return count(scheduledAt);
       }
     }
     const descriptor = Object.getOwnPropertyDescriptor(Reports.prototype, "send") ?? {};

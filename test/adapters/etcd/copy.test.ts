@@ -271,7 +271,12 @@ else {
         assert.is((await refused.exited).code, 1);
         assert.match(refused.errors, 'carry queue "mails": 1 job. Nothing was copied.');
         await client.machine(queues).remove({ queue: "mails", id: "1" });
-        const there = start(...typed.replace("http://10.0.0.1:2379", url).split(" ").slice(3));
+        const there = start(
+          ...typed
+            .replace("http://10.0.0.1:2379", url)
+            .replace(/^.* copy /, "")
+            .split(" "),
+        );
         await there.text(/press Ctrl-C/);
         await client.increment("visits");
         while ((await other.get("visits")) === null);
