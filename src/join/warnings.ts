@@ -1,5 +1,6 @@
 /** The events that a program without `onEvent` gets as process warnings. */
 
+import console from "node:console";
 import {
   describeKeptState,
   describeNondeterministic,

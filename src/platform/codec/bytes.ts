@@ -350,7 +350,7 @@ export class ByteReader {
    *
    * @param length is passed if the text has no length before it, as for `rawText`
    */
-  knownText(length = this.count()): string {
+  knownText(length: number = this.count()): string {
     if (length === 0) return "";
     if (length > MAX_KNOWN_TEXT_BYTES) return this.rawText(length);
     const at = this.#advance(length);
