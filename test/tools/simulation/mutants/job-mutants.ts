@@ -166,7 +166,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     rule: "A worker goes on if its onError throws.",
     profile: "calm",
     features: ["queue-workers"],
-    caughtBy: ["no-unexpected-error"],
+    caughtBy: ["no-unexpected-error", "workload"],
     edits: [
       {
         file: "features/queue/worker.ts",
