@@ -9,6 +9,7 @@ import { encodeCommand, type Value } from "../../src/features/key-value/payloads
 import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine.ts";
+import type { NewJob } from "../../src/features/queue/producers.ts";
 import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
@@ -34,7 +35,7 @@ const call = (definition: AnyMachine, name: string, args: unknown): Uint8Array =
 const put = (key: string, value: Value, expiry?: number, space?: string): Uint8Array =>
   encodeCommand({ op: "put", key, value, expiry }, space);
 const push = (i: number, delayMs: number): Uint8Array => {
-  const job = { id: `${i}`.padStart(21, "x"), item: new Uint8Array(20), delayMs };
+  const job: NewJob = { id: `${i}`.padStart(21, "x"), data: new Uint8Array(20), delayMs };
   return call(queues, "push", { queue: "mail", ...job, maxItems: 1e6, maxBytes: 1e9 });
 };
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
@@ -96,6 +97,7 @@ for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
     for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
     const start = getMemory();
     for (let at = 1; first.getBytes() < STATE_BYTES; at += BATCH) {
+      assert.ok(at <= BATCH || first.getBytes() > at, "the commands add to the state");
       const commands = Array.from({ length: BATCH }, (_, i) => commandOf(at + i));
       apply({ type: "commands", session: 1, floor: at, first: at, commands });
     }
