@@ -10,10 +10,13 @@ export const EXPORTS: Readonly<Record<string, string>> = JSON.parse(
   readFileSync(path.join(PROJECT, "jsr.json"), "utf8"),
 ).exports;
 
-/** Replaces imports of `conclave` and its entries by imports of the source files behind them. */
-export const fromSources = (code: string): string =>
+/**
+ * Replaces imports of `conclave` and its entries by imports of the source files behind them.
+ * @param root the project, as an import names it. The type checker does not follow the default, a URL.
+ */
+export const fromSources = (code: string, root = pathToFileURL(PROJECT).href): string =>
   code.replaceAll(/ from "conclave(\/[^"]+)?";/g, (_all, entry: string = "") => {
-    return ` from ${JSON.stringify(pathToFileURL(path.join(PROJECT, EXPORTS[`.${entry}`] ?? "")))};`;
+    return ` from "${root}/${path.posix.normalize(EXPORTS[`.${entry}`] ?? "")}";`;
   });
 
 /** A complete program of a guide that ends by itself. It begins with the name of its file. */

@@ -160,7 +160,7 @@ if (SKIP_REASON === null) {
 /** Writes an example as a module. @returns its file */
 function writeModule(folder: string, { file, line, code }: Example): string {
   const written = path.join(folder, `${file.replaceAll("/", "-")}-${line}.ts`);
-  writeFileSync(written, "\n".repeat(line - 1) + fromSources(withLocalAddresses(code)));
+  writeFileSync(written, "\n".repeat(line - 1) + fromSources(withLocalAddresses(code), "../.."));
   return written;
 }
 
