@@ -32,7 +32,6 @@ inBrowser(
     await heading(page, `Healthy. ${killed} leads.`);
 
     await cluster.node(killed).kill("SIGKILL");
-    const next = await leaderOf(client, (id) => id !== killed);
     // The election is shown slowly, step by step.
     for (const step of ["Vote", /Majority|Log continues/])
       await page.locator("#steps [aria-current=step]", { hasText: step }).waitFor();
@@ -40,6 +39,7 @@ inBrowser(
     await page.locator("#steps [aria-current=step]", { hasText: "Vote" }).waitFor();
     await page.getByRole("button", { name: "Back to live" }).click();
     await heading(page, `It works, but ${killed} is down.`);
+    const next = await leaderOf(client, (id) => id !== killed);
     await page.getByText(`${next} leads term`).first().waitFor();
 
     await page.keyboard.press("[");
