@@ -26,7 +26,7 @@ interface Result {
 const SLOW_FOLDERS = /^(end-to-end|scripts|tools\/(simulation|cli)|platform\/(security|runtime))/;
 
 /** Their slow tests use all processors or a browser, so each of these files runs alone. */
-const RUN_ALONE = /^hosts|^deployments\/(init|replicas|one-host)|^end-to-end\/page|security\/strangers/;
+const RUN_ALONE = /^hosts|^deployments\/(?!bundlers|git|next|runtimes|windows)|^end-to-end\/page|security\/strangers/;
 
 /** Matches the sources of files that change or measure their whole process. The comment goes on with the reason. */
 const NEEDS_OWN_PROCESS = /^\/\/ Needs its own process: /m;
