@@ -109,7 +109,7 @@ const RELOADS = `
     const reject = () => {
       throw new Rejection("load " + module.number);
     };
-    const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: { reject } });
+    const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: {}, queries: { reject } });
     const cart = defineActor({ name: "cart", state: () => ({}), methods: { load: () => module.number } });
     const { client } = await join({ oneHost: true, machines: [shop], actors: [cart] });
     client.queue("mails").work(() => module.number);
