@@ -19,6 +19,8 @@ interface WalletState {
   /** For each sender, the number of the last transfer that has not failed before. */
   readonly last: Map<string, number>;
   isInOrder: boolean;
+  /** The call of the last `transfer`. */
+  lastCall: string;
   /** Two references to one object. Only the first is changed, so the second never is. */
   pair: readonly [{ count: number }, { count: number }];
 }
@@ -43,6 +45,7 @@ const createState = (): WalletState => ({
   received: new Map(),
   last: new Map(),
   isInOrder: true,
+  lastCall: "",
   pair: [{ count: 0 }, { count: 0 }],
 });
 
@@ -62,6 +65,9 @@ const increment = (counts: Map<string, number>, id: string): number => {
   return count;
 };
 
+const isRejectedSave = (error: unknown): boolean =>
+  hasCode(error, "ACTOR_FAILED") && error.message.includes("downgrade");
+
 export class Wallets {
   readonly #context: FeatureContext;
   readonly #isAcyclic: boolean;
@@ -69,10 +75,10 @@ export class Wallets {
   readonly #saved = new Map<string, WalletState>();
   /** The transfers whose receivers have failed once. */
   readonly #failed = new Set<string>();
-  /** How often `visit` has started, by its call. */
-  readonly #visits = new Map<string, number>();
-  /** The calls of `note` that have taken effect, and those that were rejected for a cycle. */
-  readonly #noted = new Set<string>();
+  /** How often `visit` or `transfer` has started, by its call. */
+  readonly #starts = new Map<string, number>();
+  /** The calls of `note` and `transfer` that have taken effect, and those rejected for a cycle or with their save. */
+  readonly #effective = new Set<string>();
   readonly #rejected = new Set<string>();
   #created = 0;
   #hasResolvedCycle: boolean;
@@ -102,7 +108,9 @@ export class Wallets {
       downgrade: (state) => (prng.chance(REJECTED_SHARE) ? (null as never) : state),
       private: ["receive"],
       methods: {
-        transfer({ id, state, send }: Context, to: string, amounts: readonly number[], fails: boolean): void {
+        transfer: ({ id, state, send }: Context, to: string, call: string, amounts: number[], fails: boolean): void => {
+          increment(this.#starts, call);
+          state.lastCall = call;
           for (const cents of amounts) {
             state.cents -= cents;
             send(OTHER, to).receive(id, increment(state.sent, to), cents, prng.chance(FAILURE_SHARE));
@@ -125,7 +133,7 @@ export class Wallets {
           }
         },
         visit: async (context: Context, to: string | null, call: string, durationMs: number): Promise<null> => {
-          increment(this.#visits, call);
+          increment(this.#starts, call);
           await sleep(durationMs);
           if (to === null || context.signal.aborted) return null;
           try {
@@ -156,9 +164,15 @@ export class Wallets {
   async operate(worker: Worker, actors: Actors): Promise<void> {
     const { prng } = worker;
     const wallet = (id: string, timeoutMs = TIMEOUT_MS) => actors.get(this.define(worker), id, { timeoutMs });
-    const transfer = (id: string): Promise<void> => {
+    const transfer = async (id: string): Promise<void> => {
+      const call = `${++this.#created}`;
       const amounts = Array.from({ length: 1 + prng.below(MAX_TRANSFERS) }, () => prng.below(100));
-      return wallet(id).transfer(prng.pick(IDS), amounts, prng.chance(FAILURE_SHARE));
+      try {
+        await wallet(id).transfer(prng.pick(IDS), call, amounts, prng.chance(FAILURE_SHARE));
+      } catch (error) {
+        if (isRejectedSave(error)) this.#rejected.add(call);
+        throw error;
+      }
     };
     const visit = async (id: string): Promise<void> => {
       const others = IDS.filter((other) => other > id || !this.#isAcyclic);
@@ -168,8 +182,7 @@ export class Wallets {
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
       if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
-      if (hasCode(outcome.reason, "ACTOR_FAILED") && outcome.reason.message.includes("downgrade")) continue;
-      if (!isExpected(outcome.reason)) throw outcome.reason;
+      if (!isRejectedSave(outcome.reason) && !isExpected(outcome.reason)) throw outcome.reason;
     }
   }
 
@@ -195,14 +208,13 @@ export class Wallets {
   finish(): void {
     const sum = [...this.#saved.values()].reduce((sum, { cents }) => sum + cents, 0);
     if (sum !== 0) this.#report(`all transfers have arrived, and the sum of the wallets has changed by ${sum}`);
-    const wrong = [...this.#noted].find((call) => this.#isRejected(call));
-    if (wrong !== undefined)
-      this.#report(`the call ${wrong} of a wallet was rejected for a cycle, and has taken effect`);
+    const wrong = [...this.#effective].find((call) => this.#isRejected(call));
+    if (wrong !== undefined) this.#report(`the call ${wrong} of a wallet was rejected, and has taken effect`);
   }
 
   /** A method that runs again may repeat the call. */
   #isRejected(call: string): boolean {
-    return this.#rejected.has(call) && this.#visits.get(call) === 1;
+    return this.#rejected.has(call) && this.#starts.get(call) === 1;
   }
 
   #checkSave({ name, results }: SaveRequest, saved: SavedActor | null): void {
@@ -210,7 +222,8 @@ export class Wallets {
     const [, id] = splitName(name);
     const state = decodeValue(saved.state) as WalletState;
     this.#saved.set(id, state);
-    for (const [, result] of results) this.#noted.add(`${decodeValue(result)}`);
+    this.#effective.add(state.lastCall);
+    for (const [, result] of results) this.#effective.add(`${decodeValue(result)}`);
     if (!state.isInOrder && !this.#hasRetried) this.#report(`${name} gets a transfer twice, or after a later one`);
     if (state.pair[1].count > 0) this.#report(`a call of ${name} finds one object twice in its state`);
     for (const [from, count] of state.received) {
