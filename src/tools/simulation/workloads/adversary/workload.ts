@@ -56,7 +56,8 @@ const QUERIES = 8;
 const WAIT_MS = 1_000;
 const LAST_WAIT_MS = 10_000;
 const CONTROL_INTERVAL_MS = 200;
-const CONTROL_ATTEMPTS = 50;
+/** The actors of a process that has crashed move when its lease has ended, after about 10 s. */
+const MAX_CONTROL_MS = 20_000;
 const PROCESS_NAME = "web-1, pid 1";
 
 const PUT = encodeCall(vault, { type: "command", name: "put", args: { name: ADVERSARY, value: VALUE } });
@@ -248,7 +249,7 @@ class AdversaryWorkload implements FeatureWorkload {
       await Promise.all([client.cluster.revokeSecret(id), worker.sleep(prng.skewed(0, 10)).then(acquire)]);
       const { holders } = await client.machine(locks).inspect({ name });
       if (holders.length > 0)
-        this.#context.report("access-limited", `the key "${id}" holds a lock after it was revoked`);
+        this.#context.report("access-limited", `the secret "${id}" holds a lock after it was revoked`);
     } finally {
       await adversary.close();
     }
@@ -275,8 +276,9 @@ class AdversaryWorkload implements FeatureWorkload {
       },
     };
     for (const [name, succeeds] of Object.entries(controls)) {
-      for (let attempt = 1; !(await succeeds()); attempt++) {
-        if (attempt === CONTROL_ATTEMPTS) throw new Error(`no allowed ${name} of the adversary succeeds`);
+      const endMs = this.#context.nowMs() + MAX_CONTROL_MS;
+      while (!(await succeeds())) {
+        if (this.#context.nowMs() > endMs) throw new Error(`no allowed ${name} of the adversary succeeds`);
         await worker.sleep(CONTROL_INTERVAL_MS);
       }
     }
