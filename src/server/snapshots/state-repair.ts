@@ -164,7 +164,7 @@ export class StateRepair {
   }
 
   async #repair(since: number, isNeeded: () => boolean): Promise<void> {
-    const { raft, store } = this.#context;
+    const { raft } = this.#context;
     let attempts = 0;
     /** The members whose last answer was that their state is wrong, too. */
     const diverged = new Set<string>();
@@ -173,7 +173,7 @@ export class StateRepair {
       const id = ids[attempts % Math.max(1, ids.length)];
       const isRoundOver = (attempts + 1) % Math.max(1, ids.length) === 0;
       try {
-        if (store.suspectSince === null) await this.#write(() => store.markSuspect(since));
+        await this.#markSuspect(since);
         if (id === undefined) throw new ConclaveError("UNREACHABLE", "No other member is connected.");
         if (await this.#fetchState(id, { agreedAt: this.#isByOutcomes ? 0 : since }, isNeeded)) return;
       } catch (error) {
@@ -291,6 +291,14 @@ export class StateRepair {
         await this.#sleep(RETRY_MS);
       }
     }
+  }
+
+  /** Looks at the record only in its turn: the end of the last repair may still be deleting it. */
+  #markSuspect(since: number): Promise<void> {
+    const { store } = this.#context;
+    return this.#write(async () => {
+      if (store.suspectSince === null) await store.markSuspect(since);
+    });
   }
 
   #write<T>(write: () => Promise<T>): Promise<T> {

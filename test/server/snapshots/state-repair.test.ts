@@ -295,6 +295,21 @@ test("a repair that ends after a new difference was found does not make the stat
   assert.ok(isDiverged(one));
 });
 
+test("a difference that is found while the disk records the last repair is recorded after it", async () => {
+  const one = bench(7);
+  one.repair.resume();
+  await one.run();
+  const { promise, resolve } = Promise.withResolvers<void>();
+  one.delays.push(promise);
+  one.repair.handleRestored(20);
+  await one.run();
+  assert.ok(one.repair.startByOutcomes(22));
+  await one.run();
+  resolve();
+  assert.equal(startingWith(await one.run(), "mark", "clear", "repaired"), ["clear suspect 20", "mark suspect 22"]);
+  assert.is(one.suspectSince, 22);
+});
+
 test("a state can be repaired several times, and further differences during a repair are ignored", async () => {
   const one = bench();
   for (const index of [7, 9]) {

@@ -37,7 +37,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "server/snapshots/state-repair.ts",
-        find: "if (store.suspectSince === null) await this.#write(() => store.markSuspect(since));",
+        find: "await this.#markSuspect(since);",
         replace: "",
       },
     ],
