@@ -31,6 +31,8 @@ import {
 const SETTLED_MS = 5_000;
 const UNSETTLED_MS = 500;
 const ADDRESS_MS = 100;
+/** The time in which a new replica restarts its node, also with a slow disk. */
+const MAX_RESTART_MS = 5_000;
 
 type DiscoveryContext = Pick<
   NodeContext,
@@ -88,11 +90,21 @@ export class Discovery {
     return this.#describe();
   }
 
-  /** Searches now, and returns whether a replica without data runs, which is going to join. */
+  /**
+   * Searches now, and returns whether a replica without data runs, which is going to join. One that has just found the
+   * cluster restarts its node, and can't answer then. So an address without an answer is asked again.
+   */
   async findsNewReplica(): Promise<boolean> {
-    await this.#search();
-    const own = this.#context.identity.clusterId;
-    return this.#others.some(({ clusterId, lastIndex }) => lastIndex === 0 && (clusterId ?? own) === own);
+    const { clock, identity } = this.#context;
+    const { signal } = this.#stopped;
+    for (const endMs = clock.nowMs() + MAX_RESTART_MS; !signal.aborted; await sleep(clock, UNSETTLED_MS, signal)) {
+      await this.#search();
+      const own = identity.clusterId;
+      if (this.#others.some(({ clusterId, lastIndex }) => lastIndex === 0 && (clusterId ?? own) === own)) return true;
+      const isCertain = [...this.#findings.values()].every((one) => one.replica !== null || isVacant(one));
+      if (isCertain || clock.nowMs() >= endMs) break;
+    }
+    return false;
   }
 
   #describe(): ReplicaDescription {

@@ -222,6 +222,21 @@ test(
 );
 
 test(
+  "the last replica asks again before it stops, if a listed process has not said who it is",
+  withReplicas(async (replicas) => {
+    await (await replicas.found(1)).client.put("k", "v");
+    const peers = { a: `ws://${addressOf(2)}:7101` };
+    const other = await join({ id: "a", dataDir: "/other", peers, environment: replicas.environmentOf(2) });
+    replicas.listed.add(addressOf(2));
+    const stopped = replicas.stop(1);
+    await sleep(100);
+    await other.close();
+    const [{ client }] = await Promise.all([replicas.start(2), stopped]);
+    assert.is((await client.get("k"))?.value, "v");
+  }),
+);
+
+test(
   "a replica without a cluster says what it has found, and what its claim has done",
   withReplicas(async (replicas) => {
     const cases = [
