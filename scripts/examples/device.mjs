@@ -4,7 +4,7 @@
  * The twin sleeps most of the time. A report wakes it, and so does its timer when the device has not reported for too long.
  */
 
-import { setTimeout } from "node:timers/promises";
+import { EventEmitter, once } from "node:events";
 import { defineActor } from "../../src/client.ts"; // In your program: "conclave/client".
 import { testCluster } from "../../src/tools/testing/index.ts"; // In production: `join` or `connect`.
 
@@ -37,11 +37,15 @@ const device = defineActor({
 
 const cluster = await testCluster({ actors: [device] });
 const lamp = cluster.client.actor(device, "lamp");
-await lamp.subscribe((event) => console.log(`the lamp is ${event}`));
+const events = new EventEmitter();
+await lamp.subscribe((event) => {
+  console.log(`the lamp is ${event}`);
+  events.emit(event);
+});
 
 await lamp.set({ brightness: 70 });
 console.log("the lamp has to change", await lamp.report({ brightness: 20 }));
 console.log("the lamp has to change", await lamp.report({ brightness: 70 }));
-await setTimeout(2 * SILENCE_MS);
+await once(events, "offline");
 console.log("last known brightness:", (await lamp.read()).reported.brightness);
 await cluster.close();
