@@ -33,7 +33,8 @@ class WorkerProcess {
     for await (const line of lines) {
       const [, type, id = ""] = /^(start|end) (.*)$/.exec(line) ?? [];
       (type === "start" ? this.started : this.ended).add(id);
-      if (type === "start" && this.started.size === startedCount) this.#child.kill(signal);
+      // Not `child.kill`: after it, Deno reports the signal in place of the exit code.
+      if (type === "start" && this.started.size === startedCount) process.kill(Number(this.#child.pid), signal);
     }
     const [code] = await exited;
     return code;
