@@ -60,6 +60,7 @@ export class Application {
     this.crashed = new Promise((_, reject) => {
       this.#onCrash = reject;
     });
+    writeFileSync(path.join(folder, "package.json"), "{}"); // Without it, Deno does not look into node_modules.
     for (const version of [1, 2] as const) writeRelease(path.join(folder, `v${version}`), version, renderPage);
   }
 
