@@ -14,6 +14,7 @@ import { isRoutineMessage } from "./maintenance.ts";
 import type { JoinRequest } from "./membership/membership-changes.ts";
 import { getRecording } from "./monitoring/recording.ts";
 import type { NodeParts } from "./parts.ts";
+import { replayUnchecked } from "./requests/admission.ts";
 
 /** A message of the node to itself, which starts a turn. */
 export interface WakeUp {
@@ -323,7 +324,7 @@ export class DeliveryHandler {
           this.#parts.machineRollback.checkCanRun(peer, message.missingAt);
         }
         if (message.agreedAt > 0) stateCheck.checkAgreed(message.agreedAt);
-        this.#takeSnapshot(peer, answer);
+        this.#takeSnapshot(peer, answer, true);
         return;
       case "read-snapshot":
         this.#readSnapshot(message.index, message.offset, peer, answer);
@@ -357,10 +358,16 @@ export class DeliveryHandler {
     return this.#parts.discovery;
   }
 
-  /** The snapshot contains everything that any node has acknowledged before. */
-  #takeSnapshot(peer: Peer | null, answer: Answer<NodeAnswer>): void {
+  /**
+   * The snapshot contains everything that any node has acknowledged before. A repair does not wait until the replay is
+   * checked: that takes a record of the leader, which may be the node that asks.
+   */
+  #takeSnapshot(peer: Peer | null, answer: Answer<NodeAnswer>, isRepair = false): void {
     const { reads, snapshots } = this.#parts;
-    reads.catchUp(peer).then(() => snapshots.served.begin(peer, answer), answer.fail);
+    reads.catchUp(peer).then(() => {
+      if (isRepair && this.#context.replica.outcomes.isUnchecked()) answer.fail(replayUnchecked());
+      else snapshots.served.begin(peer, answer);
+    }, answer.fail);
   }
 
   /** Nodes read several parts at a time if they need to, clients only one. */

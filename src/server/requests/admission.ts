@@ -154,8 +154,7 @@ export class Admission {
   /** Returns `BUSY` for a query of a machine whose replayed commands are not checked yet, and otherwise null. */
   findReplayError(query: Uint8Array): ConclaveError | null {
     const { outcomes } = this.#context.replica;
-    if (!outcomes.isUnchecked() || !outcomes.isUnchecked(describeCall(query).machine)) return null;
-    return busy("This node has not checked its replay of the log yet.", REPLAY_RETRY_MS);
+    return outcomes.isUnchecked() && outcomes.isUnchecked(describeCall(query).machine) ? replayUnchecked() : null;
   }
 
   /** @throws ConclaveError `NOT_LEADER` */
@@ -232,6 +231,9 @@ export const notLeader = (view: LeaderView): ConclaveError => {
 
 export const sessionExpired = (): ConclaveError =>
   new ConclaveError("SESSION_EXPIRED", "The session has ended because it was idle for too long.");
+
+export const replayUnchecked = (): ConclaveError =>
+  busy("This node has not checked its replay of the log yet.", REPLAY_RETRY_MS);
 
 export const stateDiverged = (index: number): ConclaveError =>
   new ConclaveError(

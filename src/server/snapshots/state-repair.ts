@@ -11,7 +11,7 @@
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
-import { getConfiguration, getLeader, logIndex } from "../../raft/index.ts";
+import { getConfiguration, getLeader, isVoter, logIndex } from "../../raft/index.ts";
 import type { NodeMessage } from "../../transport/protocol/node.ts";
 import { isAlone, type NodeContext } from "../context.ts";
 import type { Snapshots } from "./snapshots.ts";
@@ -185,6 +185,8 @@ export class StateRepair {
           this.#keepState("state-kept", since);
           return;
         }
+        // This leader can't record outcomes, and without a record the other node can't check its replay.
+        if (id !== undefined && hasCode(error, "BUSY") && this.#isByOutcomes && isNeeded()) this.#transferTo(id);
         // In the first round, nodes may not know yet whether they agree with the majority.
         if (round > 0 || !hasCode(error, "BUSY")) this.#reportDelay(messageOf(error));
         if (isRoundOver && hasCode(error, "BUSY") && !this.#isByOutcomes) await this.#requestCheck();
@@ -200,7 +202,7 @@ export class StateRepair {
 
   /** Asks the members in turn for a state that this program can run, until one has it, or the leader refuses. */
   async #fetchUsableState(missing: ConclaveError, index: number, isNeeded: () => boolean): Promise<void> {
-    const { clock, raft, store, submit, fail } = this.#context;
+    const { clock, raft, store, fail } = this.#context;
     const request = { agreedAt: this.#isByOutcomes ? 0 : (store.suspectSince ?? 0), missingAt: index };
     for (let answeredMs = clock.nowMs(); isNeeded(); await this.#sleep(MISSING_RETRY_MS)) {
       let isRefused = false;
@@ -211,7 +213,7 @@ export class StateRepair {
           isRefused ||= hasCode(error, "MACHINE_MISSING");
           if (!hasCode(error, "BUSY")) continue;
           answeredMs = clock.nowMs();
-          if (raft.role.name === "leader" && raft.role.transfer === null) submit({ type: "transfer", to: id });
+          this.#transferTo(id);
           if (request.agreedAt > 0) await this.#requestCheck();
         }
       }
@@ -220,6 +222,12 @@ export class StateRepair {
       if (isRefused) fail(explainMissing(missing, false));
       else if (hasTimedOut) fail(new ConclaveError("MACHINE_MISSING", `${missing.message} ${FROM_NOBODY}`));
     }
+  }
+
+  #transferTo(id: string): void {
+    const { raft, submit } = this.#context;
+    const isLeading = raft.role.name === "leader" && raft.role.transfer === null;
+    if (isLeading && isVoter(getConfiguration(raft), id)) submit({ type: "transfer", to: id });
   }
 
   /** The connected members. The leader has more work than the others, so it is last, unless its outcomes are needed. */

@@ -321,6 +321,14 @@ test("a state can be repaired several times, and further differences during a re
   }
 });
 
+test("a leader with other outcomes lets a voter lead that can't check its replay without a record", async () => {
+  const one = bench();
+  lead(one.raft);
+  one.repair.startByOutcomes(7);
+  await one.run();
+  assert.equal(one.inputs, [{ type: "transfer", to: "n2" }]);
+});
+
 test("a leader with a wrong state transfers its leadership, and tries again after four election timeouts", () => {
   const { repair, raft, clock, inputs } = bench();
   repair.start(7, ["n2", "n3"]);
