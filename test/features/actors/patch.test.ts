@@ -1,6 +1,6 @@
 /** A save has the changes of an actor, not its whole state. */
 
-import * as fc from "fast-check";
+import fc from "fast-check";
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
