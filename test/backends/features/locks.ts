@@ -182,7 +182,8 @@ export const runSingleton: Feature = {
       await eventually("the first start", () => events.length === 1);
       const second = runAs("b", b);
       await killLeader();
-      await c.put("key", "value"); // Waits for the new leader.
+      // Both have to know the new leader: `close` waits only briefly for the end of the function and the release.
+      await Promise.all([a, c].map((client) => client.put("key", "value")));
       assert.equal(events, ["a starts"]);
       await a.close();
       await eventually("the second start", () => events.length === 3);
