@@ -56,6 +56,9 @@ const CLIENT = `
   const node = await join({ id: "a", peers: { a: "ws://127.0.0.1:7101" }, dataDir: "data" });
   const { client } = node;`;
 
+/** Express returns its server before that listens. */
+const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));`;
+
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/features/lock/singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
   "src/features/schedule/README.md": [
@@ -87,6 +90,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/adapters/rate-limits.md": [
     {
       begin: "// server.mjs",
+      after: UNTIL_LISTENING,
       check: async (url) => assert.is((await fetch(url)).headers.get("x-ratelimit-remaining"), "99"),
     },
   ],
@@ -107,7 +111,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     },
   ],
   "src/join/frameworks.md": [
-    { begin: 'import express from "express"', check: countVisits },
+    { begin: 'import express from "express"', after: UNTIL_LISTENING, check: countVisits },
     { begin: 'import Fastify from "fastify"', check: countVisits },
   ],
   "src/join/one-host.md": [{ begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' }],
