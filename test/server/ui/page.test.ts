@@ -88,8 +88,9 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
     const page = await browser.newPage();
     await page.addInitScript(HIDDEN_TAB);
     let hiddenAtMs: number | undefined;
+    let isLeaving = false;
     const openedMs = Date.now();
-    await page.route("**/*", (route) => {
+    await page.route("**/*", async (route) => {
       const { pathname, hostname, searchParams } = new URL(route.request().url());
       if (pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
       const id = pathname === "/ui/recording" ? "n2" : hostname;
@@ -104,12 +105,14 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
       }
       const nowMs = START_MS + elapsedMs + (isLater ? 20_000 : 0);
       const json = recording(id, all.slice(Number(searchParams.get("after"))), { nowMs, next: all.length });
+      // The last answer of n1 is on its way while the tab is away.
+      if (isLeaving && id === "n1") await page.evaluate("comeBack()");
       return route.fulfill({ headers: { "access-control-allow-origin": "*" }, json });
     });
     const headline = page.getByRole("heading", { level: 1 });
     await page.goto(PAGE_URL);
     await headline.getByText("Healthy. n1 leads.").waitFor();
-    await page.evaluate("comeBack()");
+    isLeaving = true;
     await headline.getByText("It works, but n1 is down.").waitFor();
     const headlines = await page.evaluate<string[]>("headlines");
     assert.not.match(headlines.join(), "asks for votes", "the election is not replayed");

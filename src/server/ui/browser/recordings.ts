@@ -155,7 +155,9 @@ export class Recordings {
     const { id, endMs, records } = recording;
     if (endMs === null) {
       this.clocks.add(id, sentMs, receivedMs, recording.nowMs);
-      this.history.add(recording, this.clocks.aheadMs(id), this.clocks.toAxis(receivedMs));
+      const aheadMs = this.clocks.aheadMs(id);
+      // A tab that was frozen receives an answer long after it was sent. The node may have stopped since.
+      this.history.add(recording, aheadMs, recording.nowMs - aheadMs);
     } else {
       const lastMs = records.at(-1)?.atMs ?? recording.startedMs;
       this.history.add(recording, 0, lastMs);
