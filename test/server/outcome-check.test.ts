@@ -228,14 +228,48 @@ test("followers with other outcomes name the command and copy the leader's state
     assert.equal(eventsOf(cluster, "command-resumed"), []);
   }));
 
+/** Returns a command that has another outcome at each run. */
+function createDrifting(): Pay {
+  let runs = 0;
+  return extended((state) => void Object.assign(state, { cents: state.cents - ++runs }));
+}
+
+test("a leader with other outcomes does not wait for the state of a node that waits for its snapshot", () =>
+  withBank(3, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    await api.pay(1);
+    await sleep(100);
+    await cluster.stop("n3");
+    await api.pay(1);
+    await sleep(100);
+    const system = cluster.system();
+    for (const id of ["n1", "n2"]) await cluster.ref(system, id).ask({ type: "take-snapshot" }, { timeoutMs: 5_000 });
+    await api.pay(1);
+    await sleep(100);
+    const drifting = createDrifting();
+    await Promise.all(["n1", "n2"].map((id) => cluster.stop(id)));
+    await Promise.all(["n1", "n2"].map((id) => start(cluster, id, drifting)));
+    const acceptReplay = Number(/acceptReplay: (\d+)/.exec(await takeRefusal(cluster))?.[1]);
+    await Promise.all(["n1", "n2"].map((id) => cluster.stop(id)));
+    const isKept = (): boolean => eventsOf(cluster, "state-kept").length > 0;
+    // As with a large snapshot, n3 has not received it when the leader finds the difference.
+    const rename: Disk["rename"] = (from, to) =>
+      to.endsWith(".snap") && !isKept() ? Promise.reject(new Error("Not yet.")) : realEnvironment.disk.rename(from, to);
+    const environment = { ...realEnvironment, disk: { ...realEnvironment.disk, rename } };
+    await start(cluster, "n3", drifting, { acceptReplay, environment });
+    await Promise.all(["n1", "n2"].map((id) => start(cluster, id, drifting, { acceptReplay })));
+    cluster.fatal.all.length = 0;
+    await eventually("the leader to keep its state", isKept);
+    assert.is(new Set(await balancesOf(cluster)).size, 1);
+  }));
+
 for (const nodes of [1, 3]) {
   test(`acceptReplay starts ${nodes} nodes of a machine that is not deterministic with equal states, once`, () =>
     withBank(nodes, async (cluster) => {
       const api = (await cluster.client()).machine(bank);
       await api.pay(1);
       await sleep(100);
-      let runs = 0;
-      const drifting = extended((state) => void Object.assign(state, { cents: state.cents - ++runs }));
+      const drifting = createDrifting();
       await restart(cluster, drifting);
       const acceptReplay = Number(/acceptReplay: (\d+)/.exec(await takeRefusal(cluster))?.[1]);
       await restart(cluster, drifting, { acceptReplay });

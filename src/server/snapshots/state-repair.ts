@@ -169,7 +169,7 @@ export class StateRepair {
     /** The members whose last answer was that their state is wrong, too. */
     const diverged = new Set<string>();
     for (let round = 0; isNeeded(); attempts++) {
-      const ids = this.#getSources();
+      const ids = this.#getRepairSources();
       const id = ids[attempts % Math.max(1, ids.length)];
       const isRoundOver = (attempts + 1) % Math.max(1, ids.length) === 0;
       try {
@@ -181,7 +181,7 @@ export class StateRepair {
         else if (id !== undefined) diverged.delete(id);
         // A restart forgets why the state is suspect.
         const canKeep = (this.#isByOutcomes || isAlone(raft)) && raft.role.name === "leader" && isNeeded();
-        if (canKeep && this.#getSources().every((source) => diverged.has(source))) {
+        if (canKeep && this.#getRepairSources().every((source) => diverged.has(source))) {
           this.#keepState("state-kept", since);
           return;
         }
@@ -237,6 +237,12 @@ export class StateRepair {
     const ids = getConfiguration(raft).members.map(({ id }) => id);
     const rank = (id: string): number => Number((id === leader) !== this.#isByOutcomes);
     return ids.filter((id) => peers.isLinked(id)).sort((a, b) => rank(a) - rank(b));
+  }
+
+  /** A follower that needs a snapshot of this leader receives none before the repair has ended, so it can't help. */
+  #getRepairSources(): string[] {
+    const { role } = this.#context.raft;
+    return this.#getSources().filter((id) => role.name !== "leader" || !role.followers.get(id)?.pendingSnapshot);
   }
 
   /** Returns whether the state was replaced by that of another node. */
