@@ -83,13 +83,18 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
   };
 
   const postponeAndFail: Operation = async (worker, queue) => {
+    const getPassedMs = context.log.startStopwatch();
+    // A job that is not returned in time gets one more attempt, and its `nack` changes nothing.
+    const reportIfInTime = (detail: string): void => {
+      if (getPassedMs() < OPTIONS.visibilityTimeoutMs) report(detail);
+    };
     const id = await queue.push(1, { attempts: 1, removeOnFail: KEEP });
     await (await take(worker, queue)).moveToDelayed({ delayMs: worker.prng.pick([0, 50]) });
     const job = await take(worker, queue);
-    if (job.attempt !== 1) report(`a job with one attempt has attempt ${job.attempt} after it was postponed`);
+    if (job.attempt !== 1) reportIfInTime(`a postponed job with one attempt has attempt ${job.attempt}`);
     await job.nack();
     const state = (await queue.getJob(id))?.state ?? "failed";
-    if (state !== "failed") report(`a job without an attempt left is ${state}`);
+    if (state !== "failed") reportIfInTime(`a job without an attempt left is ${state}`);
   };
 
   const abandon: Operation = async (worker, queue, name) => {
