@@ -54,10 +54,16 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     expiring.add(name);
     // The queue stores the options of the first job, and the others differ from those.
     const limits = [{ ...KEEP, count: 10 }, KEEP, KEEP];
-    const ids = await queue.pushBulk(limits.map((removeOnComplete, data) => ({ data, removeOnComplete })));
-    for (const _ of ids) await (await take(worker, queue)).ack();
+    await queue.pushBulk(limits.map((removeOnComplete) => ({ data: removeOnComplete.count, removeOnComplete })));
+    // The limit of the last job counts. That is the first one if its first taker was late.
+    let limit = 0;
+    for (const _ of limits) {
+      const job = await take(worker, queue);
+      await job.ack();
+      limit = job.data;
+    }
     const { completed } = await queue.getJobCounts();
-    if (completed > KEEP.count) report(`${completed} jobs are kept instead of ${KEEP.count}`);
+    if (completed > limit) report(`${completed} jobs are kept instead of ${limit}`);
   };
 
   /** Of the changes while a job is active, the last one gets a job. */
