@@ -255,7 +255,10 @@ class AdversaryWorkload implements FeatureWorkload {
     }
   }
 
-  /** An adversary whose messages are all rejected would prove nothing. */
+  /**
+   * An adversary whose messages are all denied would prove nothing. A write that exceeds its share was not denied, and
+   * its saved calls can fill that share for minutes.
+   */
   async #checkControls(worker: Worker, adversary: Adversary): Promise<void> {
     const request = (type: "subscribe" | "publish") =>
       adversary.request({ type, topic: ADVERSARY, id: "", value: NO_VALUE });
@@ -263,6 +266,7 @@ class AdversaryWorkload implements FeatureWorkload {
       query: async () => (await adversary.query(encodeQuery({ op: "get", key: NEWS }))) !== null,
       command: async () => {
         const [, outcome] = (await adversary.submit([CLEAR, PUT])) ?? [];
+        if (outcome?.type === "over-quota") return true;
         return outcome?.type === "applied" && decodeCallResult(outcome.result).type === "done";
       },
       message: async () => {
@@ -272,7 +276,8 @@ class AdversaryWorkload implements FeatureWorkload {
       },
       "call of an actor": async () => {
         await adversary.request(callOf(ADVERSARY, await this.#learn(worker), { lane: `last ${++this.#created}` }));
-        return (adversary.received.get("answer") as AnswerMessage | undefined)?.answer.type === "done";
+        const { answer } = (adversary.received.get("answer") as AnswerMessage | undefined) ?? {};
+        return answer?.type === "done" || (answer?.type === "failed" && answer.error.code === "QUOTA_EXCEEDED");
       },
     };
     for (const [name, succeeds] of Object.entries(controls)) {
