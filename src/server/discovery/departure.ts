@@ -20,14 +20,14 @@ type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "
 export class Departure {
   readonly #context: DepartureContext;
   readonly #membership: Pick<Membership, "isLeaving">;
-  readonly #discovery: Pick<Discovery, "findsNewReplica">;
+  readonly #discovery: Pick<Discovery, "findsNewReplica" | "joinUrls">;
   readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
   constructor(
     context: DepartureContext,
     membership: Pick<Membership, "isLeaving">,
-    discovery: Pick<Discovery, "findsNewReplica">,
+    discovery: Pick<Discovery, "findsNewReplica" | "joinUrls">,
   ) {
     this.#discovery = discovery;
     this.#context = context;
@@ -63,8 +63,9 @@ export class Departure {
       const isPresent = (voter: string): boolean => voter === id || peers.isLinked(voter);
       if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), isPresent)) connectedMs = clock.nowMs();
       if (clock.nowMs() - startMs > MAX_LEAVE_MS || clock.nowMs() - connectedMs > MAX_ISOLATED_MS) break;
-      // A replica that was just removed hears from no leader.
-      const other = peers.all[attempt % peers.all.length]?.url;
+      // A replica that was just removed hears from no leader, and all members that it knows may have left, too.
+      const others = peers.all.length > 0 ? peers.all.map(({ url }) => url) : this.#discovery.joinUrls;
+      const other = others[attempt % others.length];
       const url: string = redirect ?? getLeaderView(this.#context).leader?.url ?? other ?? this.#context.url;
       try {
         await actor
