@@ -1,5 +1,6 @@
 /** Clients that wait for one another at a barrier. Some give up. */
 
+import { barriers } from "../../../../features/barrier/machine.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
@@ -34,7 +35,9 @@ export const createBarrierWorkload: CreateFeatureWorkload = ({ report }) => {
 
   return {
     work: (worker) => pass(worker, { signal: abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS)) }),
-    // If a call that has ended still counted, one of these would wait forever.
+    // The call of a process that was killed counts until its lease ends.
+    findUnreleased: async ({ client }) =>
+      (await client.machine(barriers).inspect({ name: BARRIER })).waiting > 0 ? "a party waits at the barrier" : null,
     finish: async (worker) => void (await Promise.all(Array.from({ length: PARTIES }, () => pass(worker, {})))),
   };
 };
