@@ -201,7 +201,8 @@ test.slow("device: its twin wakes up when the device is silent", () =>
   withExamples(async (run) => {
     const device = run("device.mjs");
     assert.is((await device.exited).code, 0, device.errors);
-    assert.match(device.output, /is online[\s\S]*brightness: 70 \}[\s\S]*is offline\nlast known brightness: 70/);
+    // Bun prints an object on several lines.
+    assert.match(device.output, /is online.*\{\s+brightness: 70,?\s\}.*is offline\nlast known brightness: 70/s);
   }),
 );
 
