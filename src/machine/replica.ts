@@ -291,8 +291,9 @@ export class Replica {
     for (const command of callsAmong(commands)) machine.checkCommand(callFor(machine, command), limits);
   }
 
-  /** See `StateMachine.scopesOf`. */
+  /** See `StateMachine.scopesOf`. @throws ConclaveError `DIVERGED`: without a machine, its rules are not known */
   scopesOf(target: Target): Iterable<Scope> {
+    if (this.missing !== null) throw new ConclaveError("DIVERGED", "The program of this node lacks a machine.");
     return this.#machine.scopesOf?.(target) ?? [undeclaredScope(target)];
   }
 

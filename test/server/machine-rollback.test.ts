@@ -1,11 +1,19 @@
 /** The way back from version 2 of a machine, and the suspension of a machine that members can't run. */
 
 import * as assert from "uvu/assert";
-import { type AnyMachine, type Client, defineChanges, defineMachine, type JoinOptions } from "../../src/index.ts";
+import {
+  type AnyMachine,
+  type Client,
+  connect,
+  createSecret,
+  defineChanges,
+  defineMachine,
+  type JoinOptions,
+} from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { type Hosts, peersOf, withHosts } from "./hosts.ts";
+import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
 
 const test = virtualSuite("node: machine rollback");
 
@@ -234,6 +242,37 @@ test(
     await Promise.all(IDS.map((id) => start(id, id === "c" ? reversible : till1)));
     await untilVersion(client, 1);
     assert.equal(await client.machine(till1).read(undefined, LONG), { euros: 1, version: 1 });
+  }),
+);
+
+test(
+  "a node that lacks a machine does not forbid what a limited secret may do with it",
+  withHosts(async (hosts) => {
+    const notes = defineMachine({
+      name: "notes",
+      version: 1,
+      state: () => ({}),
+      key: "name",
+      access: { read: "read" },
+      commands: {},
+      queries: { read: (_, { name }: { name: string }) => name },
+    });
+    const options = { peers: peersOf(...IDS), secret: createSecret() };
+    await hosts.found(IDS, { ...options, machines: [notes] });
+    const accessToken = hosts.node("a").client.accessToken({ allow: { notes: ["ann"] }, expiresInMs: 600_000 });
+    const user = await connect({ nodes: [urlOf("a")], accessToken });
+    try {
+      assert.is(await user.machine(notes).read({ name: "ann" }, LONG), "ann");
+      await hosts.stopAll();
+      await hosts.start("a", options);
+      const read = user.machine(notes).read({ name: "ann" }, { ...LONG, consistency: "stale" });
+      await Promise.race([read, sleep(1_000)]);
+      await hosts.stop("a");
+      await Promise.all(IDS.map((id) => hosts.start(id, { ...options, machines: [notes] })));
+      assert.is(await read, "ann");
+    } finally {
+      await user.close();
+    }
   }),
 );
 

@@ -22,7 +22,11 @@ export interface Protocol<M, A> {
   readonly answerTraffic?: TrafficClass;
   /** Returns the right that the sender of a message must have. It reads only the type: other messages are not decoded. */
   rightOf(encoded: Uint8Array): Right;
-  /** Returns all that a message touches. A limited secret has to allow each. */
+  /**
+   * Returns all that a message touches. A limited secret has to allow each.
+   *
+   * @throws ConclaveError `DIVERGED` if this process can't tell, so that the sender asks another one
+   */
   scopesOf(message: M): Iterable<Scope>;
   /** The traffic class of a message; `call` if not given. */
   trafficOf?(message: M): TrafficClass;

@@ -1,7 +1,7 @@
 /** The actors of one process, and the messages between them and the actors of other processes. */
 
 import { ByteReader } from "../../platform/codec/bytes.ts";
-import { busy, ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { busy, ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { findMissingRight, findMissingScope, nameOf } from "../../platform/security/rights.ts";
 import {
@@ -261,6 +261,7 @@ export class ActorSystem {
           if ("denied" in checked) this.#deny(name, sender.peer, checked.denied, answer);
           else put(checked.message, sender, answer);
         } catch (error) {
+          if (hasCode(error, "DIVERGED")) return answer?.fail(error);
           const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
           answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
         }
