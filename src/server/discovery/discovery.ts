@@ -33,6 +33,8 @@ const UNSETTLED_MS = 500;
 const ADDRESS_MS = 100;
 /** The time in which a new replica restarts its node, also with a slow disk. */
 const MAX_RESTART_MS = 5_000;
+/** Within this time, the members of a cluster find a new replica, even if the name does not list them to it yet. */
+const FOUND_MS = SETTLED_MS + 2 * UNSETTLED_MS;
 
 type DiscoveryContext = Pick<
   NodeContext,
@@ -50,6 +52,8 @@ export class Discovery {
   /** The addresses of the last complete search; null before that, and if the name service has failed. */
   #addresses: readonly string[] | null = null;
   #lookupFailure = "";
+  /** Since when the name lists this replica; null if it does not. */
+  #listedMs: number | null = null;
   /** The last member that has found this replica while it had no data. */
   #foundBy: string | null = null;
   /** The id of the second cluster in the last event. */
@@ -148,13 +152,12 @@ export class Discovery {
 
   /**
    * Whether this is the first start, as far as a replica can know: discovery finds it, and no replica that has or may
-   * have a cluster. Such a replica is ready, so that a first deployment can end before the cluster is founded.
+   * have a cluster. Such a replica is ready, so that a first deployment can end before the cluster is founded. One search
+   * is not enough: an outdated answer may list only this address, which a member had before.
    */
   get isFirstStart(): boolean {
-    const { raft, url } = this.#context;
-    const isOwn = (address: string): boolean =>
-      address === url || this.#findings.get(address)?.replica?.id === raft.config.id;
-    return this.#options.claim === undefined && this.#addresses?.some(isOwn) === true && this.#whyNotFound() === null;
+    const hasWaited = this.#listedMs !== null && this.#context.clock.nowMs() - this.#listedMs >= FOUND_MS;
+    return this.#options.claim === undefined && hasWaited && this.#whyNotFound() === null;
   }
 
   get #others(): ReplicaDescription[] {
@@ -181,6 +184,9 @@ export class Discovery {
     await Promise.all(asked.map(async (address) => this.#handle(await describeReplicaAt(system, address, member))));
     this.#addresses = failure === null ? addresses : null;
     this.#lookupFailure = failure ?? "";
+    const isOwn = (address: string): boolean =>
+      address === url || this.#findings.get(address)?.replica?.id === raft.config.id;
+    this.#listedMs = this.#addresses?.some(isOwn) ? (this.#listedMs ?? clock.nowMs()) : null;
     this.#reportForeign();
   }
 

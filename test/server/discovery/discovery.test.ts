@@ -38,6 +38,18 @@ test(
 );
 
 test(
+  "a new replica to which the name lists only itself is not ready before the members could find it",
+  withReplicas(async (replicas) => {
+    await replicas.found(1);
+    await sleep(1_000);
+    const environment = replicas.environmentOf(2);
+    const resolver = { ...environment.resolver, lookup: async () => [addressOf(2)] };
+    const second = await replicas.start(2, { environment: { ...environment, resolver } });
+    assert.ok(second.status().lastIndex > 0);
+  }),
+);
+
+test(
   "a replica in another zone takes a vote from a zone that has two",
   withReplicas(async (replicas) => {
     const first = await replicas.found(1, { zone: "x" });
