@@ -43,8 +43,8 @@ test(
     await replicas.found(1);
     await sleep(1_000);
     const environment = replicas.environmentOf(2);
-    const resolver = { ...environment.resolver, lookup: async () => [addressOf(2)] };
-    const second = await replicas.start(2, { environment: { ...environment, resolver } });
+    Object.assign(environment.resolver ?? {}, { lookup: async () => [addressOf(2)] });
+    const second = await replicas.start(2, { environment });
     assert.ok(second.status().lastIndex > 0);
   }),
 );
