@@ -65,8 +65,9 @@ const increment = (counts: Map<string, number>, id: string): number => {
   return count;
 };
 
+/** A caller with a limited secret does not learn the reason. */
 const isRejectedSave = (error: unknown): boolean =>
-  hasCode(error, "ACTOR_FAILED") && error.message.includes("downgrade");
+  hasCode(error, "ACTOR_FAILED") && /downgrade|has the reason/.test(error.message);
 
 export class Wallets {
   readonly #context: FeatureContext;
