@@ -3,8 +3,8 @@
  *
  * Each entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known.
  * Clocks of different leaders can't be compared. So the first entry of a leader says how long ago the clock of its
- * predecessor showed a certain value, see `server/leader-clocks.ts`. That is unknown only if the nodes that elected it
- * have all restarted since. Only then do the wall clocks of the two leaders say how much time has passed.
+ * predecessor showed a certain value, see `server/leader-clocks.ts`. That is unknown only if each node that elected it
+ * has restarted since, or has missed that term. Only then do the two leaders' wall clocks say how much time has passed.
  */
 
 import type { ClockReading, EntryTimes } from "../transport/protocol/entry.ts";

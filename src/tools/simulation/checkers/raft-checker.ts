@@ -276,7 +276,7 @@ export class RaftChecker {
     for (let index = terms.length + 1; index <= log.lastIndex; index++) {
       const term = log.termAt(logIndex(index)) ?? 0;
       terms.push(term);
-      this.#options.timeline?.entryReceived(term);
+      this.#options.timeline?.entryReceived(raft, term);
       this.#checkEntry(id, raft, index);
       const configuration = this.#entries.get(`${index}/${term}`)?.configuration ?? null;
       if (configuration === null) continue;

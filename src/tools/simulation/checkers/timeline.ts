@@ -41,6 +41,8 @@ export class Timeline {
   /** The highest `minUptimeMs` of the renewals of each lease, committed or not. */
   readonly #renewals = new Map<string, number>();
   readonly #startMs = new WeakMap<Raft, number>();
+  /** The terms in which a node has received entries from their own leader, and so has read its clock. */
+  readonly #followed = new WeakMap<Raft, Set<number>>();
 
   constructor(rates: ClockRates, nowMs: () => number, report: ReportViolation) {
     this.#rates = rates;
@@ -60,10 +62,12 @@ export class Timeline {
 
   nodeStarted(raft: Raft): void {
     this.#startMs.set(raft, this.#nowMs());
+    this.#followed.set(raft, new Set());
   }
 
-  entryReceived(term: number): void {
+  entryReceived(raft: Raft, term: number): void {
     this.#receivedMs.set(term, this.#nowMs());
+    if (term === raft.term) this.#followed.get(raft)?.add(term);
   }
 
   /** A leader has appended a new entry. */
@@ -102,8 +106,9 @@ export class Timeline {
     const { min: slowest, max: fastest } = this.#rates;
     const min = Math.max(0, atMs - (this.#receivedMs.get(last.term) ?? atMs) - MESSAGE_DELAY_MS) * slowest;
     const max = (atMs - last.atMs) * fastest + ROUNDING_MS;
-    if ((this.#startMs.get(leader) ?? 0) < last.atMs) return [min, max, min];
-    // The leader has restarted since the last entry. It may have an older reading, or only its wall clock.
+    const hasReading = this.#followed.get(leader)?.has(last.term) && (this.#startMs.get(leader) ?? 0) < last.atMs;
+    if (hasReading) return [min, max, min];
+    // The leader has restarted since the last entry, or has missed its term. It may have an older reading, or none.
     const driftMs = (last.atMs - last.termAtMs) * (fastest - slowest);
     const wallMs = Math.max(0, timeMs - last.timeMs);
     return [Math.max(0, Math.min(min - driftMs, wallMs)), Math.max(max + driftMs, wallMs), 0];
