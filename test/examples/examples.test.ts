@@ -201,8 +201,9 @@ test.slow("device: its twin wakes up when the device is silent", () =>
   withExamples(async (run) => {
     const device = run("device.mjs");
     assert.is((await device.exited).code, 0, device.errors);
-    // Bun prints an object on several lines.
-    assert.match(device.output, /is online.*\{\s+brightness: 70,?\s\}.*is offline\nlast known brightness: 70/s);
+    // Bun prints an object on several lines, and Deno prints numbers in colour.
+    const output = stripVTControlCharacters(device.output);
+    assert.match(output, /is online.*\{\s+brightness: 70,?\s\}.*is offline\nlast known brightness: 70/s);
   }),
 );
 
