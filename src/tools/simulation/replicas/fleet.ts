@@ -23,7 +23,7 @@ export const OPTIONS = { discover: `app.internal:${PORT}`, secret: "none", insec
 const ADDRESSES = Array.from({ length: 24 }, (_, i) => `10.0.0.${i + 1}`);
 const HOSTS = ["h1", "h2", "h3", "h4", "h5", "h6"];
 /** The name lists a new replica, and forgets an old one, within this time. */
-const MAX_DNS_LAG_MS = 1_500;
+export const MAX_DNS_LAG_MS = 1_500;
 /** Small, so that new replicas fetch snapshots. */
 const LIMITS = { ...DEFAULT_LIMITS, maxLogBytes: 16_384, maxSegmentBytes: 2_048 };
 const CLOCK_RATES = { min: 0.95, max: 1.05 };

@@ -9,7 +9,7 @@ import type { Prng } from "../engine/prng.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
 import type { FaultKind } from "../faults/profiles.ts";
 import type { Invariant, ReportViolation } from "../invariants.ts";
-import { type Fleet, idOf, isReady, OPTIONS, type Pod } from "./fleet.ts";
+import { type Fleet, idOf, isReady, MAX_DNS_LAG_MS, OPTIONS, type Pod } from "./fleet.ts";
 import type { Programs } from "./programs.ts";
 import { whyNotSettled } from "./settled.ts";
 
@@ -156,7 +156,9 @@ export class Platform {
     const old = this.#fleet.pods;
     const added = this.#startSome(size);
     for (const pod of added) pod.view = view;
-    await this.#untilReady(added);
+    // A platform without a readiness probe stops the old replicas before they have found the new ones.
+    if (view === "blind") await this.#sleep(MAX_DNS_LAG_MS);
+    else await this.#untilReady(added);
     await Promise.all(old.map((pod) => this.#close(pod)));
     for (const pod of added) pod.view = "all";
   }
