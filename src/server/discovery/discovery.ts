@@ -33,7 +33,7 @@ const UNSETTLED_MS = 500;
 const ADDRESS_MS = 100;
 /** The time in which a new replica restarts its node, also with a slow disk. */
 const MAX_RESTART_MS = 5_000;
-/** Within this time, the members of a cluster find a new replica, even if the name does not list them to it yet. */
+/** Enough for the next search of the members, unless they have more than 50 addresses to ask, or one that is silent. */
 const FOUND_MS = SETTLED_MS + 2 * UNSETTLED_MS;
 
 type DiscoveryContext = Pick<
