@@ -115,11 +115,14 @@ export class Machines implements StateMachine {
 
   scopesOf(target: Target): Iterable<Scope> {
     const { type, machine: name } = target;
-    if (type === "interface") return [name === "" ? WHOLE_CLUSTER : scopeOf(name, { verb: [], touches: "any" }, "")];
+    if (type === "interface") return [name === "" ? WHOLE_CLUSTER : anyNameOf(name)];
     const active = name === "" ? this.#root : this.#active.get(name);
     const newest = this.#definitions.get(name);
-    if (newest === undefined) return active?.scopesOf?.(target) ?? [undeclaredScope(target)];
-    return scopesOfCall(newest, active instanceof TypedMachine ? active.version : 0, target);
+    if (newest !== undefined) return scopesOfCall(newest, active instanceof TypedMachine ? active.version : 0, target);
+    // Without the machine, a read only learns that it is not active. But other nodes could apply a command.
+    const isMissing = name !== "" && !this.#builtIn.has(name);
+    if (isMissing && (type === "query" || type === "changes")) return [anyNameOf(name)];
+    return active?.scopesOf?.(target) ?? [undeclaredScope(target)];
   }
 
   query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array {
@@ -325,6 +328,9 @@ function isExpected(present: NamedMachine | undefined, { version, from }: Activa
   if (present instanceof SuspendedMachine) return present.version === from && present.versions.includes(version);
   return present instanceof TypedMachine && present.version === from && version < from;
 }
+
+/** The scope of a call that shows none of the machine's data. */
+const anyNameOf = (machine: string): Scope => scopeOf(machine, { verb: [], touches: "any" }, "");
 
 const NO_TARGET: Target = { type: "bytes", machine: "", name: "", keys: [] };
 

@@ -64,6 +64,36 @@ test("a user can watch the changes of its own topic only", () =>
     assert.equal(await Promise.all(watches.map(outcomeOf)), ["done", "FORBIDDEN", "FORBIDDEN"]);
   }));
 
+test("a user waits for changes on a node whose program does not have the machine yet", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const old = await start("n1");
+    const own = (await connect({ accessToken: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
+    const stranger = (await connect({ accessToken: tokenFor("bob", { keys: ["1"] }) })).machine(chat);
+    const watch = { topic: "1", fromRevision: 1 };
+    const next = outcomeOf(own.changes(watch).next());
+    assert.is(await outcomeOf(stranger.changes(watch).next()), "FORBIDDEN");
+    const other = outcomeOf(own.changes({ ...watch, topic: "10" }).next());
+    assert.is(await outcomeOf(own.visitors(OWN, { timeoutMs: 500 })), "MACHINE_INACTIVE");
+    await old.close();
+    const { client } = await start("n1", { machines: [chat] });
+    await client.machine(chat).ban(OWN);
+    assert.equal([await next, await other], ["done", "FORBIDDEN"]);
+  }));
+
+test("a node without the code of a suspended machine answers a user's queries, but logs none of its commands", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const first = await start("n1", { machines: [chat] });
+    const own = (await connect({ accessToken: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
+    await own.enter(OWN);
+    await first.client.cluster.suspendMachine("chat");
+    await first.close();
+    await start("n1");
+    assert.equal(await Promise.all([own.visitors(OWN), own.clear(OWN)].map(outcomeOf)), [
+      "MACHINE_INACTIVE",
+      "FORBIDDEN",
+    ]);
+  }));
+
 test("commands and queries get the subject of their caller, on every node, and timers get none", () =>
   withSecureCluster(2, async ({ start, connect }) => {
     const [{ client }] = await Promise.all([start("n1", { machines: [chat] }), start("n2", { machines: [chat] })]);
