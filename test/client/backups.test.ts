@@ -165,7 +165,7 @@ test("a backup fails, and does not start again forever, if a part is too large f
     assert.equal(requests, ["n1 take"]);
   }));
 
-test("a backup fails at once if the key of the client does not allow it", () =>
+test("a backup fails at once if the secret of the client does not allow it", () =>
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
     n1.otherScript = [failing(scriptedError("FORBIDDEN"))];

@@ -119,7 +119,7 @@ test.real("a member whose process is killed disappears at once, and so do its su
   }),
 );
 
-test("a key with the right to read can watch the members, and not join them", () =>
+test("a secret with the right to read can watch the members, and not join them", () =>
   withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
     const reader = await cluster.connect({ secret: secretFor({ right: "read", allow: { topics: ["rooms/"] } }) });

@@ -176,7 +176,7 @@ test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and lea
 );
 
 test.real(
-  "a key needs the right to publish or to subscribe, for this topic, and loses its subscriptions when it is revoked",
+  "a secret needs the right to publish or to subscribe, for this topic, and loses its subscriptions when it is revoked",
   () =>
     withSecureCluster(1, async (cluster) => {
       const { client } = await cluster.start("n1");

@@ -171,7 +171,7 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   }
 });
 
-test("a thread has the keys and the heap limit of its process, loads none of its modules, and ends with it", async () => {
+test("a thread has the secrets and the heap limit of its process, loads none of its modules, and ends with it", async () => {
   const { thread: _, ...options } = await createOptions();
   const log = (text: string): string =>
     `--import=data:text/javascript,(await(import('node:fs'))).writeSync(1,'${text},')`;
@@ -197,7 +197,7 @@ test("a thread has the keys and the heap limit of its process, loads none of its
   else assert.match(output, /^true,426,/);
 });
 
-test.skipIf(IS_WINDOWS ? "Windows has no /dev/stdin" : null)("the file of the key may be a pipe", async () => {
+test.skipIf(IS_WINDOWS ? "Windows has no /dev/stdin" : null)("the file of the secret may be a pipe", async () => {
   const program = `import { join } from "${SOURCES}index.ts";
     const node = await join(${JSON.stringify(await createOptions())});
     await node.client.put("a", "1", { timeoutMs: 60_000 });

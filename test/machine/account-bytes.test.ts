@@ -160,7 +160,7 @@ for (const [name, { command, fire }] of Object.entries(DEFERRED)) {
   });
 }
 
-test("the attachments of released locks count for their account, with the ids of its keys", async () => {
+test("the attachments of released locks count for their account, with the ids of its secrets", async () => {
   const fixture = new Fixture();
   const derived = { ...EVE, secretIds: Array.from({ length: 8 }, (_, i) => `${i}`.repeat(200)) };
   const count = fillShare((i) => {

@@ -121,7 +121,7 @@ test("a snapshot has the leases, and fires their attachments in the same order",
   assert.is(expected.length, 4);
 });
 
-test("a revocation ends what the key has attached, also if other keys have used the lease", async () => {
+test("a revocation ends what the secret has attached, also if other secrets have used the lease", async () => {
   const fixture = new Fixture();
   const sendAs = (account: string, secretId: string, ...commands: LeaseCommand[]): void => {
     fixture.principal = { caller: account, account, secretIds: [secretId] };

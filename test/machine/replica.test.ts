@@ -294,7 +294,7 @@ test("the machine answers queries", () => {
   assert.equal(replica.query(query), new KeyValueMachine().query(query));
 });
 
-test("a batch of a revoked secret is not applied, also in the session of another key", () => {
+test("a batch of a revoked secret is not applied, also in the session of another secret", () => {
   const fixture = new Fixture();
   const session = fixture.open();
   const send = (first: number, ...secretIds: string[]): string | undefined => {

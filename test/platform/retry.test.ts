@@ -23,7 +23,7 @@ test("the outcome of a question without an answer depends on whether it was sent
   assert.is(outcomeOf(errorWith("ABORTED", { isSent: true })), "final");
 });
 
-test("a rejected key is final, unless it may be accepted later; so is an error without a code", () => {
+test("a rejected secret is final, unless it may be accepted later; so is an error without a code", () => {
   assert.is(outcomeOf(errorWith("WRONG_SECRET", { isFinal: true })), "final");
   assert.is(outcomeOf(errorWith("WRONG_SECRET", { isFinal: false })), "not-done");
   assert.is(outcomeOf(new TypeError("a bug")), "final");

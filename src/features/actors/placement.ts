@@ -12,7 +12,7 @@ export interface PlacementOptions {
   readonly environment: ClientEnvironment;
   readonly machine: () => ClientOf<typeof actors>;
   readonly signal: AbortSignal;
-  /** Called after each attempt to watch a type that the key does not allow. The next token may allow it. */
+  /** Called after each attempt to watch a type that the secret does not allow. The next token may allow it. */
   onForbidden(type: string, error: ConclaveError): void;
 }
 

@@ -60,7 +60,7 @@ export function defineMachine<
     throw invalid(name, 'needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
   }
   if ([KEY_VALUE_STORE, TOPICS, METRICS, SUBJECTS].includes(name)) {
-    throw invalid(name, "needs another name: this one has another meaning in the rights of keys");
+    throw invalid(name, "needs another name: this one has another meaning in the rights of secrets");
   }
   if (!Number.isInteger(version) || version < 1 || version > 2 ** 31) {
     throw invalid(name, "needs a whole number from 1 on as its version");
@@ -186,7 +186,7 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
   /** The name of the argument that `access` refers to, such as `"room"`. */
   readonly key?: string;
   /**
-   * Opens commands and queries to keys that are limited to some names. `{ say: "write" }` declares that `say` requires
+   * Opens commands and queries to secrets that are limited to some names. `{ say: "write" }` declares that `say` requires
    * the verb `write`, and touches nothing but the data of its `key`. `changes` declares the same for the changes whose
    * topic is that name. Every other call requires `write` or `read` for the whole machine.
    */

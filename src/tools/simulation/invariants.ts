@@ -117,7 +117,7 @@ export const INVARIANTS = {
     "A restored or forced cluster uses no revision or token again, and no watch continues in it without an error.",
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
-  "access-limited": "A key does only what it allows, and nothing after it was revoked.",
+  "access-limited": "A secret does only what it allows, and nothing after it was revoked.",
   "secrets-kept":
     "A process with a limited secret receives no data from outside its scope, and no internal error text.",
 

@@ -118,7 +118,7 @@ test("a user does not get the text of an error that a query throws", () =>
     );
   }));
 
-test("while an older version runs, a key needs what both versions declare", () => {
+test("while an older version runs, a secret needs what both versions declare", () => {
   const { state, key = "", commands, queries } = chat;
   const upgrade = { from: chat, state };
   const newer = defineMachine({

@@ -73,7 +73,7 @@ test("a grant without `allow` has no right, and a limited one is not an administ
   assert.is(identityOf([{ right: "admin" }]).right, "none");
 });
 
-test("the holder of a limited secret gets no other account or name by deriving keys from it", () => {
+test("the holder of a limited secret gets no other account or name by deriving secrets from it", () => {
   const issuer = limited("all", { id: "web" });
   const derived = limited({ keys: [""] }, { id: "chosen" });
   const namesOf = (...grants: Grant[]) => [identityOf(grants).caller, identityOf(grants).account];

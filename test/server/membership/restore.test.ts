@@ -219,7 +219,7 @@ test(
 );
 
 test(
-  "a key that was revoked before the backup stays revoked on all nodes",
+  "a secret that was revoked before the backup stays revoked on all nodes",
   withHosts(async (hosts) => {
     await hosts.found(["a"], { peers: peersOf("a"), secret: [SECRET] });
     const { client } = hosts.node("a");

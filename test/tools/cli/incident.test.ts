@@ -193,7 +193,7 @@ test("votes show how much clocks differ more exactly than slow requests for the 
   assert.equal(aligned.get("n1")?.[0]?.records, one);
 });
 
-test("a process whose key lacks the right of an administrator can't record a cluster", () =>
+test("a process whose secret lacks the right of an administrator can't record a cluster", () =>
   withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
     for (const right of ["read", "write", "admin"] as const) {

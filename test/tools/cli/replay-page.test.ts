@@ -60,7 +60,7 @@ test("a web site that has the name of this computer cannot read a replay", async
   await close();
 });
 
-test("the address has a secret if the process has a key, so that other users of the computer cannot use it", async () => {
+test("the address can't be guessed if the process has a secret, so that other users of the computer cannot use it", async () => {
   process.env["CONCLAVE_SECRET"] = createSecret();
   try {
     const { url, close } = await serveReplay(new Map());

@@ -52,7 +52,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "derived-key-widens",
+    name: "derived-secret-widens",
     rule: "A derived secret allows no more than the secrets from which it is derived.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
