@@ -5,4 +5,5 @@ export type { NodeEvent } from "./events.ts";
 export { bootstrapNode, forceStoppedNode } from "./membership/bootstrap.ts";
 export { resolveAddress } from "./membership/resolve-address.ts";
 export type { NodeOptions, Timing } from "./options.ts";
-export { type RunningNode, startNode } from "./start.ts";
+export type { RunningNode } from "./run.ts";
+export { startNode } from "./start.ts";

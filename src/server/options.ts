@@ -1,7 +1,7 @@
 /** The options of a node. */
 
 import type { ReplayOptions, StateMachine } from "../machine/index.ts";
-import type { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import type { Disk, Environment } from "../platform/runtime/environment.ts";
 import type { Raft } from "../raft/index.ts";
@@ -122,3 +122,11 @@ export const getInitialMembers = ({
   joinUrls = [],
 }: Pick<NodeOptions, "members" | "joinUrls">): InitialMember[] =>
   joinUrls.length > 0 ? [] : members.map(({ id, url, priority = 0 }) => ({ id, url: normalUrl(url), priority }));
+
+/** Returns the address of the node itself. @throws ConclaveError `CONFIG_INVALID` */
+export function urlOf({ members, id, url }: NodeOptions): string {
+  const own = url ?? members.find((member) => member.id === id)?.url;
+  if (own !== undefined) return own;
+  const known = members.map((member) => member.id).join(", ");
+  throw new ConclaveError("CONFIG_INVALID", `No node "${id}" is configured, only ${known}. Give a new node its --url.`);
+}

@@ -19,7 +19,7 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     ...HINTS,
     faultKinds: ["empty-seed"],
     caughtBy: ["one-cluster"],
-    edits: [{ file: "server/start.ts", find: "getLoneStartDelayMs(options.timing) }", replace: "0 }" }],
+    edits: [{ file: "server/run.ts", find: "getLoneStartDelayMs(options.timing) }", replace: "0 }" }],
   },
   {
     name: "rolled-back-disk-accepted",

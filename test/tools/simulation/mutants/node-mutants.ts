@@ -76,7 +76,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     profile: "bootstrapped",
     edits: [
       {
-        file: "server/start.ts",
+        file: "server/run.ts",
         find: "isFounder(identity) && identity.initialMembers.length === 1",
         replace: "identity.initialMembers.length === 1",
       },

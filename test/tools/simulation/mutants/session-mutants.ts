@@ -15,7 +15,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
           "  forget(): void {\n    this.#sessions = new ClientSessions();\n  }\n\n  get sessionCount(): number {",
       },
       {
-        file: "server/start.ts",
+        file: "server/run.ts",
         find: 'const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));',
         replace: `const replica = new (class extends Replica {
     override apply(index: number, payload: Uint8Array | null): ReturnType<Replica["apply"]> {

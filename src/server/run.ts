@@ -1,0 +1,338 @@
+/** Assembles one run of a node: opens its log, restores its state, listens, and creates the actor. */
+
+import { Replica } from "../machine/index.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { sleep } from "../platform/runtime/abort.ts";
+import type { Clock, Timer } from "../platform/runtime/environment.ts";
+import { resolver as realResolver } from "../platform/runtime/resolver.ts";
+import { createRaft, type RaftConfig } from "../raft/index.ts";
+import {
+  type IdentityFile,
+  installNewClusterSnapshot,
+  RESERVE_BYTES,
+  SnapshotStore,
+  Wal,
+  watchForMissingFiles,
+} from "../storage/index.ts";
+import { CloseCode } from "../transport/link/index.ts";
+import { ActorSystem, normalUrl } from "../transport/mailbox/index.ts";
+import { NODE_ACTOR, type NodeStatus, nodeProtocolWith } from "../transport/protocol/node.ts";
+import { TOPICS_ACTOR, topicsProtocol } from "../transport/protocol/topics.ts";
+import { isFounder, type NodeSystem } from "./context.ts";
+import type { NodeEvent } from "./events.ts";
+import { checkMachinesOfOnlyMember } from "./machine-rollback.ts";
+import { getBackoff, getLoneStartDelayMs } from "./membership/membership.ts";
+import { HAS_BACKUP, reportIfNotRestored } from "./membership/restore.ts";
+import { SingleRequests } from "./membership/single-requests.ts";
+import { getStartWatermark } from "./membership/watermarks.ts";
+import { Recorder } from "./monitoring/recorder.ts";
+import { NodeActor } from "./node.ts";
+import { type NodeOptions, urlOf } from "./options.ts";
+import { getDefaultQuota } from "./quota-keeper.ts";
+import { getLatestSnapshot, Recovery } from "./recovery.ts";
+import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
+import { Topics } from "./requests/topics.ts";
+import { allowMissingMachine } from "./snapshots/snapshots.ts";
+import { getPage } from "./ui/page.ts";
+
+/** A node in this process. */
+export interface RunningNode {
+  status(): NodeStatus;
+  /** Resolves once another node leads, or if that takes too long. */
+  transferLeadership(): Promise<void>;
+  /** A replica gives its vote away, and leaves the cluster. Other nodes do nothing. */
+  leave(): Promise<void>;
+  /** Leaves, transfers leadership if this node has it, closes all connections, and closes the log. */
+  close(): Promise<void>;
+}
+
+/** One run of a node's actor. A node restarts it when it leaves its first start. */
+export interface NodeRun extends RunningNode {
+  /** Stops the actor. The node still answers health checks. */
+  stop(): void;
+  hasSettled(): boolean;
+  readonly replica: Replica;
+}
+
+/** The ways to end this run, and begin the next one. */
+export type Restarts = Pick<NodeSystem, "joinExisting" | "foundCluster" | "forceCluster"> & {
+  restore(file: string): void;
+};
+
+/** After a lost link or a split vote, an election starts within this time. A longer one separates rival candidates better. */
+const EARLY_ELECTION_DELAY_MAX_MS = 30;
+const TRANSFER_POLL_MS = 2;
+const TRANSFER_RETRY_MS = 100;
+const MAX_CONNECT_FAILURES = 1_000;
+const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
+
+/** A first start that fails leaves no files. */
+export const undoFirstStart =
+  (identity: IdentityFile) =>
+  async (error: unknown): Promise<never> => {
+    await identity.removeIfNew().catch(() => {});
+    throw error;
+  };
+
+/** The log needs the actor, to report a full disk, and is opened before the actors exist. */
+interface ActorHolder {
+  node: NodeActor | null;
+  topics: Topics | null;
+}
+
+/** Opens the log and the snapshots, and starts the actor with them. */
+export async function startRun(options: NodeOptions, identity: IdentityFile, restarts: Restarts): Promise<NodeRun> {
+  const { environment, dataDir, limits, onEvent } = options;
+  const { disk, clock } = environment;
+  const holder: ActorHolder = { node: null, topics: null };
+  const maxChunkBytes = Math.floor(limits.maxMessageBytes / 2);
+  const { clusterId, clusterSalt: salt } = identity;
+  if (clusterId !== null) await installNewClusterSnapshot({ disk, folder: dataDir, salt }, clusterId);
+  const store = await SnapshotStore.open(disk, dataDir, { salt, maxChunkBytes });
+  const recovery = new Recovery(getLatestSnapshot(store, identity), limits.maxLogCacheBytes);
+  const walOptions = {
+    salt: identity.salt,
+    reserveBytes: disk.isAppendOnly ? 0 : RESERVE_BYTES,
+    maxSegmentBytes: limits.maxSegmentBytes,
+    clock,
+    onFull: (isFull: boolean) => {
+      onEvent({ type: isFull ? "disk-full" : "disk-has-space" });
+      holder.node?.setDiskFull(isFull);
+    },
+  };
+  const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(undoFirstStart(identity));
+  try {
+    await identity.markLogCreated();
+    return await startActor({ ...options, restarts }, identity, store, wal, recovery, holder);
+  } catch (error) {
+    await wal.close();
+    throw error;
+  }
+}
+
+async function startActor(
+  options: NodeOptions & { readonly restarts: Restarts },
+  identity: IdentityFile,
+  store: SnapshotStore,
+  wal: Wal,
+  recovery: Recovery,
+  holder: ActorHolder,
+): Promise<NodeRun> {
+  const { environment, limits, cluster, id, host, port, allowedOrigins, restore: backup, restarts } = options;
+  const { discovery, claim, shared = null } = options;
+  const { clock, random, resolver = realResolver } = environment;
+  const { recorder = new Recorder(clock) } = options;
+  const onEvent = (event: NodeEvent): void => {
+    recorder.recordEvent(event);
+    if (event.type === "stepped-down") holder.topics?.updateRole();
+    options.onEvent(event);
+  };
+  const url = urlOf(options);
+  const { recovered } = recovery;
+  const { hardState, log, snapshot } = recovered;
+  const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
+  replica.outcomes.options = options;
+  replica.setTracer({ node: id, afterIndex: log.lastIndex });
+  if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index)).catch(allowMissingMachine);
+  // No other member has to register a node that has started its cluster alone.
+  const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
+  // No member of another cluster looks for this node at a port that the system chooses.
+  const isAlone = port === 0 || shared !== null;
+  const state = { ...recovered, isAdmitted, loneStartDelayMs: isAlone ? 0 : getLoneStartDelayMs(options.timing) };
+  const seed = Math.floor(random.next() * 2 ** 32);
+  const raft = createRaft(getRaftConfig(options, identity), state, clock.nowMs(), seed);
+  checkMachinesOfOnlyMember(raft, replica);
+  options.onStart?.(raft);
+  const { term, commitIndex } = hardState;
+  onEvent({
+    type: "recovered",
+    term,
+    lastIndex: log.lastIndex,
+    commitIndex: Math.max(commitIndex, snapshot.index),
+    snapshotIndex: snapshot.index,
+    tornBytes: wal.tornBytes,
+  });
+
+  let hasFailed = false;
+  let fileWatch: Timer | null = null;
+  /** @param recorded the program learns of the error after this, because it may end the process */
+  const onFatal = (error: ConclaveError, recorded?: Promise<void>): void => {
+    if (hasFailed) return;
+    hasFailed = true;
+    fileWatch?.cancel();
+    holder.node?.stop(error);
+    holder.topics?.updateRole();
+    const report = (): void => options.onFatal(error);
+    if (recorded === undefined) report();
+    else recorded.then(report, report);
+  };
+  /** With a full disk only the link is closed. The next attempt may find space. */
+  const checkDisk = (error: unknown): never => {
+    if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
+    throw error;
+  };
+  const quotaBytes = options.quotaBytes ?? getDefaultQuota(environment.memoryBytes);
+  const connectFailures = new Map<string, string>();
+  const system = new ActorSystem({
+    environment,
+    cluster,
+    name: id,
+    incarnation: identity.incarnation,
+    clusterId: identity.clusterId,
+    watermark: getStartWatermark(raft),
+    quotaBytes,
+    place: discovery?.place,
+    features: backup === undefined ? [] : [HAS_BACKUP],
+    url,
+    backoff: getBackoff(options.timing),
+    linkLimits: { maxMessageBytes: limits.maxMessageBytes, maxSendBufferBytes: limits.maxSendBufferBytes },
+    maxMailboxSize: limits.maxMailboxSize,
+    verify: async (remote, dialedUrl) =>
+      holder.node === null ? STARTING : holder.node.verifyLink(remote, dialedUrl).catch(checkDisk),
+    onEvent,
+    onConnectFailed: (to, { reason }) => {
+      if (connectFailures.size >= MAX_CONNECT_FAILURES) connectFailures.clear();
+      connectFailures.set(to, reason);
+    },
+  });
+  const singleRequests = new SingleRequests({ environment, cluster, name: id });
+  const nodeSystem: NodeSystem = {
+    processId: system.processId,
+    adoptClusterId: async (clusterId) => {
+      await identity.adoptClusterId(clusterId).catch(checkDisk);
+      if (identity.clusterId === clusterId) system.setClusterId(clusterId);
+      reportIfNotRestored(options, clusterId);
+    },
+    ...restarts,
+    restore: backup === undefined ? null : () => restarts.restore(backup),
+    ask: (to, message) => singleRequests.ask(to, message),
+    tellOnce: (to, message) => singleRequests.send(to, message),
+    getConnectFailure: (to) => connectFailures.get(to) ?? null,
+    stopForGood: (failure) => {
+      onFatal(new ConclaveError(failure.code, failure.message), identity.markFailed(failure));
+      system.replaceLinks((remote) => remote?.url !== null);
+    },
+  };
+  try {
+    const whyNotReady = (): string | null => (holder.node === null ? STARTING.reason : holder.node.whyNotReady());
+    const getMetrics = (): string => {
+      const { node, topics } = holder;
+      return node === null || topics === null ? "" : node.metrics({ connections: system.connectionCount, topics });
+    };
+    const { maxConnections } = limits;
+    const ui = {
+      getPage,
+      getRecording: (after: number): string => holder.node?.recording(after) ?? "",
+      isMemberOrigin: (origin: string): boolean => holder.node?.isMemberOrigin(origin) ?? false,
+    };
+    await system.listen({ host, port, allowedOrigins, maxConnections, whyNotReady, getMetrics, ui });
+  } catch (error) {
+    await system.close();
+    if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
+    throw new ConclaveError(error.code, `${id}: ${error.message}`, { cause: error });
+  }
+  const resources = {
+    clock,
+    random,
+    limits,
+    cluster,
+    url: normalUrl(url),
+    directories: options.directories.map(normalUrl),
+    configured: options.members.map((member) => ({ id: member.id, url: normalUrl(member.url) })),
+    joinUrls: getJoinUrls(options, identity).map(normalUrl),
+    hasJoinOption: (options.joinUrls ?? []).length > 0,
+    discovery: discovery === undefined ? null : { ...discovery, claim, resolver },
+    shared,
+    quotaBytes,
+    raft,
+    replica,
+    records: recovery.records,
+    wal,
+    store,
+    identity,
+    system: nodeSystem,
+    onEvent,
+    onTurn: options.onTurn,
+    recorder,
+    rejectSecrets: (ids: ReadonlySet<string>) => system.rejectSecrets(ids),
+  };
+  system.rejectSecrets(new Set([...replica.revokedSecrets, ...recovery.revokedSecrets]));
+  const protocol = nodeProtocolWith((target) => replica.scopesOf(target));
+  system.spawn(NODE_ACTOR, protocol, (context) => {
+    holder.node = new NodeActor(context, resources, onFatal);
+    return holder.node.behaviour;
+  });
+  const { node } = holder;
+  if (node === null) throw new Error("the node actor was not created");
+  system.spawn(TOPICS_ACTOR, topicsProtocol, (context) => {
+    holder.topics = new Topics(context, { clock, limits, getTerm: () => node.ledTerm });
+    return holder.topics.behaviour;
+  });
+  node.start();
+  const getFiles = (): string[] => [identity, wal, store].flatMap(({ files }) => files);
+  fileWatch = watchForMissingFiles(environment, options.dataDir, getFiles, onFatal);
+  const transfer = (): Promise<void> => transferLeadership(node, clock, options.timing.electionTimeoutMaxMs);
+  const stop = (): void => {
+    node.stop();
+    holder.topics?.stop();
+  };
+  return {
+    status: () => node.status(),
+    transferLeadership: transfer,
+    leave: () => node.leave(),
+    hasSettled: () => node.hasSettled,
+    replica,
+    stop,
+    close: async () => {
+      fileWatch?.cancel();
+      await transfer();
+      await node.prepareToStop();
+      await node.recordOutcomes();
+      stop();
+      await Promise.all([system.close(), singleRequests.close()]);
+      await identity.flush();
+      await wal.close();
+    },
+  };
+}
+
+/** Waits until another node leads, the timeout has passed, or no other node can be elected. */
+async function transferLeadership(node: NodeActor, clock: Clock, timeoutMs: number): Promise<void> {
+  const deadlineMs = clock.nowMs() + timeoutMs;
+  const isPossible = (): boolean => node.canTransfer && clock.nowMs() < deadlineMs;
+  for (let retryMs = 0; isPossible(); await sleep(clock, TRANSFER_POLL_MS)) {
+    if (clock.nowMs() < retryMs) continue;
+    node.transfer(); // Has no effect during a transfer. That fails if its target stops, too.
+    retryMs = clock.nowMs() + TRANSFER_RETRY_MS;
+  }
+}
+
+function getRaftConfig(
+  { id, timing, limits, maxClockDrift = null }: NodeOptions,
+  { incarnation }: IdentityFile,
+): RaftConfig {
+  // `timing` may be an object with other settings, which the core must not keep: its state is recorded.
+  const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = timing;
+  return {
+    id,
+    incarnation,
+    heartbeatMs,
+    electionTimeoutMinMs,
+    electionTimeoutMaxMs,
+    earlyElectionDelayMaxMs: Math.min(EARLY_ELECTION_DELAY_MAX_MS, timing.electionTimeoutMinMs / 2),
+    maxAppendBytes: Math.min(limits.maxAppendBytes, limits.maxMessageBytes - APPEND_HEADROOM_BYTES),
+    maxAppendsInFlight: limits.maxAppendsInFlight,
+    maxAppendBytesInFlight: limits.maxAppendBytesInFlight,
+    maxLogCacheBytes: limits.maxLogCacheBytes,
+    maxClockDrift,
+  };
+}
+
+/** A node that has left its first start for an existing cluster finds it through the configured nodes. */
+const getJoinUrls = (
+  { id, members, joinUrls = [] }: NodeOptions,
+  { initialMembers }: IdentityFile,
+): readonly string[] =>
+  joinUrls.length > 0 || initialMembers.length > 0
+    ? joinUrls
+    : members.filter((member) => member.id !== id).map(({ url }) => url);
