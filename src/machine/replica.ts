@@ -293,7 +293,7 @@ export class Replica {
 
   /** See `StateMachine.scopesOf`. @throws ConclaveError `DIVERGED`: without a machine, its rules are not known */
   scopesOf(target: Target): Iterable<Scope> {
-    if (this.missing !== null) throw new ConclaveError("DIVERGED", "The program of this node lacks a machine.");
+    if (this.missing !== null) throw new ConclaveError("DIVERGED", "This node lacks a machine. Ask another one.");
     return this.#machine.scopesOf?.(target) ?? [undeclaredScope(target)];
   }
 
