@@ -48,8 +48,8 @@ export class Process implements NetworkProcess {
   readonly warnings: Map<string, string> = new Map();
   isAlive = true;
   pausedUntilMs = 0;
-  /** The total duration of all pauses, including the current one. */
-  pausedMs = 0;
+  /** The total time for which pauses and slow events have blocked the event loop, including the current one. */
+  blockedMs = 0;
   /** The end of the last pause. */
   lastPauseEndMs = Number.NEGATIVE_INFINITY;
   /** The sum of all jumps of the wall clock. */
@@ -103,14 +103,15 @@ export class Process implements NetworkProcess {
   pause(forMs: number): void {
     const { nowMs } = this.#scheduler;
     const untilMs = Math.max(this.pausedUntilMs, nowMs + forMs);
-    this.pausedMs += untilMs - Math.max(this.pausedUntilMs, nowMs);
+    this.blockedMs += untilMs - Math.max(this.pausedUntilMs, nowMs);
     this.pausedUntilMs = untilMs;
     this.lastPauseEndMs = untilMs;
   }
 
-  /** Makes the current event take some time. Unlike a pause, it is not counted in `pausedMs`. */
+  /** Makes the current event take some time. Unlike a pause, this is not a fault. */
   spendTime(ms: number): void {
     if (ms > 0) this.pausedUntilMs = Math.max(this.pausedUntilMs, this.#scheduler.nowMs) + ms;
+    this.blockedMs += ms;
   }
 
   /** Sets the wall clock forwards or backwards. The monotonic clock does not change. */

@@ -82,13 +82,13 @@ export function keyValueWorkload({
 
   const isReadOnly = (): boolean => nowMs() % READ_ONLY_INTERVAL_MS > READ_ONLY_FROM_MS;
 
-  /** Checks that a call ends within its timeout. */
+  /** Checks that a call ends within its timeout. No timer can end it while the event loop is blocked. */
   const timed = async <T>({ name, process }: Worker, timeoutMs: number, call: () => Promise<T>): Promise<T> => {
-    const [startMs, pausedBeforeMs] = [nowMs(), process.pausedMs];
+    const [startMs, blockedBeforeMs] = [nowMs(), process.blockedMs];
     try {
       return await call();
     } finally {
-      const tookMs = nowMs() - startMs - (process.pausedMs - pausedBeforeMs);
+      const tookMs = nowMs() - startMs - (process.blockedMs - blockedBeforeMs);
       if (tookMs > timeoutMs / INACCURATE_CLOCKS.min + TIMEOUT_TOLERANCE_MS) {
         lateCall ??= `a call of ${name} took ${tookMs.toFixed(0)} ms with a timeout of ${timeoutMs.toFixed(0)} ms`;
       }
