@@ -179,7 +179,7 @@ function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext)
 }
 
 async function waitForRelease(
-  { log, report, nowMs }: FeatureContext,
+  { log, report }: FeatureContext,
   workloads: readonly FeatureWorkload[],
   worker: Worker,
 ): Promise<void> {
@@ -190,9 +190,11 @@ async function waitForRelease(
     }
     return log.timers.findPending();
   };
-  const endMs = nowMs() + MAX_RELEASE_MS;
-  for (let found = await findUnreleased(); found !== null; found = await findUnreleased()) {
-    if (nowMs() > endMs) return report("resources-released", found);
+  // Only the time between the checks counts: one closes the hosts of actors, which wait for their methods.
+  for (let waitedMs = 0; ; waitedMs += RELEASE_CHECK_INTERVAL_MS) {
+    const found = await findUnreleased();
+    if (found === null) return;
+    if (waitedMs >= MAX_RELEASE_MS) return report("resources-released", found);
     await worker.sleep(RELEASE_CHECK_INTERVAL_MS);
   }
 }
