@@ -11,6 +11,7 @@ import type { TopicNotification } from "../transport/protocol/topics.ts";
 import { callListener } from "./call-listener.ts";
 import { abortedError } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";
+import type { Request } from "./request-queue.ts";
 import type { RequestFields, TopicRequests } from "./topic-requests.ts";
 
 /** A member of a topic. */
@@ -82,6 +83,7 @@ export class MemberLists {
   readonly #environment: ClientEnvironment;
   readonly #requests: Requests;
   readonly #lists = new Map<string, MemberList>();
+  #leadersLost = 0;
 
   constructor(environment: ClientEnvironment, requests: Requests) {
     this.#environment = environment;
@@ -105,7 +107,7 @@ export class MemberLists {
       this.#remove(list, participant);
     };
     try {
-      await this.#load(list, [participant], (request) => this.#requests.ask(request, options));
+      await this.#enter(list, participant, options);
       if (signal?.aborted === true) throw abortedError(signal);
     } catch (error) {
       await close();
@@ -121,6 +123,11 @@ export class MemberLists {
       close,
       [Symbol.asyncDispose]: close,
     };
+  }
+
+  /** The connected leader is gone, or has begun a new term. Its last notifications may be dropped. */
+  leaderLost(): void {
+    this.#leadersLost++;
   }
 
   /** Joins all topics again at a new leader, to which the other members connect at the same time. */
@@ -164,6 +171,23 @@ export class MemberLists {
     };
     this.#lists.set(topic, list);
     return list;
+  }
+
+  /** Loads a list for a new participant, until one leader has answered all requests. All attempts share one timeout. */
+  async #enter(list: MemberList, participant: Participant, options: CallOptions): Promise<void> {
+    let deadlineMs: number | null = null;
+    const onOpen = (call: Request): void => {
+      deadlineMs ??= call.deadlineMs;
+    };
+    let lostBefore: number;
+    do {
+      lostBefore = this.#leadersLost;
+      const timeoutMs =
+        deadlineMs === null ? options.timeoutMs : Math.max(0, deadlineMs - this.#environment.clock.nowMs());
+      await this.#load(list, [participant], (request) =>
+        this.#requests.ask(request, { ...options, timeoutMs, onOpen }),
+      );
+    } while (lostBefore !== this.#leadersLost);
   }
 
   /** Resolves when the participants have joined, and all members are known. */

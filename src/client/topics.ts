@@ -155,6 +155,7 @@ export class Topics {
 
   /** A leader is connected. It may be the same one again, in a new term or over a new link. */
   leaderFound(): void {
+    if (this.#hasLeader) this.#memberLists.leaderLost();
     if (this.#hasLeader || this.#restoreTimer !== null) this.#restore();
     this.#hasLeader = true;
   }
@@ -163,6 +164,7 @@ export class Topics {
   leaderLost(): void {
     const { clock, random } = this.#options.environment;
     this.#hasLeader = false;
+    this.#memberLists.leaderLost();
     this.#restoreTimer?.cancel();
     if (this.#listeners.size + this.#memberLists.size === 0) return;
     this.#restoreTimer = clock.setTimer(random.next() * this.#requests.connectingMs, () => this.#restore());

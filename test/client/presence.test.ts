@@ -3,8 +3,10 @@
 import * as assert from "uvu/assert";
 import type { PresenceOptions } from "../../src/client/presence.ts";
 import { MemberLists } from "../../src/client/presence.ts";
+import type { Request } from "../../src/client/request-queue.ts";
 import type { Client, Presence } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
+import { encodeValue } from "../../src/platform/codec/value-codec.ts";
 import type { Clock } from "../../src/platform/runtime/environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, Events } from "../support/network.ts";
@@ -97,6 +99,25 @@ test("a member that leaves while it joins a new leader leaves again, even if the
   restoring.abort();
   await sleep(1);
   assert.equal(sent, ["leave"]);
+});
+
+test("`presence` asks again within its timeout if the leader is lost before its members are handled", async () => {
+  const timeouts: number[] = [];
+  const value = encodeValue("ann");
+  const lists: MemberLists = new MemberLists(realEnvironment, {
+    connectingMs: 0,
+    ask: async ({ topic }, { timeoutMs = 0, onOpen }) => {
+      onOpen?.({ deadlineMs: realEnvironment.clock.nowMs() + timeoutMs } as Request);
+      await sleep(400);
+      if (timeouts.push(Math.round(timeoutMs / 100) * 100) === 1) lists.leaderLost();
+      else lists.handle({ type: "joined", topic, id: "a", value });
+      return 0;
+    },
+    restore: async () => 0,
+    tell: () => {},
+  });
+  assert.equal(valuesOf(await lists.open("rooms/7", null, { timeoutMs: 1_000 })), ["ann"]);
+  assert.equal(timeouts, [1_000, 600]);
 });
 
 test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
