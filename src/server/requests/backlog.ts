@@ -31,6 +31,8 @@ interface Request {
   readonly link: Origin;
   readonly bytes: number;
   readonly sinceMs: number;
+  /** No other request was waiting when it came. */
+  readonly isFirst: boolean;
 }
 
 /** A waiting request, with which it is removed again. */
@@ -43,7 +45,7 @@ interface Usage {
 
 const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
 
-/** In a blocked program, each connection may add one request to fewer than these, however long they have waited. */
+/** If requests do not wait for each other, each connection may add one to fewer than these, however long they have waited. */
 const MAX_BLOCKED_COUNT = 100;
 const MIN_RETRY_MS = 20;
 const MAX_RETRY_MS = 1_000;
@@ -56,6 +58,8 @@ export class Backlog {
   /** Oldest first. */
   readonly #requests = new List<Request>();
   #bytes = 0;
+  /** How long the last request took that had no other one before it. */
+  #aloneMs = 0;
   readonly #usageByLink = new WeakMap<object, Usage>();
   readonly #countShares = new Shares();
   readonly #byteShares = new Shares();
@@ -97,7 +101,9 @@ export class Backlog {
       throw this.#busy(`Too many ${name} of this secret wait.`);
     }
     if (maxWaitMs === Number.POSITIVE_INFINITY) return;
-    if (count === 0 && this.#requests.size < MAX_BLOCKED_COUNT && this.#options.isBlocked()) return;
+    // On a very slow disk or network, only those that happen to come right after an answer would be accepted.
+    const isSlowAnyway = this.#aloneMs >= maxWaitMs || this.#options.isBlocked();
+    if (count === 0 && this.#requests.size < MAX_BLOCKED_COUNT && isSlowAnyway) return;
     const nowMs = clock.nowMs();
     if (this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs)) {
       throw this.#busy(`Too many ${name} wait on this node to be processed within ${maxWaitMs} ms.`);
@@ -109,12 +115,16 @@ export class Backlog {
     this.#bytes += bytes;
     this.#drainRate.add(bytes, nowMs);
     if (link !== null) this.#addUsage(link, 1, bytes);
-    return this.#requests.add({ link, bytes, sinceMs: nowMs });
+    return this.#requests.add({ link, bytes, sinceMs: nowMs, isFirst: this.#requests.size === 0 });
   }
 
   /** Removes a request that was processed. */
   complete(item: BacklogItem): void {
-    if (this.#remove(item)) this.#drainRate.complete(item.item.bytes, this.#options.clock.nowMs());
+    if (!this.#remove(item)) return;
+    const { bytes, sinceMs, isFirst } = item.item;
+    const nowMs = this.#options.clock.nowMs();
+    this.#drainRate.complete(bytes, nowMs);
+    if (isFirst) this.#aloneMs = nowMs - sinceMs;
   }
 
   /** Removes a request that was not processed. */

@@ -153,4 +153,22 @@ test("at ten times the possible load, accepted requests wait for about the allow
   assert.ok(longestMs < 2.5 * maxWaitMs, `${longestMs} ms`);
 });
 
+test("while a single request takes longer than requests may wait, each connection can add one", () => {
+  const { clock, backlog } = bench();
+  const [a, b] = [createPeer("a"), createPeer("b")];
+  /** Whether `a` and `b` are rejected while a request of `a` waits for too long, after a single one has taken `ms`. */
+  const areRejectedAfter = (ms: number): boolean[] => {
+    const single = backlog.add(a, 10);
+    clock.advance(ms);
+    backlog.complete(single);
+    const waiting = backlog.add(a, 10);
+    clock.advance(1_000);
+    const rejected = [a, b].map((link) => rejection(backlog, link) !== null);
+    backlog.cancel(waiting);
+    return rejected;
+  };
+  assert.equal(areRejectedAfter(3_000), [true, false]);
+  assert.equal(areRejectedAfter(10), [true, true]);
+});
+
 test.run();

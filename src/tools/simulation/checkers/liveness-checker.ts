@@ -110,7 +110,7 @@ export class LivenessChecker {
       context.report("elections-end", `there was no leader ${this.#describe(election, majority)}`);
     }
     for (const [client, wait] of late) {
-      // If a step takes longer than commands may wait, the leader admits one at a time, and rejects the others as `BUSY`.
+      // If a step takes longer than commands may wait, the leader admits one of each client, and rejects others as `BUSY`.
       const steps = CALL_LIMIT.steps * Math.max(1, wait.stepMs / context.limits.maxProposalWaitMs);
       const canCall = majority !== null && this.#canCall(client, majority);
       if (!this.#isOverdue(wait, canCall, { ...CALL_LIMIT, steps })) continue;
