@@ -276,7 +276,6 @@ export class RaftChecker {
     for (let index = terms.length + 1; index <= log.lastIndex; index++) {
       const term = log.termAt(logIndex(index)) ?? 0;
       terms.push(term);
-      this.#options.timeline?.entryReceived(raft, term);
       this.#checkEntry(id, raft, index);
       const configuration = this.#entries.get(`${index}/${term}`)?.configuration ?? null;
       if (configuration === null) continue;
@@ -290,6 +289,7 @@ export class RaftChecker {
     const { log } = raft;
     const [entry] = log.slice(logIndex(index), 0, logIndex(index)) ?? [];
     if (entry === undefined) return; // No longer in memory. It was checked when it was appended.
+    this.#options.timeline?.entryReceived(raft, entry);
     const previousTerm = log.termAt(logIndex(index - 1)) ?? 0;
     const key = `${index}/${entry.term}`;
     const known = this.#entries.get(key);

@@ -41,8 +41,10 @@ export class Timeline {
   /** The highest `minUptimeMs` of the renewals of each lease, committed or not. */
   readonly #renewals = new Map<string, number>();
   readonly #startMs = new WeakMap<Raft, number>();
-  /** The terms in which a node has received entries from their own leader, and so has read its clock. */
-  readonly #followed = new WeakMap<Raft, Set<number>>();
+  /** By term: the last command that a node has received from its own leader. It is a reading of that leader's clock. */
+  readonly #readings = new WeakMap<Raft, Map<number, number>>();
+  /** By term: the last command that its leader has appended. */
+  readonly #lastCommands = new Map<number, number>();
 
   constructor(rates: ClockRates, nowMs: () => number, report: ReportViolation) {
     this.#rates = rates;
@@ -62,17 +64,18 @@ export class Timeline {
 
   nodeStarted(raft: Raft): void {
     this.#startMs.set(raft, this.#nowMs());
-    this.#followed.set(raft, new Set());
+    this.#readings.set(raft, new Map());
   }
 
-  entryReceived(raft: Raft, term: number): void {
+  entryReceived(raft: Raft, { index, term, kind }: Entry): void {
     this.#receivedMs.set(term, this.#nowMs());
-    if (term === raft.term) this.#followed.get(raft)?.add(term);
+    if (kind === EntryKind.command && term === raft.term) this.#readings.get(raft)?.set(term, index);
   }
 
   /** A leader has appended a new entry. */
   entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
     const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
+    if (kind === EntryKind.command) this.#lastCommands.set(term, index);
     // Replicas ignore the times in a record of outcomes.
     const times = kind === EntryKind.command && recordHeadOf(payload) === null ? timesOf(payload) : null;
     this.#byEntry.set(`${index}/${term}`, last);
@@ -106,11 +109,15 @@ export class Timeline {
     const { min: slowest, max: fastest } = this.#rates;
     const min = Math.max(0, atMs - (this.#receivedMs.get(last.term) ?? atMs) - MESSAGE_DELAY_MS) * slowest;
     const max = (atMs - last.atMs) * fastest + ROUNDING_MS;
-    const hasReading = this.#followed.get(leader)?.has(last.term) && (this.#startMs.get(leader) ?? 0) < last.atMs;
-    if (hasReading) return [min, max, min];
-    // The leader has restarted since the last entry, or has missed its term. It may have an older reading, or none.
     const driftMs = (last.atMs - last.termAtMs) * (fastest - slowest);
-    const wallMs = Math.max(0, timeMs - last.timeMs);
-    return [Math.max(0, Math.min(min - driftMs, wallMs)), Math.max(max + driftMs, wallMs), 0];
+    const readIndex = this.#readings.get(leader)?.get(last.term);
+    if (readIndex === undefined || (this.#startMs.get(leader) ?? 0) >= last.atMs) {
+      // The leader has restarted since the last entry, or has missed its term. It may have an older reading, or none.
+      const wallMs = Math.max(0, timeMs - last.timeMs);
+      return [Math.max(0, Math.min(min - driftMs, wallMs)), Math.max(max + driftMs, wallMs), 0];
+    }
+    if (readIndex === this.#lastCommands.get(last.term)) return [min, max, min];
+    // Another node may have passed on a later reading, in a message with any delay.
+    return [0, readIndex < last.index ? max + driftMs : max, 0];
   }
 }
