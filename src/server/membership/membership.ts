@@ -7,7 +7,6 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import {
   type ConfigurationEntry,
-  canCampaign,
   findMember,
   getConfiguration,
   getConfigurationAt,
@@ -85,12 +84,11 @@ export class Membership {
   }
 
   start(): void {
-    const { raft, configured, onEvent } = this.#context;
+    const { configured, onEvent } = this.#context;
     this.updateLinks();
-    if (this.#isBootstrapping) onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
-    else if (!canCampaign(raft) && this.#own?.incarnation === null) {
-      onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
-    }
+    const { awaitedStart } = this;
+    if (awaitedStart === "majority") onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
+    else if (awaitedStart === "all") onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
   }
 
   stop(): void {
@@ -201,12 +199,17 @@ export class Membership {
   get awaitedStart(): "all" | "majority" | "leader" | null {
     if (this.#isBootstrapping) return "majority";
     if (this.#context.raft.isAdmitted || this.#own?.incarnation !== null) return null;
-    return this.#isUnrecognized ? "leader" : "all";
+    return this.#isUnrecognized || this.others.length === 0 ? "leader" : "all";
   }
 
-  /** Whether this node is the first member of a bootstrapped cluster, and may not vote yet. */
+  /**
+   * Whether this node is the first member of a bootstrapped cluster, and may not vote yet. The configuration alone does not
+   * show that: after the loss of its disk, that member may fetch a snapshot from the time when it was alone.
+   */
   get #isBootstrapping(): boolean {
-    return !this.#context.raft.isAdmitted && this.#own?.incarnation === null && this.others.length === 0;
+    const { raft, identity } = this.#context;
+    if (raft.isAdmitted || identity.initialMembers.length !== 1) return false;
+    return this.#own?.incarnation === null && this.others.length === 0;
   }
 
   /**
