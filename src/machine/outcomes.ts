@@ -96,6 +96,11 @@ export class Outcomes {
     return this.#pending.some((one) => this.#isReplayed(one) && (machine === undefined || one.machine === machine));
   }
 
+  /** The cluster continues with this state. If an operator has accepted the replay, the rest of it needs no check. */
+  keepState(): void {
+    if (this.#isAccepted) this.replayEnd = 0;
+  }
+
   /** Whether a command of the session may have failed, or was rejected, and no record says so yet. */
   hasPendingFailure(session: number): boolean {
     return this.firstPendingIndex <= this.#restoredIndex || this.#failures.has(session);

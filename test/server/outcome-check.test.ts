@@ -263,6 +263,28 @@ test("a leader with other outcomes does not wait for the state of a node that wa
     assert.is(new Set(await balancesOf(cluster)).size, 1);
   }));
 
+test("a leader keeps its state before its replay is checked, if that needs a node that waits for its snapshot", () =>
+  withBank(3, async (cluster) => {
+    const client = await cluster.client();
+    const api = client.machine(bank);
+    await client.cluster.transferLeadership("n1");
+    await cluster.stop("n3");
+    await api.pay(2);
+    await sleep(100);
+    await cluster.ref(cluster.system(), "n2").ask({ type: "take-snapshot" }, { timeoutMs: 5_000 });
+    await api.pay(1);
+    await sleep(100);
+    // The second write tells n2 that the command is committed. It does not learn that of the record.
+    await api.pay(2);
+    await api.pay(2);
+    await Promise.all(["n2", "n1"].map((id) => cluster.stop(id)));
+    const drifting = createDrifting();
+    await Promise.all(["n2", "n3"].map((id) => start(cluster, id, drifting, { acceptReplay: 1_000 })));
+    await eventually("the leader to keep its state", () => eventsOf(cluster, "state-kept").length > 0);
+    await api.pay(2, { timeoutMs: 60_000 });
+    assert.is(new Set(await balancesOf(cluster)).size, 1);
+  }));
+
 for (const nodes of [1, 3]) {
   test(`acceptReplay starts ${nodes} nodes of a machine that is not deterministic with equal states, once`, () =>
     withBank(nodes, async (cluster) => {

@@ -164,7 +164,7 @@ export class StateRepair {
   }
 
   async #repair(since: number, isNeeded: () => boolean): Promise<void> {
-    const { raft } = this.#context;
+    const { raft, replica } = this.#context;
     let attempts = 0;
     /** The members whose last answer was that their state is wrong, too. */
     const diverged = new Set<string>();
@@ -182,6 +182,8 @@ export class StateRepair {
         // A restart forgets why the state is suspect.
         const canKeep = (this.#isByOutcomes || isAlone(raft)) && raft.role.name === "leader" && isNeeded();
         if (canKeep && this.#getRepairSources().every((source) => diverged.has(source))) {
+          // The next record may need a follower that waits for the new snapshot, so that must not wait for the record.
+          replica.outcomes.keepState();
           this.#keepState("state-kept", since);
           return;
         }
