@@ -134,6 +134,8 @@ async function startActor(
   replica.outcomes.options = options;
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
   if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index)).catch(allowMissingMachine);
+  // The restore has ended at the machine that is missing. Other members may still need this snapshot.
+  if (replica.missing !== null) await store.verify(snapshot.index);
   // No other member has to register a node that has started its cluster alone.
   const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
   // No member of another cluster looks for this node at a port that the system chooses.

@@ -11,6 +11,7 @@ import {
   type JoinOptions,
 } from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { END_CHUNK_BYTES } from "../../src/storage/snapshot-format.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
@@ -242,6 +243,20 @@ test(
     await Promise.all(IDS.map((id) => start(id, id === "c" ? reversible : till1)));
     await untilVersion(client, 1);
     assert.equal(await client.machine(till1).read(undefined, LONG), { euros: 1, version: 1 });
+  }),
+);
+
+test.virtual(
+  "a node that lacks a machine does not start with a snapshot that is damaged after the list of the machines",
+  withHosts(async (hosts) => {
+    await deployer(hosts, IDS).found(till2);
+    await eventually("a snapshot", () => hosts.node("a").status().snapshotIndex > 0);
+    const disk = hosts.imageOf("a");
+    const path = disk.paths().findLast((one) => one.endsWith(".snap")) ?? "";
+    const bytes = disk.durableBytesOf(path)?.byteLength ?? 0;
+    disk.flipBit(path, 8 * (bytes - END_CHUNK_BYTES - 1));
+    const started = hosts.replaceDisk("a", disk, { peers: peersOf(...IDS), machines: [till1] });
+    assert.is(await codeOf(started), "DATA_CORRUPT");
   }),
 );
 
