@@ -27,6 +27,7 @@ export class Dialer {
   #failures = 0;
   #timer: Timer | null = null;
   #link: Link | null = null;
+  #dialedMs = 0;
   #isStopped = false;
 
   constructor(
@@ -63,10 +64,16 @@ export class Dialer {
     return this.#link !== null && this.#link.remote === null;
   }
 
+  /** The time since the last attempt to connect has started. */
+  get attemptAgeMs(): number {
+    return this.#environment.clock.nowMs() - this.#dialedMs;
+  }
+
   /** Connects now, unless there is a link or one is being made. */
   dial(): void {
     if (this.#isStopped || this.#link !== null) return;
     this.pause();
+    this.#dialedMs = this.#environment.clock.nowMs();
     this.#link = Link.dial(this.#owner, this.#environment.network, this.#url);
   }
 

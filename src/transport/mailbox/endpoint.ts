@@ -59,9 +59,9 @@ export class Endpoint {
     return this.#link === null && this.#keepers === 0 && this.#waiting.length === 0 && !this.#dialer.isDialing;
   }
 
-  /** True if there is no link, and this side is making one. */
-  get isDialing(): boolean {
-    return this.#link === null && this.#dialer.isDialing;
+  /** The time for which this side has been making a link; null if it is not making one, or if there is one. */
+  get dialingMs(): number | null {
+    return this.#link === null && this.#dialer.isDialing ? this.#dialer.attemptAgeMs : null;
   }
 
   /** Keeps a link until `release` was called as often as this. */

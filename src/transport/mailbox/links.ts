@@ -68,6 +68,8 @@ const WEBSOCKET_BYTES = 1024;
 const DEFAULT_MAX_CONNECTIONS = 20_000;
 /** How long `close` waits for the closing handshakes. */
 const CLOSE_TIMEOUT_MS = 1_000;
+/** An older attempt to connect may be half open. It must not keep the other side out until the handshake times out. */
+const MAX_PREFERRED_DIAL_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
 /** How many failures of unknown processes and limited secrets are reported per minute, so that they can't fill the log. */
@@ -211,7 +213,7 @@ export class Links {
 
   /**
    * Both sides may connect to each other at the same time. Then the side with the smaller process id rejects the connection of
-   * the other side, before that has sent any message over it.
+   * the other side, before that has sent any message over it. If both connections open after all, `#isPreferred` chooses one.
    */
   #checkDuplicate({ url, process }: Hello): LinkRejection | null {
     if (url === null) return null;
@@ -221,7 +223,8 @@ export class Links {
     } catch (error) {
       return { code: CloseCode.protocolError, reason: messageOf(error) };
     }
-    return this.#endpoints.get(normal)?.isDialing && this.#options.link.hello.process < process
+    const dialingMs = this.#endpoints.get(normal)?.dialingMs ?? null;
+    return dialingMs !== null && dialingMs < MAX_PREFERRED_DIAL_MS && this.#options.link.hello.process < process
       ? { code: CloseCode.duplicate, reason: "this side is connecting to the other one" }
       : null;
   }

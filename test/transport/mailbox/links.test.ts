@@ -1,4 +1,6 @@
 import * as assert from "uvu/assert";
+import { standardRandom } from "../../../src/platform/runtime/clock.ts";
+import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { closeServers, codeOf, type End, eventually, serve, type TestServer, turns } from "../../support/network.ts";
@@ -6,6 +8,7 @@ import { type FrameFields, frame, frameOf, framesAt, helloMessage, helloOf } fro
 import { virtualSuite } from "../../support/suite.ts";
 import {
   ASK,
+  CountingNetwork,
   echo,
   encode,
   freePort,
@@ -338,6 +341,24 @@ test("two processes that keep a link to each other have one link, and both repor
     });
   }
 });
+
+test("a process whose own attempt to connect gets no answer accepts the connection of the other side", () =>
+  withSystems(async (start) => {
+    const silent = await serve();
+    // A process that rejects a connection has the smaller id.
+    const random = { ...standardRandom, id: () => "0" };
+    const { connect, listen } = new CountingNetwork();
+    const network: Network = { listen, connect: (_url, options, handlers) => connect(silent.url, options, handlers) };
+    const stuck = await start("stuck", { announcesUrl: true, environment: { random, network } });
+    const other = await start("other", { announcesUrl: true });
+    const actor = testActor(stuck.system);
+    actor.context.keepLink(other.url);
+    await silent.accepted.when("the connection");
+    assert.is(await other.system.ref(`${stuck.url}/actor`, protocol).ask(echo(1), ASK), 1);
+    assert.is(silent.accepted.all.length, 1, "the link opens before the first attempt times out");
+    assert.equal(receivedLinks(actor), [true]);
+    await silent.listener.close();
+  }));
 
 // Which answers are accepted
 
