@@ -55,7 +55,7 @@ export class LogObserver {
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
   #around: AroundCommand | null = null;
-  /** The ids that are attached to leases. They fire like timers. */
+  /** The ids that are attached to leases. A timer may have the same id as one of them. */
   readonly #attached = new Set<string>();
 
   constructor(context: WorkloadContext) {
@@ -125,7 +125,9 @@ export class LogObserver {
           machines.fire?.(id, data, context, kind);
           return;
         }
-        if (!this.#attached.delete(id)) this.timers.fire(id);
+        if (kind !== "attachment") this.timers.fire(id);
+        else if (!this.#attached.delete(id))
+          this.#context.report("timer-safety", `${id} fires, although it is not attached`);
         machines.fire?.(id, data, this.#observeTimers(context), kind);
         this.#reportKeys(machines);
         const end = id.indexOf(":");
