@@ -82,7 +82,11 @@ export class ActorLog implements GrantLog {
     for (const name of NAMES) {
       const [, id] = splitName(name);
       const owner = slots.find(({ slot }) => slot === keptSlotOf(id)) ?? slots[slotOf(id)];
-      if (owner === undefined) continue;
+      if (owner === undefined) {
+        // The machine deletes a type that has no hosts and no saved actors.
+        if (this.#owners.delete(name)) this.onEnd(name);
+        continue;
+      }
       if (owner.token !== this.#owners.get(name)?.token) this.#checkVersion(name, owner, machine);
       this.#updateOwner(name, owner);
     }
@@ -104,10 +108,11 @@ export class ActorLog implements GrantLog {
     const before = this.#owners.get(name);
     this.#owners.set(name, slot);
     if (before?.token === slot.token && [before.owner, null].includes(slot.owner)) return;
-    if (before !== undefined && slot.token <= before.token) {
-      this.#context.report("fencing-tokens", `${name} has token ${slot.token} after ${before.token}`);
-    }
-    this.#tokens.set(name, [...(this.#tokens.get(name) ?? []), slot.token]);
+    if (before === undefined && slot.owner === null && slot.token === 0) return; // A new type, without an owner yet.
+    const tokens = this.#tokens.get(name) ?? [];
+    const newest = tokens.at(-1) ?? 0;
+    if (slot.token <= newest) this.#context.report("fencing-tokens", `${name} has token ${slot.token} after ${newest}`);
+    this.#tokens.set(name, [...tokens, slot.token]);
     if (before?.owner != null && slot.owner !== null) this.#context.count("actorMoves");
     this.onEnd(name);
   }
