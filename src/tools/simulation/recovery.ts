@@ -143,10 +143,12 @@ export class ClusterRecovery {
     const lastEvent = scheduler.events + MAX_STEP_EVENTS;
     const isDone = (): boolean => hasViolation() || condition() || scheduler.events >= lastEvent;
     const endMs = scheduler.nowMs + MAX_STEP_MS * this.#options.timeScale;
-    while (!isDone() && scheduler.nowMs < endMs) {
+    const excusedBeforeMs = workers.excusedMs;
+    const getEndMs = (): number => endMs + (workers.excusedMs - excusedBeforeMs);
+    while (!isDone() && scheduler.nowMs < getEndMs()) {
       // A change of the members may still be under way.
       workers.replaceLostClients();
-      await advance(Math.min(endMs, scheduler.nowMs + LOST_CLIENTS_INTERVAL_MS), isDone);
+      await advance(Math.min(getEndMs(), scheduler.nowMs + LOST_CLIENTS_INTERVAL_MS), isDone);
     }
     if (!hasViolation() && !condition()) report(invariant, describe());
   }

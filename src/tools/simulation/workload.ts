@@ -75,6 +75,8 @@ export interface Workload {
   clientsAtRisk?(): readonly string[];
   /** Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation. */
   finish?(worker: Worker): Promise<void>;
+  /** Returns how long `finish` has waited so far for something that may be slow. That does not count for its time limit. */
+  getExcusedMs?(): number;
   /** Checks the answers that were collected, and throws an error if they are wrong. Not called in the `diverging` profile. */
   check?(): void;
 }

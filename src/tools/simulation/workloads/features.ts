@@ -147,6 +147,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
+    getExcusedMs: () => workloads.reduce((sum, workload) => sum + (workload.getExcusedMs?.() ?? 0), 0),
     finish: async (worker) => {
       if (!isExclusive) await keyValue.finish(worker);
       await waitForRelease(featureContext, workloads, worker);

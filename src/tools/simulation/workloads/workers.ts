@@ -104,6 +104,11 @@ export class Workers {
     return [...this.#pending].flatMap(([name, count]) => (count > 0 ? [name] : []));
   }
 
+  /** As `Workload.getExcusedMs`. */
+  get excusedMs(): number {
+    return this.#options.workload.getExcusedMs?.() ?? 0;
+  }
+
   /** Starts one more client for the last operations of the workload. */
   finish(): void {
     const { cluster, workload, report } = this.#options;

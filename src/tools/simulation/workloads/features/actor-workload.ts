@@ -4,7 +4,7 @@ import { unknownOutcome } from "../../../../client/errors.ts";
 import { Actors } from "../../../../features/actors/client.ts";
 import type { ActorClient } from "../../../../features/actors/definition.ts";
 import { actors } from "../../../../features/actors/machine.ts";
-import type { Messenger } from "../../../../features/actors/messages.ts";
+import { DEFAULT_TIMEOUT_MS, type Messenger } from "../../../../features/actors/messages.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
@@ -125,6 +125,9 @@ class ActorWorkload implements FeatureWorkload {
   readonly #forwarded = new Set<string>();
   /** Calls that have to take effect later. */
   readonly #scheduled = new Set<string>();
+  /** The time that `findUnreleased` has taken to close hosts, and the start of the present closing. */
+  #closedMs = 0;
+  #closingSinceMs: number | null = null;
 
   constructor(context: FeatureContext) {
     this.#context = context;
@@ -166,6 +169,12 @@ class ActorWorkload implements FeatureWorkload {
     return this.#grants.holders;
   }
 
+  /** A host that closes waits for its methods. One that calls an actor without a host runs until its time is up. */
+  getExcusedMs(): number {
+    const nowMs = this.#context.nowMs();
+    return Math.min(this.#closedMs + (nowMs - (this.#closingSinceMs ?? nowMs)), DEFAULT_TIMEOUT_MS);
+  }
+
   async findUnreleased(worker: Worker): Promise<string | null> {
     // Faults may have ended three hosts of a call.
     for await (const { id, actor } of worker.client.actors.listSetAside()) {
@@ -179,7 +188,10 @@ class ActorWorkload implements FeatureWorkload {
       if (!this.#members.has(worker.client)) this.#join(worker, true, this.#hasVersions ? 2 : 1);
       return missing;
     }
+    this.#closingSinceMs = this.#context.nowMs();
     for (const member of this.#members.values()) if (member.worker.process.isAlive) await leave(member);
+    this.#closedMs = this.getExcusedMs();
+    this.#closingSinceMs = null;
     const hosts = await worker.client.machine(actors).hosts();
     return hosts.length === 0 ? null : `${hosts.length} processes still run actors`;
   }

@@ -26,6 +26,8 @@ export interface FeatureWorkload {
   work(worker: Worker): Promise<void>;
   /** As `Workload.clientsAtRisk`. */
   clientsAtRisk?(): readonly string[];
+  /** As `Workload.getExcusedMs`. */
+  getExcusedMs?(): number;
   /**
    * Returns a description of something that was not released yet, such as a lock, or null. Called repeatedly after
    * recovery, when all workers have stopped.
