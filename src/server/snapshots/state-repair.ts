@@ -12,7 +12,7 @@
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { getConfiguration, getLeader, isVoter, logIndex } from "../../raft/index.ts";
-import type { NodeMessage } from "../../transport/protocol/node.ts";
+import type { NodeAnswer, NodeMessage } from "../../transport/protocol/node.ts";
 import { isAlone, type NodeContext } from "../context.ts";
 import type { Snapshots } from "./snapshots.ts";
 
@@ -56,6 +56,8 @@ export class StateRepair {
   #writing: Promise<unknown> = Promise.resolve();
   #transferMs = Number.NEGATIVE_INFINITY;
   #lastReason = "";
+  /** The last request for a snapshot. `reject` has no effect once it is answered. */
+  #asked: { readonly id: string; readonly reject: (error: ConclaveError) => void } | null = null;
   readonly #timers = new Set<Timer>();
   #stopped = false;
 
@@ -121,11 +123,17 @@ export class StateRepair {
     if (!this.#isByOutcomes) this.#keepState("agrees-again", index);
   }
 
-  /** Transfers leadership to another node, because this one cannot answer reads. Called at every maintenance. */
+  /**
+   * Called at every maintenance. A leader stops waiting for a follower that can't answer, and transfers leadership to
+   * another node, because it cannot answer reads.
+   */
   maintain(): void {
     const { raft, clock, replica, health, submit } = this.#context;
-    if (health.divergedAt === null || raft.role.name !== "leader" || this.#isByOutcomes || replica.missing !== null)
-      return;
+    if (health.divergedAt === null || raft.role.name !== "leader" || replica.missing !== null) return;
+    if (this.#asked !== null && this.#needsSnapshot(this.#asked.id)) {
+      this.#asked.reject(new ConclaveError("UNREACHABLE", `${this.#asked.id} needs a snapshot of this node.`));
+    }
+    if (this.#isByOutcomes) return;
     const nowMs = clock.nowMs();
     if (nowMs < this.#transferMs) return;
     this.#transferMs = nowMs + TRANSFER_RETRY_TIMEOUTS * raft.config.electionTimeoutMaxMs;
@@ -241,16 +249,29 @@ export class StateRepair {
     return ids.filter((id) => peers.isLinked(id)).sort((a, b) => rank(a) - rank(b));
   }
 
-  /** A follower that needs a snapshot of this leader receives none before the repair has ended, so it can't help. */
   #getRepairSources(): string[] {
+    return this.#getSources().filter((id) => !this.#needsSnapshot(id));
+  }
+
+  /** A follower that needs a snapshot of this leader receives none before the repair has ended, so it can't help. */
+  #needsSnapshot(id: string): boolean {
     const { role } = this.#context.raft;
-    return this.#getSources().filter((id) => role.name !== "leader" || !role.followers.get(id)?.pendingSnapshot);
+    return role.name === "leader" && role.followers.get(id)?.pendingSnapshot != null;
+  }
+
+  /** A member answers only when it has caught up, so `maintain` may end the wait. An unused snapshot expires there. */
+  #askForSnapshot(id: string, request: StateRequest): Promise<NodeAnswer> {
+    return new Promise((resolve, reject) => {
+      this.#asked = { id, reject };
+      const message = { type: "take-repair-snapshot", ...request } as const;
+      this.#context.peers.ask(id, message, SNAPSHOT_TIMEOUT_MS).then(resolve, reject);
+    });
   }
 
   /** Returns whether the state was replaced by that of another node. */
   async #fetchState(id: string, request: StateRequest, isNeeded: () => boolean): Promise<boolean> {
     const { raft, peers } = this.#context;
-    const answer = await peers.ask(id, { type: "take-repair-snapshot", ...request }, SNAPSHOT_TIMEOUT_MS);
+    const answer = await this.#askForSnapshot(id, request);
     if (answer.type !== "snapshot") throw new ConclaveError("BAD_MESSAGE", `${id} sent an invalid response.`);
     const index = logIndex(answer.index);
     try {

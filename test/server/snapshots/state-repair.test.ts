@@ -35,7 +35,7 @@ function bench(suspectSince: number | null = null) {
     /** Everything that happens, in order. */
     steps: [] as string[],
     /** The answers to the next requests for a snapshot. Further ones are rejected with `BUSY`. */
-    answers: [] as (NodeAnswer | ConclaveError)[],
+    answers: [] as (NodeAnswer | Promise<NodeAnswer> | ConclaveError)[],
     /** The next writes fail. */
     failingWrites: 0,
     /** The next writes end after these promises. */
@@ -327,6 +327,19 @@ test("a leader with other outcomes lets a voter lead that can't check its replay
   one.repair.startByOutcomes(7);
   await one.run();
   assert.equal(one.inputs, [{ type: "transfer", to: "n2" }]);
+});
+
+test("a node that becomes the leader stops waiting for the state of a follower that needs its snapshot", async () => {
+  const one = bench();
+  one.answers.push(new Promise(() => {}), new ConclaveError("DIVERGED", "wrong, too"));
+  one.repair.startByOutcomes(7);
+  assert.equal(startingWith(await one.run(), "ask"), ["ask n3 since 0"]);
+  lead(one.raft);
+  one.repair.maintain();
+  assert.equal(await one.run(1_000), []);
+  Object.assign(one.raft.role, { followers: new Map([["n3", { pendingSnapshot: { index: 5, term: 1 } }]]) });
+  one.repair.maintain();
+  assert.equal(startingWith(await one.run(1_000), "ask", "state-kept"), ["ask n2 since 0", "state-kept 7"]);
 });
 
 test("a leader with a wrong state transfers its leadership, and tries again after four election timeouts", () => {
