@@ -290,7 +290,9 @@ export class DeliveryHandler {
         return;
       case "compare":
         stateCheck.checkIdle();
-        admission.checkCommand(peer);
+        // A member asks for its repair. If this leader is suspect, too, only a comparison can clear them.
+        if (peer !== null && this.#context.peers.isTrusted(peer)) admission.checkComparison(peer);
+        else admission.checkCommand(peer);
         proposals.propose({ type: "compare" }, answer, peer);
         return;
       case "revoke-secret":

@@ -256,6 +256,21 @@ test("a restart repairs the state if no snapshot contains the wrong one", () =>
     assert.is(states.state(diverged), "sound");
   }));
 
+test("nodes that all restart during a repair compare their states, although the leader is suspect, too", () =>
+  withCluster(3, async (states) => {
+    const { cluster } = states;
+    const value = await states.value("n1");
+    await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
+    const mark = `suspect-${"1".padStart(16, "0")}`;
+    for (const id of cluster.ids)
+      await (await realEnvironment.disk.open(path.join(cluster.folder, id, mark), "create")).close();
+    states.forgetEvents();
+    await Promise.all(cluster.ids.map((id) => states.start(id)));
+    assert.is(states.state("n1"), "diverged");
+    await eventually("all states to be sound", () => cluster.ids.every((id) => states.state(id) === "sound"));
+    assert.is(await states.value("n1"), value);
+  }));
+
 test("if no majority agrees, all nodes continue, and report it at every comparison", () =>
   withCluster(2, async (states) => {
     const { cluster, client } = states;

@@ -96,6 +96,13 @@ export class Admission {
     this.commands.check(link);
   }
 
+  /** Like `checkCommand`, but the state of this node may be wrong. */
+  checkComparison(link: Origin): void {
+    this.checkLeadership();
+    this.checkDisks();
+    this.commands.check(link);
+  }
+
   /** Like `checkCommand`, but neither waiting commands nor a slow disk count. */
   checkRenewal(link: Origin): void {
     this.checkLeadership();
