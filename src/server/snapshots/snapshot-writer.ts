@@ -125,7 +125,9 @@ export class SnapshotWriter {
     // A slow follower that needs more log than this receives a new snapshot sooner.
     const maxKept = Math.max(limits.maxLogBytes, 2 * (store.latest?.bytes ?? 0));
     const wanted = getCompactableIndex(raft);
-    const through = wal.bytesAfter(wanted) <= maxKept ? wanted : raft.snapshot.index;
+    // A snapshot that was fetched for a repair can be ahead of the state.
+    const most = logIndex(Math.min(raft.snapshot.index, raft.appliedIndex));
+    const through = wal.bytesAfter(wanted) <= maxKept ? wanted : most;
     if (through > raft.log.base.index) submit({ type: "compact", index: through });
   }
 

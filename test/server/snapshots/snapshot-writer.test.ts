@@ -105,7 +105,7 @@ function bench(maxLogBytes = MAX_LOG_BYTES) {
   const setFounders = (configuration: Configuration): void => {
     raft.configurations = [{ index: logIndex(0), configuration }];
   };
-  return Object.assign(state, { clock: created.clock, health, events, writer, append, setFounders });
+  return Object.assign(state, { clock: created.clock, raft, health, events, writer, append, setFounders });
 }
 
 test("a snapshot is written when the log has reached three quarters of its limit, which it never exceeds", async () => {
@@ -134,6 +134,16 @@ test("a snapshot is also written after entries that have taken 5 seconds, and la
   one.snapshotBytes = 50_000_000;
   await one.append(400);
   assert.equal(one.written, [51, 202, 353]);
+});
+
+test("a log that is too large keeps the entries that are in a fetched snapshot, but not applied yet", async () => {
+  const one = bench();
+  one.isDiskFailing = true;
+  await one.append(200);
+  one.raft.appliedIndex = logIndex(20);
+  one.raft.snapshot = { index: logIndex(150), term: term(1), configuration: FOUNDERS };
+  one.writer.requestCompaction();
+  assert.is(one.raft.log.base.index, 20);
 });
 
 test("a snapshot is written in short slices with pauses, so that commands are not delayed", async () => {
