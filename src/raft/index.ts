@@ -66,6 +66,7 @@ export {
   type ConfigurationEntry,
   canCampaign,
   canKeepUp,
+  canVote,
   createRaft,
   getConfiguration,
   getConfigurationAt,

@@ -4,6 +4,7 @@ import type { Replica } from "../machine/index.ts";
 import type { Limits } from "../platform/limits.ts";
 import type { Clock, Random, Resolver } from "../platform/runtime/environment.ts";
 import {
+  canVote,
   type Entry,
   findMember,
   getConfiguration,
@@ -138,10 +139,10 @@ export interface StateHealth {
   pause: "stopping" | "resuming" | null;
 }
 
-/** Whether this node is the only member. */
+/** Whether this node is the only member. After the loss of its data, it may see a configuration in which it once was. */
 export function isAlone(raft: Raft): boolean {
   const { members } = getConfiguration(raft);
-  return members.length === 1 && members[0]?.id === raft.config.id;
+  return members.length === 1 && members[0]?.id === raft.config.id && canVote(raft);
 }
 
 /** Whether snapshots of the state may be written. */

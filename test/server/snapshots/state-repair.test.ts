@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { busy, ConclaveError } from "../../../src/platform/errors.ts";
-import { EntryKind, logIndex, type Raft, term } from "../../../src/raft/index.ts";
+import { createConfiguration, EntryKind, logIndex, type Raft, term } from "../../../src/raft/index.ts";
 import { isStateRight, type NodeContext } from "../../../src/server/context.ts";
 import { StateRepair } from "../../../src/server/snapshots/state-repair.ts";
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
@@ -121,7 +121,8 @@ function bench(suspectSince: number | null = null) {
     }
     return state.steps.splice(0);
   };
-  return Object.assign(state, { clock, raft, health, inputs: created.inputs, repair, n2, n3, setConnected, run });
+  const { inputs, replica, failures } = created;
+  return Object.assign(state, { clock, raft, replica, health, inputs, failures, repair, n2, n3, setConnected, run });
 }
 
 const snapshotAt = (index: number): NodeAnswer => ({ type: "snapshot", index, total: 100, origin: new Uint8Array(0) });
@@ -353,6 +354,20 @@ test("a leader with a wrong state transfers its leadership, and tries again afte
   clock.block(4 * ELECTION_TIMEOUT_MAX_MS);
   repair.maintain();
   assert.equal(inputs.slice(1), [{ type: "transfer", to: null }]);
+});
+
+test("a node that lacks a machine stops at once if it is the only member, but not if it only once was", () => {
+  const countFailures = (hasLostData: boolean): number => {
+    const { raft, replica, repair, failures } = bench();
+    const configuration = createConfiguration([{ id: "n1", url: "ws://n1:7000" }]);
+    raft.configurations = [{ index: logIndex(0), configuration }];
+    raft.isAdmitted = !hasLostData;
+    replica.missing = new ConclaveError("MACHINE_MISSING", "The machine is missing.");
+    repair.handleMissing(7);
+    repair.stop();
+    return failures.length;
+  };
+  assert.equal([countFailures(false), countFailures(true)], [1, 0]);
 });
 
 test("a stopped node has no timer left, and does not continue a repair", async () => {
