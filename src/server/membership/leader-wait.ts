@@ -94,7 +94,10 @@ export class LeaderWait {
       return `It has lost its data, and waits until a majority of the others elects a leader. ${FORCE}`;
     }
     if (hasQuorum(configuration, isPresent)) {
-      return "It reaches a majority, which has not elected one yet. Check their disks, and the links between them.";
+      return (
+        "It reaches a majority, which has not elected one yet. Check their disks, and the links between them. " +
+        "Also read what they report: this node may have missed a change of the members."
+      );
     }
     return (
       `It needs a majority of the voters, and waits for ${this.#describeAll(missing)}. Start them with their data, ` +

@@ -2,7 +2,12 @@
 
 import { bootstrap } from "../../../join/index.ts";
 import { hasCode } from "../../../platform/errors.ts";
-import { type Configuration, EMPTY_CONFIGURATION, getConfiguration } from "../../../raft/index.ts";
+import {
+  type Configuration,
+  EMPTY_CONFIGURATION,
+  getConfiguration,
+  getConfigurationEntry,
+} from "../../../raft/index.ts";
 import { findVoter, getVoterSets, isQuorum } from "../checkers/quorums.ts";
 import type { SimulatedNetwork, Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
@@ -114,7 +119,13 @@ export class Platform {
     for (const pod of lost) this.#destroy(pod);
     this.#startSome(lost.length);
     await this.#sleep(2 * OUTAGE_MS);
-    const advice = fleet.pods.map(({ events }) => events.findLast((event) => event.type === "no-leader")?.reason ?? "");
+    // A replica that has missed a change of the members may believe that it reaches a majority. It refers to the others.
+    const changeOf = ({ raft }: Pod): number => (raft == null ? 0 : getConfigurationEntry(raft).index);
+    const lastChange = Math.max(...fleet.pods.map(changeOf));
+    const advice = fleet.pods.flatMap((pod) => {
+      const reason = pod.events.findLast((event) => event.type === "no-leader")?.reason ?? "";
+      return changeOf(pod) < lastChange && reason.includes("missed a change") ? [] : [reason];
+    });
     const ids = advice.map((text) => /--force-new-cluster ([\w-]+)/.exec(text)?.[1]);
     if (fleet.leader !== undefined || fleet.pods.some(isReady) || ids.includes(undefined)) {
       this.#report("one-cluster", `without a majority, a replica leads, is ready, or names no remedy: ${advice}`);
