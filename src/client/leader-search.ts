@@ -237,8 +237,12 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
     return;
   }
   if (!weighReport(search, term, leader.id, isFromDirectory)) return;
+  const isOlder = term < search.report.term;
   search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
   const source = addNode(search, leader.url, leader.id);
+  // The reporter may be behind. If this leader has reported its successor already, it does so again only when asked.
+  if (isOlder && source.linkedTo !== null)
+    step.effects.push({ type: "subscribe", url: leader.url, isDirectory: false });
   const isIdle = search.hadLeader && step.openSinceMs === NEVER;
   if (search.connected !== null && search.connected.url !== leader.url) {
     disconnect(step);

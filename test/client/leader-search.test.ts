@@ -60,6 +60,24 @@ test("a suspected leader is connected again in the second round, if no other one
   assert.equal(tick(), ["subscribe", "announce", "connected"]);
 });
 
+test("the leader of an older term, which a node reports that is behind, is asked whether it still leads", () => {
+  const { step, tick, link, report, search, readings } = start();
+  link("n1");
+  link("n2");
+  report("n2", 5, "n1");
+  step({ type: "suspect" });
+  tick();
+  report("n2", 5, "n1");
+  const view = { term: 4, leader: { id: "n2", url: "n2" } };
+  const effects = stepSearch(search, { type: "report", from: "n3", view }, readings);
+  assert.equal(
+    effects.filter(({ type }) => type === "subscribe"),
+    [{ type: "subscribe", url: "n2", isDirectory: false }],
+  );
+  report("n2", 5, "n1");
+  assert.equal(search.announced, { term: 5, id: "n1", url: "n1" });
+});
+
 test("the reason for which a link was closed is kept, and reported once", () => {
   const { step, link } = start();
   const closing = { code: 4000, reason: "the secret was revoked", byUs: false };
