@@ -80,8 +80,14 @@ class ObservedStore {
       throw new ConclaveError("CLOSED", "closed");
     };
     const client = { watch } as unknown as Client;
-    const expect = this.checker.watch({ client, name: "client", process: { isAlive: true } }, prefix, from);
-    return { expect, fromRevisions };
+    const onExit: ((isHostUp: boolean) => void)[] = [];
+    const process = { isAlive: true, onExit: (act: (isHostUp: boolean) => void) => void onExit.push(act) };
+    const exit = (): void => {
+      process.isAlive = false;
+      for (const act of onExit) act(true);
+    };
+    const expect = this.checker.watch({ client, name: "client", process }, prefix, from);
+    return { expect, fromRevisions, exit };
   }
 
   /** Returns the first mistake after all watches have ended. */
@@ -257,6 +263,21 @@ test("allReceived waits for watches that miss changes, until a mistake is found"
   assert.not(isDone);
   store.watch("", 1, [change2]);
   await store.getError();
+  assert.ok(isDone);
+});
+
+test("allReceived stops waiting for a watch when its process exits", async () => {
+  const store = new ObservedStore();
+  store.apply(COMMANDS);
+  const { exit } = store.watch("b", 1, [change2]);
+  let isDone = false;
+  void store.checker.allReceived().then(() => {
+    isDone = true;
+  });
+  await store.getError();
+  assert.not(isDone);
+  exit();
+  assert.is(await store.getError(), null);
   assert.ok(isDone);
 });
 

@@ -75,7 +75,7 @@ export class ChangeChecker<Change extends NumberedChange> {
    *   subscriber must not miss it
    */
   subscribe(
-    { name, process }: { readonly name: string; readonly process: Pick<Worker["process"], "isAlive"> },
+    { name, process }: { readonly name: string; readonly process: Pick<Worker["process"], "isAlive" | "onExit"> },
     subscription: Subscription<Change>,
   ): (revision: number) => void {
     const { fromRevision, open } = subscription;
@@ -89,6 +89,7 @@ export class ChangeChecker<Change extends NumberedChange> {
       firstExpected: null,
     };
     this.#subscribers.push(subscriber);
+    process.onExit(() => this.#onProgress());
     const read = async (changes: AsyncIterable<Change>): Promise<void> => {
       try {
         for await (const change of changes) this.#receive(subscriber, change);

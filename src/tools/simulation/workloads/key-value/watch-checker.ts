@@ -76,7 +76,7 @@ export class WatchChecker {
     worker: {
       readonly client: Worker["client"];
       readonly name: string;
-      readonly process: { readonly isAlive: boolean };
+      readonly process: Pick<Worker["process"], "isAlive" | "onExit">;
     },
     prefix: string,
     fromRevision: number | null,
