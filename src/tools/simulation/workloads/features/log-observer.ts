@@ -10,6 +10,7 @@ import { BUILT_IN_MACHINES } from "../../../../features/machines.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
+import { hasCode } from "../../../../platform/errors.ts";
 import {
   type CallResult,
   decodeCall,
@@ -113,8 +114,16 @@ export class LogObserver {
           const context = getContext(machine);
           return this.#isNew(context) ? this.#observeTimers(context) : context;
         }),
-      activate: (entry, context) =>
-        machines.activate?.(entry, this.#isNew(context) ? this.#observeTimers(context) : context) === true,
+      activate: (entry, context) => {
+        const last = this.#last;
+        try {
+          return machines.activate?.(entry, this.#isNew(context) ? this.#observeTimers(context) : context) === true;
+        } catch (error) {
+          // This replica has not applied the entry, so the next one is the first.
+          if (hasCode(error, "MACHINE_MISSING")) this.#last = last;
+          throw error;
+        }
+      },
       suspend: (entry, context) => {
         const hasEffect = machines.suspend?.(entry, context) === true;
         if (this.#isNew(context) && hasEffect) this.onSuspended(entry);
