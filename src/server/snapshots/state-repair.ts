@@ -55,6 +55,8 @@ export class StateRepair {
   /** Serializes the calls of `markSuspect` and `clearSuspect`. */
   #writing: Promise<unknown> = Promise.resolve();
   #transferMs = Number.NEGATIVE_INFINITY;
+  /** How many times `maintain` has tried a transfer during this repair. */
+  #transfers = 0;
   #lastReason = "";
   /** The last request for a snapshot. `reject` has no effect once it is answered. */
   #asked: { readonly id: string; readonly reject: (error: ConclaveError) => void } | null = null;
@@ -137,7 +139,7 @@ export class StateRepair {
     const nowMs = clock.nowMs();
     if (nowMs < this.#transferMs) return;
     this.#transferMs = nowMs + TRANSFER_RETRY_TIMEOUTS * raft.config.electionTimeoutMaxMs;
-    submit({ type: "transfer", to: null });
+    submit({ type: "transfer", to: this.#nextSuccessor() });
   }
 
   stop(): void {
@@ -161,6 +163,7 @@ export class StateRepair {
   #supersede(): () => boolean {
     const { health, wake } = this.#context;
     const divergence = ++health.divergences;
+    this.#transfers = 0;
     wake(); // Pending reads have to be rejected.
     // The leader may replace the state first, if this node's log is behind.
     return () => this.#isCurrent(divergence) && health.divergedAt !== null && !health.isReplaced;
@@ -232,6 +235,20 @@ export class StateRepair {
       if (isRefused) fail(explainMissing(missing, false));
       else if (hasTimedOut) fail(new ConclaveError("MACHINE_MISSING", `${missing.message} ${FROM_NOBODY}`));
     }
+  }
+
+  /**
+   * First null, for the best follower, and then each connected voter in turn, from the one after this node. The best may
+   * be suspect, too, and hand leadership back. Neither can record outcomes, and without that no comparison ends.
+   */
+  #nextSuccessor(): string | null {
+    const { raft, peers } = this.#context;
+    const configuration = getConfiguration(raft);
+    const ids = configuration.members.map(({ id }) => id);
+    const own = ids.indexOf(raft.config.id);
+    const others = [...ids.slice(own + 1), ...ids.slice(0, Math.max(0, own))];
+    const targets = [null, ...others.filter((id) => isVoter(configuration, id) && peers.isLinked(id))];
+    return targets[this.#transfers++ % targets.length] ?? null;
   }
 
   #transferTo(id: string): void {

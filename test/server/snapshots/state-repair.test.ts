@@ -353,7 +353,22 @@ test("a leader with a wrong state transfers its leadership, and tries again afte
   assert.equal(inputs, [{ type: "transfer", to: null }]);
   clock.block(4 * ELECTION_TIMEOUT_MAX_MS);
   repair.maintain();
-  assert.equal(inputs.slice(1), [{ type: "transfer", to: null }]);
+  assert.equal(inputs.slice(1), [{ type: "transfer", to: "n2" }]);
+});
+
+test("a leader with a wrong state tries each connected voter in turn, because the best one may be suspect, too", () => {
+  const { repair, raft, clock, inputs, n2, setConnected } = bench(7);
+  lead(raft);
+  const getTargets = (count: number): unknown[] => {
+    for (let i = 0; i < count; i++) {
+      repair.maintain();
+      clock.block(4 * ELECTION_TIMEOUT_MAX_MS);
+    }
+    return inputs.splice(0).map((input) => input.type === "transfer" && input.to);
+  };
+  assert.equal(getTargets(4), [null, "n2", "n3", null]);
+  setConnected(false, n2);
+  assert.equal(new Set(getTargets(2)), new Set([null, "n3"]));
 });
 
 test("a node that lacks a machine stops at once if it is the only member, but not if it only once was", () => {
