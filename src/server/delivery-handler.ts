@@ -293,6 +293,7 @@ export class DeliveryHandler {
         // A member asks for its repair. If this leader is suspect, too, only a comparison can clear them.
         if (peer !== null && this.#context.peers.isTrusted(peer)) admission.checkComparison(peer);
         else admission.checkCommand(peer);
+        this.#parts.ticker.linkClocks();
         proposals.propose({ type: "compare" }, answer, peer);
         return;
       case "revoke-secret":

@@ -38,17 +38,26 @@ export class Ticker {
     const { clock, raft, replica, health } = this.#context;
     const { role, term } = raft;
     if (role.name !== "leader" || role.transfer !== null || health.divergedAt !== null || this.#isPending) return;
-    if (replica.time.term !== term) {
-      // The first entry of a term links the clock of its leader to that of the last one.
-      const { readings } = this.#leaderClocks;
-      if (readings.length === 0 && replica.deadlines.size === 0) return;
-      this.#resumedMs = readings.every((reading) => reading.term === term) && role.noopIndex > 1 ? clock.nowMs() : null;
-      this.#tick(readings);
-    } else if (replica.deadlines.size > 0) {
+    if (replica.time.term !== term) this.linkClocks();
+    else if (replica.deadlines.size > 0) {
       const atMs = Math.max(this.#getNextMs(), this.#tickedMs + MIN_INTERVAL_MS);
       if (atMs <= clock.nowMs()) this.#tick([]);
       else this.#alarm.setFor(atMs);
     }
+  }
+
+  /**
+   * Proposes the first tick of a term, which links the clock of its leader to that of the last one. `run` does nothing
+   * during a repair, so a leader has to call this before it proposes anything then.
+   */
+  linkClocks(): void {
+    const { clock, raft, replica } = this.#context;
+    const { role, term } = raft;
+    if (role.name !== "leader" || replica.time.term === term || this.#isPending) return;
+    const { readings } = this.#leaderClocks;
+    if (readings.length === 0 && replica.deadlines.size === 0) return;
+    this.#resumedMs = readings.every((reading) => reading.term === term) && role.noopIndex > 1 ? clock.nowMs() : null;
+    this.#tick(readings);
   }
 
   stop(): void {

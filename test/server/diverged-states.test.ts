@@ -33,6 +33,7 @@ const counterOf = (id: string) =>
       set(state, value: number) {
         state.value = value;
       },
+      elapsedMs: (_state, _args: undefined, { elapsedMs }) => elapsedMs,
     },
     queries: { value: (state) => state.value },
   });
@@ -53,7 +54,7 @@ class ComparingCluster {
     this.client = client;
   }
 
-  async start(id: string, changes: NodeChanges = {}): Promise<void> {
+  async start(id: string, changes: NodeChanges = {}, clock = realEnvironment.clock): Promise<void> {
     const { disk } = realEnvironment;
     const limitedDisk: Disk = {
       ...disk,
@@ -67,7 +68,7 @@ class ComparingCluster {
     this.#from.set(id, this.cluster.eventsOf(id).all.length);
     await this.cluster.start(id, {
       machine: machinesOf(id),
-      environment: { ...realEnvironment, disk: limitedDisk },
+      environment: { ...realEnvironment, clock, disk: limitedDisk },
       ...changes,
     });
   }
@@ -269,6 +270,29 @@ test("nodes that all restart during a repair compare their states, although the 
     assert.is(states.state("n1"), "diverged");
     await eventually("all states to be sound", () => cluster.ids.every((id) => states.state(id) === "sound"));
     assert.is(await states.value("n1"), value);
+  }));
+
+test("a comparison that a suspect leader starts does not make the elapsed time follow its wall clock", () =>
+  withCluster(3, async (states) => {
+    const { cluster, client } = states;
+    const hourMs = 3_600_000;
+    const { clock } = realEnvironment;
+    const leader = await cluster.leader();
+    for (const id of [...cluster.ids.filter((one) => one !== leader), leader]) {
+      const since = cluster.node(leader).status().lastIndex + 1;
+      const mark = `suspect-${String(since).padStart(16, "0")}`;
+      await cluster.stop(id);
+      await (await realEnvironment.disk.open(path.join(cluster.folder, id, mark), "create")).close();
+      states.fullDisks.add(id); // The repair can't end.
+      await states.start(id, {}, { ...clock, timeMs: () => clock.timeMs() + hourMs });
+      await eventually("a new comparison", () =>
+        states.newEvents(id).some((event) => event.type === "states-agree" && event.index >= since),
+      );
+    }
+    states.fullDisks.clear();
+    await eventually("all states to be sound", () => cluster.ids.every((id) => states.state(id) === "sound"));
+    const elapsedMs = await client.machine(counter).elapsedMs(undefined);
+    assert.ok(elapsedMs < hourMs, `${elapsedMs} ms have elapsed`);
   }));
 
 test("if no majority agrees, all nodes continue, and report it at every comparison", () =>
