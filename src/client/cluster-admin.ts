@@ -54,7 +54,8 @@ export class ClusterAdmin {
   async members(options: CallOptions = {}): Promise<readonly MemberView[]> {
     checkOptions("cluster.members", options, CALL_OPTIONS);
     const { requests, leaderTracker } = this.#options;
-    const { members } = await requests.request({ type: "members" }, { ...options, to: "leader", repeatable: true });
+    const message = { type: "members", ofLeader: true } as const;
+    const { members } = await requests.request(message, { ...options, to: "leader", repeatable: true });
     leaderTracker.addMembers(members);
     return members;
   }

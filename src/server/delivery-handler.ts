@@ -262,6 +262,7 @@ export class DeliveryHandler {
         return;
       }
       case "members":
+        if (message.ofLeader === true) admission.checkLeadership();
         answer.ok({ type: "members", members: membership.views });
         return;
       case "join":

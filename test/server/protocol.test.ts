@@ -300,6 +300,7 @@ test("a follower names the leader in its answer to every request that needs one"
       { type: "commands", batch },
       { type: "open-session", secret: "" },
       { type: "transfer", to: null },
+      { type: "members", ofLeader: true },
       { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0, queries: encodeList([]) },
     ] as const) {
       const error = await node.ask(request, ASK).catch((thrown: unknown) => thrown);

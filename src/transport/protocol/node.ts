@@ -177,7 +177,8 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("suspend-machine"), name, isSuspended: v.boolean() }),
   /** Changes the members. Answered when the change is complete. */
   v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(MAX_CHANGES)) }),
-  v.object({ type: v.literal("members") }),
+  /** With `ofLeader`, only the leader answers: another node may know an older list, or none. */
+  v.object({ type: v.literal("members"), ofLeader: v.exactOptional(v.literal(true)) }),
   /** From a client: takes a snapshot that includes all acknowledged commands, and keeps it while the client reads it. */
   v.object({ type: v.literal("take-snapshot") }),
   /** The client has read the snapshot, which can be deleted. */

@@ -102,7 +102,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "replay-checked": fc.record({ type: literal("replay-checked") }),
   "take-repair-snapshot": fc.record({ type: literal("take-repair-snapshot"), agreedAt: count }),
   change: fc.record({ type: literal("change"), changes: fc.array(change, { maxLength: 5 }) }),
-  members: fc.record({ type: literal("members") }),
+  members: fc.record({ type: literal("members"), ofLeader: fc.constant(true as const) }, { requiredKeys: ["type"] }),
   "take-snapshot": fc.record({ type: literal("take-snapshot") }),
   "release-snapshot": fc.record({ type: literal("release-snapshot"), index: count }),
   "read-snapshot": fc.record({ type: literal("read-snapshot"), index: count, offset: count }),
