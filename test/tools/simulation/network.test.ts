@@ -181,6 +181,19 @@ test("a paused process receives all messages in order right after the pause", as
   assert.equal(arrivals, [endMs, endMs, endMs]);
 });
 
+test("the rest of an event that a pause follows does not see the time at the end of the pause", async () => {
+  const { scheduler, a } = await connect();
+  const { clock } = a.environment;
+  const startMs = scheduler.nowMs;
+  const readings: number[] = [];
+  const read = (): void => void readings.push(Math.round(a.virtualTimeOf(clock.nowMs()) - startMs));
+  clock.setTimer(1, read);
+  a.pause(500);
+  read();
+  await scheduler.run(startMs + 1_000);
+  assert.equal(readings, [0, 500]);
+});
+
 test("time that a process spends in an event advances its clock and delays its timers", async () => {
   const { scheduler, a } = await connect();
   const { clock } = a.environment;

@@ -52,6 +52,11 @@ export class Process implements NetworkProcess {
   blockedMs = 0;
   /** The end of the last pause. */
   lastPauseEndMs = Number.NEGATIVE_INFINITY;
+  /**
+   * The end of the last slow event, which the clock shows at once. It does not show the end of a pause: a long promise
+   * chain may still run when that begins, and its messages would arrive before the time at which it sent them.
+   */
+  #spentUntilMs = 0;
   /** The sum of all jumps of the wall clock. */
   #wallClockOffsetMs = 0;
   readonly #clockStartMs: number;
@@ -110,7 +115,10 @@ export class Process implements NetworkProcess {
 
   /** Makes the current event take some time. Unlike a pause, this is not a fault. */
   spendTime(ms: number): void {
-    if (ms > 0) this.pausedUntilMs = Math.max(this.pausedUntilMs, this.#scheduler.nowMs) + ms;
+    if (ms <= 0) return;
+    const { nowMs } = this.#scheduler;
+    this.#spentUntilMs = Math.max(this.#spentUntilMs, nowMs) + ms;
+    this.pausedUntilMs = Math.max(this.pausedUntilMs, nowMs) + ms;
     this.blockedMs += ms;
   }
 
@@ -136,7 +144,7 @@ export class Process implements NetworkProcess {
 
   #clock(): Clock {
     const rate = this.clockRate;
-    const nowMs = (): number => this.#clockStartMs + Math.max(this.#scheduler.nowMs, this.pausedUntilMs) * rate;
+    const nowMs = (): number => this.#clockStartMs + Math.max(this.#scheduler.nowMs, this.#spentUntilMs) * rate;
     return {
       nowMs,
       timeMs: () => EPOCH_MS + this.#wallClockOffsetMs + Math.floor(nowMs()),
