@@ -43,9 +43,11 @@ export class EventChecker {
     const activation = getActivation(entry);
     if (activation === null) return;
     const { hosts, report } = this.#options;
-    for (const [id, isUp] of Object.entries(hosts.get(leader)?.node?.status().links ?? {})) {
-      const machine = hosts.get(id)?.machine ?? null;
-      if (!isUp || machine === null || supports(machine, activation)) continue;
+    const isLinked = (from: string, to: string): boolean => hosts.get(from)?.node?.status().links[to] === true;
+    for (const [id, { machine }] of hosts) {
+      if (machine === null || supports(machine, activation)) continue;
+      // A link that only the leader has leads to a crashed process, which may have run another program.
+      if (!isLinked(leader, id) || !isLinked(id, leader)) continue;
       const version = `version ${activation.version} of ${activation.name}`;
       report("activation-supported", `${leader} activates ${version}, which ${id} does not support`);
     }
