@@ -47,7 +47,8 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
   const checkClose = async (worker: Worker, own: Client, id: string): Promise<void> => {
     const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
     const held = await own.lock(id, options);
-    const wait = worker.prng.chance(0.5) ? own.watch(id).next() : own.lock(id, { ttlMs: TTL_MS });
+    const isWatch = worker.prng.chance(0.5);
+    const wait = isWatch ? own.watch(id).next() : own.lock(id, { ttlMs: TTL_MS });
     const waiting = wait.catch((error: unknown) => error);
     await own.publish(id, null);
     const startMs = nowMs();
@@ -55,7 +56,9 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     await own.close();
     const isReleased = wasHeld && nowMs() - startMs < MAX_CLOSE_MS;
     const ended = await waiting;
-    if (wasHeld && !hasCode(ended, "CLOSED")) report("calls-answered", `closing ends a call with ${ended}`);
+    // The history of changes is so short that a slow client can fall behind it while its watch starts.
+    const isExpected = hasCode(ended, "CLOSED") || (isWatch && hasCode(ended, "COMPACTED"));
+    if (wasHeld && !isExpected) report("calls-answered", `closing ends a call with ${ended}`);
     if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes to hold its lock");
     const next = isReleased ? await worker.client.tryLock(id, { ttlMs: TTL_MS }) : undefined;
     const isHeld = next === null && nowMs() - startMs < MAX_TRY_MS;
