@@ -80,6 +80,11 @@ async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
   return [...values, Number(entry?.value ?? 0)];
 }
 
+/** A fault may hit the node that writes the snapshot for a backup. */
+function ignoreDiskError(error: unknown): void {
+  if (!(hasCode(error, "DISK_FAILED") && error.message.includes("EIO"))) throw error;
+}
+
 export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
   const history = new History<Operation, Values>(nowMs);
   let written = 0;
@@ -127,7 +132,7 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     machines: CELLS,
     work: async (worker) => {
       const { prng } = worker;
-      if (prng.chance(BACKUP_SHARE)) await backUp(worker);
+      if (prng.chance(BACKUP_SHARE)) await backUp(worker).catch(ignoreDiskError);
       else await prng.pick([read, write])(worker, prng.pick(REGISTERS));
     },
     finish: backUp,
