@@ -114,6 +114,12 @@ export class LeaderTracker {
     return nodesOf(this.#search).map(([url, { id }]) => ({ id, url }));
   }
 
+  /** The nodes to which a link is open. */
+  get linkedNodes(): Peer[] {
+    const { sources } = this.#search;
+    return [...this.#links].flatMap(([url, { peer }]) => (sources.get(url)?.isDirectory === true ? [] : (peer ?? [])));
+  }
+
   /**
    * The URLs of all nodes: first the leader, then those that are linked, then those that were reported last. Old ones
    * may have been replaced.

@@ -82,10 +82,13 @@ export class TopicRequests {
     }
   }
 
-  /** Sends a request that is needed only if the present leader still has what it ends. */
+  /**
+   * Ends something at every node that is linked. A former leader may lead again by the time that an earlier request
+   * arrives there. A node without a link has nothing of this client.
+   */
   tell(type: "unsubscribe" | "unwatch-members" | "leave", topic: string, id = ""): void {
-    const { leader } = this.#options.leaderTracker;
-    if (leader !== null) this.#actorAt(leader.url).tell({ type, topic, id, value: NO_VALUE });
+    const message = { type, topic, id, value: NO_VALUE };
+    for (const peer of this.#options.leaderTracker.linkedNodes) peer.ref(TOPICS_ACTOR, topicsProtocol).tell(message);
   }
 
   #actorAt(url: string): ActorRef<TopicRequest, number> {

@@ -151,6 +151,22 @@ test("if a leader does not answer a subscriber, the next leader does, although t
     await subscribed;
   }));
 
+test("a member leaves at a former leader, too, which may lead again when the request to join arrives", () =>
+  withFakes(async ({ client, n1, n2 }) => {
+    const requested = new Events<string>();
+    n1.serveTopics(({ type }) => {
+      requested.add(type);
+      return false;
+    });
+    n2.serveTopics(() => true);
+    const member = await client({ nodes: [n1.url, n2.url] });
+    const joined = member.presence("a", { value: "ann" });
+    await Promise.all([requested.first(1), n2.subscribed.first(1)]);
+    n2.push(n2.leading(2));
+    await (await joined).close();
+    await requested.when("the request to leave", (type) => type === "leave");
+  }));
+
 test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and learns of it when it reads again", () =>
   withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
