@@ -236,7 +236,11 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
     if (search.announced !== null && term > search.announced.term) suspect(step);
     return;
   }
-  if (!weighReport(search, term, leader.id, isFromDirectory)) return;
+  if (!weighReport(search, term, leader.id, isFromDirectory)) {
+    // The first report may have had a URL from which the leader has moved. The next round tries this one, too.
+    if (search.connected === null && term === search.report.term) addNode(search, leader.url, leader.id);
+    return;
+  }
   const isOlder = term < search.report.term;
   search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
   const source = addNode(search, leader.url, leader.id);

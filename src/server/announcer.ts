@@ -119,7 +119,8 @@ export class Announcer {
 
   #updateLeader(view: LeaderView): void {
     const before = this.#view;
-    if (view.term === before.term && view.leader?.id === before.leader?.id) return;
+    const isSameLeader = view.leader?.id === before.leader?.id && view.leader?.url === before.leader?.url;
+    if (view.term === before.term && isSameLeader) return;
     this.#view = view;
     const { id } = this.#context.raft.config;
     if (before.leader?.id === id && view.leader?.id !== id) {

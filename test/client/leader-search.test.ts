@@ -51,6 +51,16 @@ test("a URL that leads to one node after the other is used for the leader only w
   assert.equal(urls, ["n1", undefined, "n1"]);
 });
 
+test("a leader that was reported at its old URL is found at the one that is reported later in the same term", () => {
+  const { tick, link, report, wanted, search } = start();
+  report("n2", 4, "n1");
+  report("n2", 4, "n1", "moved");
+  tick();
+  assert.ok(wanted().includes("moved"));
+  link("moved", "n1");
+  assert.equal(search.connected, { term: 4, id: "n1", url: "moved" });
+});
+
 test("a suspected leader is connected again in the second round, if no other one was reported", () => {
   const { step, tick, link, report } = start();
   report("d", 1, "n1");

@@ -71,6 +71,19 @@ test("messages that a directory rejects are sent again until it accepts them, an
   assert.equal(reported().slice(3), ["unknown members"], "the same reason is reported again after a success");
 });
 
+test("a node reports another URL of the leader, also within a term", () => {
+  const context = createContext();
+  const { raft } = context;
+  const announcer = new Announcer(context);
+  lead(raft);
+  const urls = ["ws://n1:7000", "ws://n1:7001"].map((url) => {
+    Object.assign(context, { url });
+    announcer.update();
+    return announcer.subscribe(null, "").leader?.url;
+  });
+  assert.equal(urls, ["ws://n1:7000", "ws://n1:7001"]);
+});
+
 test("a directory receives everything again when its link is restored, and nothing while it is lost", async () => {
   const { announcer, rejections, sent, reported, retry } = bench();
   const directory = createPeer("directory", { url: DIRECTORY });
