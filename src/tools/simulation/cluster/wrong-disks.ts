@@ -9,6 +9,7 @@ import type { JoinOptions } from "../../../join/options.ts";
 import type { StateMachine } from "../../../machine/index.ts";
 import type { ErrorCode } from "../../../platform/errors.ts";
 import { MemoryDisk } from "../../../platform/runtime/memory-disk.ts";
+import { findMember, getConfiguration } from "../../../raft/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import { observeReplica, type ReplicaObserver } from "../checkers/observed-machine.ts";
 import { Process } from "../engine/process.ts";
@@ -55,6 +56,12 @@ const NO_OBSERVER: ReplicaObserver = {
   restored: () => {},
 };
 
+/** Whether the members do not have the present URL of this node yet. */
+function isMoving({ id, port, raft }: Host): boolean {
+  const member = raft === null ? undefined : findMember(getConfiguration(raft), id);
+  return member !== undefined && member.url !== getUrl(id, port);
+}
+
 export class WrongDisks {
   readonly #context: ClusterContext;
   readonly #options: WrongDisksOptions;
@@ -65,12 +72,12 @@ export class WrongDisks {
   }
 
   inject(kind: WrongDiskFault, id: string, schedule: Schedule): void {
-    // Members that still wait for an earlier attempt to connect do not reach the new process in time.
-    if (kind === "empty-seed" && this.#context.network.hasAttemptTo(id)) {
+    const host = this.#options.getHost(id);
+    // Members that still wait for an earlier attempt to connect, or dial an old URL, do not reach the new process in time.
+    if (kind === "empty-seed" && (this.#context.network.hasAttemptTo(id) || isMoving(host))) {
       schedule(POLL_MS, () => this.inject(kind, id, schedule));
       return;
     }
-    const host = this.#options.getHost(id);
     const disk = kind === "empty-seed" ? new MemoryDisk() : host.disk.crash();
     const run = (): void => this.#run(kind, host, disk, schedule);
     const copiedIndex = host.raft?.log.lastIndex ?? 0;
