@@ -80,18 +80,23 @@ export class MachineGate {
 
   /** Fetches the active version until no call waits. */
   async #poll(): Promise<void> {
-    const { environment, fetchInterface } = this.#options;
+    const { environment, machine, fetchInterface } = this.#options;
     this.#polling = new AbortController();
     const { signal } = this.#polling;
     for (const backoff = new Backoff(environment); !signal.aborted; await backoff.wait(null, signal)) {
+      // The answer may be older than calls that begin later, so it does not explain their timeout.
+      const asking = [...this.#waiting];
       try {
-        this.#release(await fetchInterface({ timeoutMs: FETCH_TIMEOUT_MS, signal }));
+        const active = await fetchInterface({ timeoutMs: FETCH_TIMEOUT_MS, signal });
+        this.#release(active);
+        for (const call of asking) {
+          if (this.#waiting.has(call)) call.rejection = notYetActive(machine, active.version, call.method);
+        }
       } catch (error) {
         if (signal.aborted) return;
-        for (const call of this.#waiting) {
-          call.rejection = toConclaveError(error);
-          if (!isRetryable(error)) call.reject(call.rejection);
-        }
+        const rejection = toConclaveError(error);
+        for (const call of asking) call.rejection = rejection;
+        if (!isRetryable(error)) for (const call of this.#waiting) call.reject(rejection);
       }
     }
   }
@@ -110,7 +115,6 @@ export class MachineGate {
       else this.#canRun = canRun;
     };
     release();
-    for (const call of this.#waiting) call.rejection = notYetActive(machine, active.version, call.method);
   }
 
   #remove(call: WaitingCall): void {

@@ -1,0 +1,35 @@
+/** Calls that wait until the cluster can run them. */
+
+import * as assert from "uvu/assert";
+import { MachineGate } from "../../src/client/machine-gate.ts";
+import { defineMachine, realEnvironment } from "../../src/index.ts";
+import { ConclaveError } from "../../src/platform/errors.ts";
+import type { MachineInterface } from "../../src/transport/protocol/machine-calls.ts";
+import { codeOf } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
+
+const test = virtualSuite("client: machine gate");
+
+const machine = defineMachine({ name: "m", version: 2, state: () => ({}), commands: { run: () => {} } });
+
+const OUTDATED_ANSWERS: Record<string, () => Promise<MachineInterface>> = {
+  "no version": () => Promise.reject(new ConclaveError("MACHINE_INACTIVE", "It is not active yet.")),
+  "an old version": () => Promise.resolve({ version: 1, names: [] }),
+};
+
+for (const [name, answer] of Object.entries(OUTDATED_ANSWERS)) {
+  test(`a call does not fail because ${name} was active before it began`, async () => {
+    const answers = [answer];
+    const gate = new MachineGate({
+      environment: realEnvironment,
+      machine,
+      timeoutMs: 100,
+      maxCalls: 10,
+      fetchInterface: () => answers.pop()?.() ?? new Promise(() => {}),
+    });
+    const call = () => codeOf(gate.pass("run", {}, async () => {}));
+    assert.equal(await Promise.all([call(), call()]), ["MACHINE_INACTIVE", "TIMEOUT"]);
+  });
+}
+
+test.run();
