@@ -83,6 +83,7 @@ export class MachineGate {
     const { environment, machine, fetchInterface } = this.#options;
     this.#polling = new AbortController();
     const { signal } = this.#polling;
+    await Promise.resolve(); // Calls that begin together share the first answer.
     for (const backoff = new Backoff(environment); !signal.aborted; await backoff.wait(null, signal)) {
       // The answer may be older than calls that begin later, so it does not explain their timeout.
       const asking = [...this.#waiting];

@@ -5,8 +5,9 @@ import { MachineGate } from "../../src/client/machine-gate.ts";
 import { defineMachine, realEnvironment } from "../../src/index.ts";
 import { ConclaveError } from "../../src/platform/errors.ts";
 import type { MachineInterface } from "../../src/transport/protocol/machine-calls.ts";
-import { codeOf } from "../support/network.ts";
+import { codeOf, Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("client: machine gate");
 
@@ -19,16 +20,23 @@ const OUTDATED_ANSWERS: Record<string, () => Promise<MachineInterface>> = {
 
 for (const [name, answer] of Object.entries(OUTDATED_ANSWERS)) {
   test(`a call does not fail because ${name} was active before it began`, async () => {
-    const answers = [answer];
+    const asked = new Events<null>();
     const gate = new MachineGate({
       environment: realEnvironment,
       machine,
       timeoutMs: 100,
       maxCalls: 10,
-      fetchInterface: () => answers.pop()?.() ?? new Promise(() => {}),
+      fetchInterface: async () => {
+        asked.add(null);
+        if (asked.all.length > 1) return new Promise(() => {});
+        await sleep(10);
+        return answer();
+      },
     });
     const call = () => codeOf(gate.pass("run", {}, async () => {}));
-    assert.equal(await Promise.all([call(), call()]), ["MACHINE_INACTIVE", "TIMEOUT"]);
+    const earlier = [call(), call()];
+    await asked.when("the request", () => true);
+    assert.equal(await Promise.all([...earlier, call()]), ["MACHINE_INACTIVE", "MACHINE_INACTIVE", "TIMEOUT"]);
   });
 }
 
