@@ -174,6 +174,9 @@ export class DeliveryHandler {
       case "not-a-member":
         membership.handleNotMember(peer, message.index);
         return;
+      case "peers":
+        membership.handlePeers(message.peers);
+        return;
       case "disk-full":
         if (peers.isMember(peer) !== false) admission.setDiskFull(peer.hello.name, message.isFull);
         return;

@@ -32,6 +32,28 @@ test("members whose URLs have all changed find each other through the configurat
     { idle: true },
   ));
 
+test("without a leader, a node that has lost its data tells the members where one of them has moved", () =>
+  withNodes(
+    6,
+    async (cluster) => {
+      const members = cluster.members.slice(0, 3);
+      await Promise.all(members.map(({ id }) => cluster.start(id, { members })));
+      const client = await cluster.client();
+      await client.put("k", "1");
+      await cluster.stop("n3");
+      await cluster.start("n4", { members: cluster.members.slice(0, 4), joinUrls: [cluster.urlOf("n1")] });
+      while ((await client.cluster.members()).find(({ id }) => id === "n4")?.role !== "voter") await sleep(10);
+      await client.cluster.change([{ type: "remove", id: "n2" }]);
+      for (const id of ["n2", "n1"]) await cluster.stop(id);
+      // The majority is n3 and n4. The first has never heard of the second, which has the old URL of the first.
+      await cluster.wipe("n1");
+      await cluster.start("n1", { members });
+      await cluster.start("n3", { members, url: cluster.urlOf("n6") });
+      assert.is((await client.get("k"))?.value, "1");
+    },
+    { idle: true },
+  ));
+
 test("a directory accepts members with new URLs, and clients find them through it", () =>
   withNodes(
     6,

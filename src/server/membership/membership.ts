@@ -19,7 +19,7 @@ import {
 import { REJOIN_ADVICE } from "../../storage/index.ts";
 import { DEFAULT_BACKOFF, type RedialDelays } from "../../transport/link/index.ts";
 import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
-import { type MemberView, NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
+import { MAX_PEERS, type MemberView, NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Timing } from "../options.ts";
 import { getFirstTerm } from "./generation.ts";
@@ -313,6 +313,12 @@ export class Membership {
     if (denied.length * 2 > members.length) this.#markRemoved();
   }
 
+  /** Another node is connected to these. While there is no leader, the missing members among them are contacted. */
+  handlePeers(nodes: NodeContext["configured"]): void {
+    if (this.#hasLeader) return;
+    this.#connectToMissing(nodes.filter(({ id }) => this.others.some((member) => member.id === id)));
+  }
+
   /** Called when the leader, the members or the links have changed, and periodically. */
   maintain(): void {
     const { raft, clock, peers } = this.#context;
@@ -335,7 +341,7 @@ export class Membership {
 
   /** Without a leader for a while, this node may have been removed, or all members may have new addresses. */
   #searchLeader(nowMs: number): void {
-    const { raft, peers } = this.#context;
+    const { raft, peers, configured } = this.#context;
     const { maxMs } = getRetryTimeouts(raft.config);
     if (nowMs - this.#leaderLostMs < maxMs || nowMs - this.#askedMs < maxMs) return;
     this.#askedMs = nowMs;
@@ -344,17 +350,26 @@ export class Membership {
       this.#asked.add(peer);
       peers.send(peer, { type: "am-i-a-member" });
     }
-    this.#connectToMissing();
+    this.#connectToMissing(configured);
+    this.#introducePeers();
+  }
+
+  /** A member that has moved may not know the newer members, which have its old URL. This node may reach both sides. */
+  #introducePeers(): void {
+    const { peers } = this.#context;
+    const all = peers.all.flatMap(({ hello: { name }, url }) => (url === null ? [] : [{ id: name, url }]));
+    if (all.length < 2) return;
+    for (const peer of peers.all) peers.send(peer, { type: "peers", peers: all.slice(0, MAX_PEERS) });
   }
 
   /**
    * The URLs in the log may all be out of date, for example after a move to another subnet. Without a leader they cannot be
-   * corrected there, so members are also contacted at their configured URLs. Both sides then use the new link.
+   * corrected there, so members are also contacted at other URLs. Both sides then use the new link.
    */
-  #connectToMissing(): void {
-    const { raft, peers, configured, actor } = this.#context;
+  #connectToMissing(nodes: NodeContext["configured"]): void {
+    const { raft, peers, actor } = this.#context;
     if (this.#own === undefined) return; // It has not joined yet.
-    for (const { id, url } of configured) {
+    for (const { id, url } of nodes) {
       if (id === raft.config.id || peers.isLinked(id) || this.#links.has(url)) continue;
       actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" });
     }

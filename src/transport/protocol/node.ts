@@ -30,6 +30,8 @@ export type Consistency = "linearizable" | "lease" | "stale";
 
 /** The most queries in one message. */
 export const MAX_QUERIES = 2_048;
+/** The most nodes in one message. */
+export const MAX_PEERS = 64;
 
 const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
@@ -149,6 +151,11 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("am-i-a-member") }),
   /** The receiver was removed by the entry `index`. */
   v.object({ type: v.literal("not-a-member"), index: count }),
+  /** From a node without a leader: the nodes to which it is connected. The receiver may have an old URL of one. */
+  v.object({
+    type: v.literal("peers"),
+    peers: v.pipe(v.array(v.object({ id: text, url: address })), v.maxLength(MAX_PEERS)),
+  }),
   /** The disk of the sender is full, or has space again. Sent to all members. */
   v.object({ type: v.literal("disk-full"), isFull: v.boolean() }),
   /** The state machines that the sender supports, with their versions. Sent when a link between members opens. */
@@ -275,6 +282,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   clocks: "node",
   "am-i-a-member": "node",
   "not-a-member": "node",
+  peers: "node",
   "disk-full": "node",
   machines: "node",
   "replay-checked": "node",

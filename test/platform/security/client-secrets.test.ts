@@ -40,6 +40,7 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "join", id: "n9", url: "ws://127.0.0.9:1", incarnation: "x", wasMember: false, isInOwnLog: false },
   { type: "am-i-a-member" },
   { type: "not-a-member", index: 1_000 },
+  { type: "peers", peers: [] },
   { type: "disk-full", isFull: true },
   { type: "clocks", readings: [] },
   { type: "machines", machines: [] },

@@ -5,7 +5,7 @@ import { hasCode } from "../../../src/platform/errors.ts";
 import { type Configuration, createConfiguration, getConfiguration, logIndex } from "../../../src/raft/index.ts";
 import { Membership } from "../../../src/server/membership/membership.ts";
 import { suite } from "../../support/suite.ts";
-import { type ContextOptions, createContext, createPeer, follow } from "../context.ts";
+import { type ContextOptions, createContext, createPeer, follow, type TestPeer } from "../context.ts";
 
 const test = suite("node: membership");
 
@@ -80,6 +80,16 @@ test("without a leader, members are also contacted at their configured URLs", ()
   assert.is(called.length, 4);
 });
 
+test("a URL that another node passes on is used only for a missing member, and only without a leader", () => {
+  const { raft, membership, called, maintainAt } = bench();
+  const nodes = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}.other:7000` }));
+  membership.handlePeers(nodes);
+  follow(raft, "n2");
+  maintainAt(1);
+  membership.handlePeers(nodes);
+  assert.equal(called, ["ws://n2.other:7000/node"]);
+});
+
 test("a node is removed if it has asked, knows no leader, and a quorum of members answers that it is not a member", async () => {
   const { raft, peers, clock, events, failures, membership, maintainAt } = bench();
   const [n2, impostor, stranger] = [createPeer("n2"), createPeer("n2", { incarnation: "another" }), createPeer("n3")];
@@ -87,8 +97,8 @@ test("a node is removed if it has asked, knows no leader, and a quorum of member
   membership.handleNotMember(n2, 9);
   assert.equal(events, [], "the node has not asked");
   maintainAt(1_000);
-  assert.equal(n2.messages, [{ type: "am-i-a-member" }]);
-  assert.equal([...impostor.messages, ...stranger.messages], []);
+  const isAsked = ({ messages }: TestPeer): boolean => messages.some(({ type }) => type === "am-i-a-member");
+  assert.equal([n2, impostor, stranger].map(isAsked), [true, false, false]);
   for (const peer of [impostor, stranger]) membership.handleNotMember(peer, 9);
   follow(raft, "n2");
   membership.handleNotMember(n2, 9);

@@ -85,6 +85,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   watermark: fc.record({ type: literal("watermark"), watermark: fc.tuple(count, count, count) }),
   "am-i-a-member": fc.record({ type: literal("am-i-a-member") }),
   "not-a-member": fc.record({ type: literal("not-a-member"), index: count }),
+  peers: fc.record({ type: literal("peers"), peers: fc.array(fc.record({ id: name, url }), { maxLength: 3 }) }),
   clocks: fc.record({
     type: literal("clocks"),
     readings: fc.array(fc.record({ term: count, clockMs: fc.nat(), ageMs: fc.nat() }), { maxLength: 8 }),
