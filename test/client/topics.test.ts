@@ -9,7 +9,7 @@ import { codeOf, Events, eventually } from "../support/network.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { secretFor, withSecureCluster } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { withFakes } from "./fakes.ts";
+import { type Fakes, withFakes } from "./fakes.ts";
 import { startMember } from "./member-process.ts";
 
 const test = virtualSuite("client: topics");
@@ -136,34 +136,29 @@ test("a message waits for a leader, and fails with UNKNOWN_OUTCOME if it may hav
   assert.is(await cluster.client.publish("a", 1), 0, "this one was sent to the next leader");
 });
 
+/** Sends a request that the leader n1 never answers, and lets n2 lead. Returns its result, and the requests to n1. */
+async function askSilentLeader<T>({ client, n1, n2 }: Fakes, ask: (client: Client) => Promise<T>) {
+  const requested = new Events<string>();
+  n1.serveTopics(({ type }) => {
+    requested.add(type);
+    return false;
+  });
+  n2.serveTopics(() => true);
+  const asked = ask(await client({ nodes: [n1.url, n2.url] }));
+  await Promise.all([requested.first(1), n2.subscribed.first(1)]);
+  n2.push(n2.leading(2));
+  return { result: await asked, requested };
+}
+
 test("if a leader does not answer a subscriber, the next leader does, although the link to the last one is kept", () =>
-  withFakes(async ({ client, n1, n2 }) => {
-    const requested = new Events<string>();
-    n1.serveTopics(({ type }) => {
-      requested.add(type);
-      return false;
-    });
-    n2.serveTopics(() => true);
-    const subscriber = await client({ nodes: [n1.url, n2.url] });
-    const subscribed = subscriber.subscribe("a", () => {});
-    await Promise.all([requested.first(1), n2.subscribed.first(1)]);
-    n2.push(n2.leading(2));
-    await subscribed;
+  withFakes(async (fakes) => {
+    await askSilentLeader(fakes, (client) => client.subscribe("a", () => {}));
   }));
 
 test("a member leaves at a former leader, too, which may lead again when the request to join arrives", () =>
-  withFakes(async ({ client, n1, n2 }) => {
-    const requested = new Events<string>();
-    n1.serveTopics(({ type }) => {
-      requested.add(type);
-      return false;
-    });
-    n2.serveTopics(() => true);
-    const member = await client({ nodes: [n1.url, n2.url] });
-    const joined = member.presence("a", { value: "ann" });
-    await Promise.all([requested.first(1), n2.subscribed.first(1)]);
-    n2.push(n2.leading(2));
-    await (await joined).close();
+  withFakes(async (fakes) => {
+    const { result, requested } = await askSilentLeader(fakes, (client) => client.presence("a", { value: "ann" }));
+    await result.close();
     await requested.when("the request to leave", (type) => type === "leave");
   }));
 
