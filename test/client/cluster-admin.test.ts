@@ -39,6 +39,22 @@ test("a request that changes nothing is sent to the next leader if the last one 
     await compared;
   }));
 
+test("the members are those that the leader knows, not those of a former leader that has lost its disk", () =>
+  withFakes(async ({ client, directory, n1, n2 }) => {
+    const own = await client();
+    n1.members = [];
+    n2.members = [{ id: "n2", url: n2.url, role: "voter", priority: 0, incarnation: null, promotion: null }];
+    n1.membersScript = [
+      ({ ofLeader }, answer) => {
+        if (ofLeader !== true) return false;
+        directory.push(n2.leading(2));
+        answer.fail(scriptedError("NOT_LEADER"));
+        return true;
+      },
+    ];
+    assert.equal(await own.cluster.members(), n2.members);
+  }));
+
 test("a node still answers a request for its status after another one was found to lead", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
     for (const fake of [directory, n1, n2]) fake.view = NO_LEADER;

@@ -122,7 +122,7 @@ export class FakeNode {
   pollScript: Script<Poll>[] = [];
   openScript: Script<null>[] = [];
   statusScript: Script<null>[] = [];
-  membersScript: Script<null>[] = [];
+  membersScript: Script<Extract<NodeMessage, { type: "members" }>>[] = [];
   /** Scripts for all other requests. */
   otherScript: Script<NodeMessage>[] = [];
   /** The indexes of snapshots that clients have released. */
@@ -183,7 +183,7 @@ export class FakeNode {
             answer.ok({ type: "status", status: { ...STATUS, id } });
             break;
           case "members":
-            if (runScripts(this.membersScript, null, answer)) break;
+            if (runScripts(this.membersScript, message, answer)) break;
             answer.ok(this.members === null ? { type: "done" } : { type: "members", members: this.members });
             break;
           default:
