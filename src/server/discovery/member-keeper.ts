@@ -11,6 +11,7 @@ import {
   canKeepUp,
   findMember,
   getConfiguration,
+  getConfigurationEntry,
   hasQuorum,
   isJoint,
   type Leader,
@@ -161,6 +162,9 @@ export class MemberKeeper {
     // It stores entries sooner than it applies them, so it seems to keep up until it stops.
     if (id !== raft.config.id && !this.#machines.canRunActive(id)) return "behind";
     if (role === "learner" && this.#machines.isReplaying(id)) return "behind";
+    // It may have lost its vote because it was silent, and still seem to keep up.
+    const matchIndex = leader.followers.get(id)?.matchIndex ?? 0;
+    if (role === "learner" && matchIndex < getConfigurationEntry(raft).index) return "behind";
     const isReady = id === raft.config.id || canKeepUp(raft, leader, id);
     return isReady ? "ready" : "behind";
   }
@@ -191,6 +195,7 @@ export class MemberKeeper {
     const { raft, peers } = this.#context;
     const before = candidates.flatMap(({ id, isVoter }) => (isVoter ? [id] : []));
     const chosen = chooseVoters(candidates);
+    if (before.length > 1) this.#second = null;
     if (before.length === 1 && chosen.length === 2 && !this.#leaving.has(raft.config.id)) {
       const peer = peers.get(chosen[1] ?? "");
       if (this.#second?.peer !== peer) this.#second = { peer, sinceMs: raft.nowMs };
