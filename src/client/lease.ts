@@ -11,7 +11,7 @@
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import { checkBeforeRead, linkAbort } from "../platform/runtime/abort.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
-import { MAX_BLOCK_MS, warnOnce } from "../platform/runtime/warning.ts";
+import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { Lease } from "./options.ts";
 
 /** The share by which the client's clock may run slower than the leader's. */
@@ -212,11 +212,15 @@ export class SharedLease {
 
   /** The timer is late by about the time for which the event loop was blocked. */
   #warnOfBlock(hasExpired: boolean): void {
-    const { clock, warn = warnOnce } = this.context.environment;
+    const { clock, warn: report = warn } = this.context.environment;
     const lateMs = clock.nowMs() - this.#dueMs;
     if (this.handles.size === 0 || lateMs <= Math.max(this.ttlMs / 4, hasExpired ? 0 : MAX_BLOCK_MS)) return;
     const result = hasExpired ? "has expired" : "was at risk";
-    warn(BLOCKED, `It was blocked for at least ${Math.round(lateMs)} ms. A lease of ${this.ttlMs} ms ${result}.`);
+    report(
+      "renewal-late",
+      BLOCKED,
+      `It was blocked for at least ${Math.round(lateMs)} ms. A lease of ${this.ttlMs} ms ${result}.`,
+    );
   }
 
   #setTimer(delayMs: number, fire: () => void): void {

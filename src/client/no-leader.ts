@@ -1,7 +1,7 @@
 /** Explains why a client has found no leader, and decides whether its secret is the reason. */
 
 import { ConclaveError } from "../platform/errors.ts";
-import { warnOnce } from "../platform/runtime/warning.ts";
+import { warn } from "../platform/runtime/warning.ts";
 import { isRejectionCode, REJECTION_CODES, REVOKED, type RejectionCode } from "../platform/security/security.ts";
 import type { Search, Source } from "./leader-search.ts";
 
@@ -43,7 +43,10 @@ export function noLeaderError(
   if (code === undefined) {
     // Workers and watches retry, so no caller may see the error.
     if (all.some((source) => CODES.some((one) => hasRejected(source, one))))
-      warnOnce(`No leader was found, and some addresses reject this client. ${tried} The client keeps trying.`);
+      warn(
+        "client-rejected",
+        `No leader was found, and some addresses reject this client. ${tried} The client keeps trying.`,
+      );
     const remedy = all.some(({ linkedTo }) => linkedTo !== null)
       ? "A leader needs a majority of the nodes, and the first start all of them: start those that do not run."
       : "Check these URLs, and that the nodes run.";
@@ -59,7 +62,7 @@ export function noLeaderError(
     code === "SECRET_EXPIRED"
       ? `The secret of this client has expired, or was revoked. ${tried} Get a new one.`
       : `No address has accepted this client. ${tried} Check these URLs, and CONCLAVE_SECRET or the option \`secret\`.`;
-  if (!isFinal) warnOnce(`${message} The client keeps trying.`);
+  if (!isFinal) warn("client-rejected", `${message} The client keeps trying.`);
   return new ConclaveError(code, message, { details: { attempts, isFinal } });
 }
 

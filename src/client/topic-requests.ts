@@ -4,7 +4,7 @@ import { hasCode, retryAfterMs } from "../platform/errors.ts";
 import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import { warnOnce } from "../platform/runtime/warning.ts";
+import { warn } from "../platform/runtime/warning.ts";
 import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
 import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
 import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";
@@ -77,7 +77,7 @@ export class TopicRequests {
     } catch (error) {
       // No caller gets this error.
       if (hasCode(error, "FORBIDDEN"))
-        warnOnce(`A subscription is paused until a token allows it again. ${error.message}`);
+        warn("subscription-paused", `A subscription is paused until a token allows it again. ${error.message}`);
       throw error;
     }
   }

@@ -6,7 +6,7 @@ import { connect, type NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import { onStopSignal } from "../platform/runtime/signals.ts";
-import { warnOnce } from "../platform/runtime/warning.ts";
+import { warn } from "../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode } from "./embedded-node.ts";
@@ -92,7 +92,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     readSecret,
     onFatal: (error) => {
       // The program runs on, with one node less in the cluster.
-      if (options.onEvent === undefined) warnOnce(`Node ${id} has stopped: ${error.message}`);
+      if (options.onEvent === undefined) warn("node-stopped", `Node ${id} has stopped: ${error.message}`);
       stop(error);
     },
   });

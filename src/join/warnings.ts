@@ -8,7 +8,7 @@ import {
   describeResumed,
 } from "../machine/index.ts";
 import { describeRestored, describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../platform/errors.ts";
-import { MAX_BLOCK_MS, warnOnce } from "../platform/runtime/warning.ts";
+import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { NodeEvent } from "../server/index.ts";
 import { SUSPENSION_REASONS } from "../transport/protocol/machine-entries.ts";
 
@@ -17,33 +17,34 @@ const BLOCKED =
   "long work to a worker thread, or run the nodes in processes of their own, and `connect` to them.";
 
 /**
- * Reports the events that need a person as warnings, each text once. Among them are the errors of machines: clients do
+ * Reports the events that need a person as warnings. Among them are the errors of machines: clients do
  * not get those, because they may differ between replicas.
  */
 export function warnOfFailures(event: NodeEvent): void {
-  if (event.type === "machine-failed") warnOnce(`A state machine has failed: ${event.error}`);
+  const report = (text: string, detail?: string): void => warn(event.type, text, detail);
+  if (event.type === "machine-failed") report(`A state machine has failed: ${event.error}`);
   // A process warning is printed later, and the command may never end.
   else if (event.type === "command-resumed") console.warn(`ConclaveWarning: ${describeResumed(event)}`);
   else if (event.type === "command-not-deterministic")
-    warnOnce(
+    report(
       `Command "${event.command}" of machine "${event.machine}" is not deterministic.`,
       describeNondeterministic(event),
     );
   else if (event.type === "outcomes-differ")
-    warnOnce(`Machine "${event.machine}" has diverged.`, describeOtherOutcomes(event));
-  else if (event.type === "state-kept") warnOnce("Acknowledged outcomes were lost.", describeKeptState(event.index));
-  else if (event.type === "quota-nearly-used") warnOnce(`The state of the cluster nears its quota. ${QUOTA_REMEDY}`);
+    report(`Machine "${event.machine}" has diverged.`, describeOtherOutcomes(event));
+  else if (event.type === "state-kept") report("Acknowledged outcomes were lost.", describeKeptState(event.index));
+  else if (event.type === "quota-nearly-used") report(`The state of the cluster nears its quota. ${QUOTA_REMEDY}`);
   else if (event.type === "activation-failed") {
-    warnOnce(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
+    report(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
   } else if (event.type === "machine-suspended") {
-    warnOnce(`Version ${event.version} of machine ${event.name} is suspended ${SUSPENSION_REASONS[event.cause]}.`);
-  } else if (event.type === "machine-missing") warnOnce(`${event.reason} The node waits for a state that it can run.`);
-  else if (event.type === "join-rejected") warnOnce(`${event.by} does not let this node join: ${event.reason}`);
-  else if (event.type === "no-leader") warnOnce(event.reason);
-  else if (event.type === "second-cluster") warnOnce(describeSecondCluster(event));
-  else if (event.type === "vote-kept") warnOnce(VOTE_KEPT);
-  else if (event.type === "backup-restored") warnOnce(describeRestored(event));
-  else if (event.type === "restore-skipped") warnOnce(`${event.file} is not restored: ${event.reason}`);
+    report(`Version ${event.version} of machine ${event.name} is suspended ${SUSPENSION_REASONS[event.cause]}.`);
+  } else if (event.type === "machine-missing") report(`${event.reason} The node waits for a state that it can run.`);
+  else if (event.type === "join-rejected") report(`${event.by} does not let this node join: ${event.reason}`);
+  else if (event.type === "no-leader") report(event.reason);
+  else if (event.type === "second-cluster") report(describeSecondCluster(event));
+  else if (event.type === "vote-kept") report(VOTE_KEPT);
+  else if (event.type === "backup-restored") report(describeRestored(event));
+  else if (event.type === "restore-skipped") report(`${event.file} is not restored: ${event.reason}`);
   else if (event.type === "stalled" && event.lagMs > MAX_BLOCK_MS)
-    warnOnce(BLOCKED, `It was blocked for ${event.lagMs} ms.`);
+    report(BLOCKED, `It was blocked for ${event.lagMs} ms.`);
 }

@@ -8,7 +8,7 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { isMissingTable, toDatabaseError } from "./errors.ts";
 import type { OpenPool, PoolClient, Row } from "./pool.ts";
 
@@ -74,7 +74,7 @@ export class Connection {
         if (!hasCode(error, "DATABASE_UNREACHABLE", "DATABASE_REJECTED") || isMissingTable(error)) throw error;
         const isLate = clock.nowMs() - startMs >= MAX_FAILING_MS;
         if (signal === null && (isLate || error.code === "DATABASE_REJECTED")) throw error;
-        if (isLate) warnOnce(`Calls wait for the database. ${error.message}`);
+        if (isLate) warn("database-away", `Calls wait for the database. ${error.message}`);
         await backoff.wait(error, signal ?? undefined);
       }
     }

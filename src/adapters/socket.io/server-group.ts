@@ -5,7 +5,7 @@ import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
 import {
   decode,
@@ -68,7 +68,6 @@ export class ServerGroup {
   #presence: Presence | null = null;
   #markTimer: Timer | null = null;
   readonly #backoff = new Backoff({ clock: standardClock, random: standardRandom });
-  #hasWarned = false;
 
   constructor(client: Client, { name, timeoutMs, history }: ServerGroupOptions) {
     this.#client = client;
@@ -172,7 +171,11 @@ export class ServerGroup {
         // This server also receives its own messages, which only the history needs.
         if (from !== this.#id || this.#history !== null) this.#onMessage(from, decode(content));
       } catch (error) {
-        warnOnce("A message from another Socket.IO server could not be handled.", messageOf(error));
+        warn(
+          "socket-message-failed",
+          "A message from another Socket.IO server could not be handled.",
+          messageOf(error),
+        );
       }
     };
     const onGap = (): void => {
@@ -273,10 +276,8 @@ export class ServerGroup {
   }
 
   #warn(error: unknown): void {
-    if (this.#hasWarned || this.isClosed) return;
-    this.#hasWarned = true;
-    const text = `Other Socket.IO servers may have missed messages: ${messageOf(error)}`;
-    process.emitWarning(text, "ConclaveWarning");
+    if (this.isClosed) return;
+    warn("socket-messages-missed", `Other Socket.IO servers may have missed messages: ${messageOf(error)}`);
   }
 }
 

@@ -8,7 +8,7 @@ import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { MAX_TIME_MS, MAX_TIMERS, SENT_CALL } from "./arguments.ts";
 import {
   type Actor,
@@ -195,7 +195,7 @@ export class CallContext implements ActorContext<object> {
 
 function warnOfLateUse({ name, method }: MethodRun["call"]): void {
   const what = `${splitName(name)[0]}.${method} has used its context after it had returned, which has no effect`;
-  warnOnce(`${what}. Await the work in the method, or use \`schedule\` for later work.`);
+  warn("context-used-late", `${what}. Await the work in the method, or use \`schedule\` for later work.`);
 }
 
 /** @throws ConclaveError `TOO_LARGE` */

@@ -5,7 +5,7 @@ import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { type CallContext, type CallEffects, encode } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
@@ -69,9 +69,12 @@ export function warnOfFailure(
   { name, method, lane }: ActorCall,
   error: unknown,
 ): void {
-  const { warn = warnOnce } = environment;
   const kind = isSentCall(lane) ? "one-way" : "scheduled";
-  warn(`A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`, `${name}: ${messageOf(error)}`);
+  (environment.warn ?? warn)(
+    `call-repeated ${definition.name}`,
+    `A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`,
+    `${name}: ${messageOf(error)}`,
+  );
 }
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>

@@ -3,7 +3,7 @@
 import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { decodeFromUser, decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import type { AnyActor } from "./definition.ts";
 import { type ActorCall, InvalidCall } from "./messages.ts";
 import { isSentCall } from "./state.ts";
@@ -17,7 +17,8 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
   const { method, chain } = call;
   if (!Object.hasOwn(methods, method)) {
     const missing = `Version ${version} of the actors "${type}" has no method "${method}"`;
-    if (isScheduled) warnOnce(`${missing}. Its scheduled and one-way calls are repeated until a version has it.`);
+    if (isScheduled)
+      warn("method-missing", `${missing}. Its scheduled and one-way calls are repeated until a version has it.`);
     if (call.version <= version) throw new InvalidCall("INVALID_ARGUMENT", `${missing}.`);
     throw new InvalidCall("MACHINE_INACTIVE", `${missing}. Call it when all processes have version ${call.version}.`);
   }

@@ -132,14 +132,13 @@ export class DueCalls {
     }
   }
 
-  /** Does not use `warnOnce`, whose limit the errors of one type of actors can use up. */
   async #warnOfSetAside(count: number): Promise<void> {
     const { environment, machine } = this.#options;
     const { calls } = await machine().setAside({ skip: Math.max(this.#setAsideCount, count - MAX_WARNED) });
     for (const { id, actor, method, crashes } of calls) {
       const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`remove\`.`;
       const why = crashes === 0 ? "it has failed for a day" : `${crashes} processes have ended while it ran`;
-      (environment.warn ?? warn)(`The call ${actor}.${method} is set aside: ${why}.`, remedy);
+      (environment.warn ?? warn)("call-set-aside", `The call ${actor}.${method} is set aside: ${why}.`, remedy);
     }
   }
 }

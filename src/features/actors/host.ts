@@ -8,7 +8,7 @@ import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { Turns } from "../shared/turns.ts";
@@ -122,7 +122,10 @@ export class ActorHost {
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
         // Rejected: for example, the secret does not allow it, or there are too many types.
-        warnOnce(`This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`);
+        warn(
+          "actor-host-failed",
+          `This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`,
+        );
         await backoff.wait(error, signal);
       }
     }

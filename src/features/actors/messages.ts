@@ -7,7 +7,7 @@ import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import type { TimeShare } from "../../platform/security/shares.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
@@ -113,7 +113,8 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   const isRejection = error instanceof Rejection;
   const hasOwnCode = isRejection || error instanceof ConclaveError;
   if (!hasOwnCode) {
-    warnOnce(`${where} has failed: ${message}`, error instanceof Error ? error.stack : undefined);
+    const [type] = where.split("/", 1);
+    warn(`actor-failed ${type}`, `${where} has failed: ${message}`, error instanceof Error ? error.stack : undefined);
     return {
       type: "failed",
       error: { isRejection, isPublic: false, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },

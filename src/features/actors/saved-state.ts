@@ -3,8 +3,7 @@
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { encode } from "./call-context.ts";
 import type { AnyActor } from "./definition.ts";
 import { type ActorContent, MAX_STATE_BYTES } from "./state.ts";
@@ -30,12 +29,7 @@ export function readState({ version = 1, upgrade }: AnyActor, name: string, save
 }
 
 /** Returns an encoded state as it is saved. @throws ConclaveError `ACTOR_FAILED` if `downgrade` fails */
-export function writeState(
-  definition: AnyActor,
-  name: string,
-  state: Uint8Array,
-  warn: ClientEnvironment["warn"] = warnOnce,
-): SavedState {
+export function writeState(definition: AnyActor, name: string, state: Uint8Array, report = warn): SavedState {
   const { version = 1, downgrade } = definition;
   if (downgrade === undefined) return { version, state };
   try {
@@ -44,18 +38,16 @@ export function writeState(
     return { version, state, previous: encodeState(name, previous) };
   } catch (cause) {
     const message = `The \`downgrade\` of "${definition.name}" has failed, so nothing was saved: ${messageOf(cause)}`;
-    warn(message, (cause instanceof Error && cause.stack) || "");
+    report("downgrade-failed", message, (cause instanceof Error && cause.stack) || "");
     throw new ConclaveError("ACTOR_FAILED", message, { cause });
   }
 }
 
 /** Warns that the actors of a type will be converted for good, unless its definition has a `downgrade`. */
-export function warnOfConversion(
-  { name, version = 1, downgrade }: AnyActor,
-  warn: ClientEnvironment["warn"] = warnOnce,
-): void {
+export function warnOfConversion({ name, version = 1, downgrade }: AnyActor, report = warn): void {
   if (downgrade !== undefined) return;
-  warn(
+  report(
+    "no-downgrade",
     `Version ${version} of the actors "${name}" has no \`downgrade\`, so there is no rollback once it has run.`,
     "This process runs none of them until all older processes have stopped. With a `downgrade`, both versions run.",
   );

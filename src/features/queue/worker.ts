@@ -8,7 +8,7 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
 import { Turns } from "../shared/turns.ts";
 import type { Completions } from "./completions.ts";
@@ -152,7 +152,7 @@ export class FunctionWorker<T> implements QueueWorker {
       if (signal.aborted || hasCode(error, "CLOSED")) return null;
       this.#closing.abort();
       if (!(await this.#report(error, null))) throw error;
-      this.#warn(`A worker of a queue has stopped: ${messageOf(error)}`); // `onError` may only expect errors of jobs.
+      this.#warn("worker-stopped", `A worker of a queue has stopped: ${messageOf(error)}`); // `onError` may only expect errors of jobs.
       return null;
     }
   }
@@ -196,7 +196,8 @@ export class FunctionWorker<T> implements QueueWorker {
     const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
     completions.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
-    if (this.#options.onError === undefined) this.#warn(`The result of a job is missing. ${outcome.resultError}`);
+    if (this.#options.onError === undefined)
+      this.#warn("job-result-missing", `The result of a job is missing. ${outcome.resultError}`);
     void this.#report(resultNotStored(id, outcome.resultError), job);
   }
 
@@ -218,6 +219,7 @@ export class FunctionWorker<T> implements QueueWorker {
       return this.#options.onError !== undefined;
     } catch (bug) {
       this.#warn(
+        "on-error-failed",
         `onError of a queue's worker has failed: ${messageOf(bug)}`,
         `It was called with: ${messageOf(error)}`,
       );
@@ -225,9 +227,8 @@ export class FunctionWorker<T> implements QueueWorker {
     }
   }
 
-  #warn(text: string, detail = ""): void {
-    const { warn = warnOnce } = this.#source.environment;
-    warn(text, detail);
+  #warn(kind: string, text: string, detail = ""): void {
+    (this.#source.environment.warn ?? warn)(kind, text, detail);
   }
 
   /** Keeps a job until it is acknowledged or returned. */

@@ -124,7 +124,7 @@ export class ScheduledJob {
   constructor(options: ScheduledJobOptions) {
     this.#options = options;
     this.#environment = { clock: options.clock ?? standardClock, random: options.random ?? standardRandom };
-    this.#reporter = new Reporter(options.name, this.#environment.clock, options.onError);
+    this.#reporter = new Reporter(options.name, options.onError);
   }
 
   report(problem: Problem, timeMs: number, cause?: unknown): void {

@@ -2,7 +2,6 @@
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { formatTime } from "../../platform/runtime/clock.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 
 /** Each continues "The run of the job for a time". */
@@ -27,41 +26,33 @@ const PROBLEMS = {
 
 export type Problem = keyof typeof PROBLEMS;
 
-/** A job that runs every second must not flood the log. */
-const WARNING_INTERVAL_MS = 60_000;
 /** Dates end here. A record of a run can have any time. */
 const MAX_TIME_MS = 8.64e15;
 
 export class Reporter {
   readonly #name: string;
-  readonly #clock: Pick<Clock, "nowMs">;
   readonly #onError: ((error: ConclaveError) => unknown) | undefined;
-  readonly #warnedMs = new Map<Problem, number>();
 
-  constructor(name: string, clock: Pick<Clock, "nowMs">, onError?: (error: ConclaveError) => unknown) {
+  constructor(name: string, onError?: (error: ConclaveError) => unknown) {
     this.#name = name;
-    this.#clock = clock;
     this.#onError = onError;
   }
 
   /** Never throws. */
   report(problem: Problem, timeMs: number, cause?: unknown): void {
     const name = this.#name;
-    const run = `The run of the job "${name}" for ${formatTime(Math.min(timeMs, MAX_TIME_MS))}`;
-    const message = `${run} ${PROBLEMS[problem]}${cause === undefined ? "" : ` ${messageOf(cause)}`}`;
+    const time = formatTime(Math.min(timeMs, MAX_TIME_MS));
+    const why = cause === undefined ? "" : ` ${messageOf(cause)}`;
+    const message = `The run of the job "${name}" for ${time} ${PROBLEMS[problem]}${why}`;
     const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, scheduledAt: timeMs, problem } });
     const onError = this.#onError;
-    if (onError === undefined) this.#warn(problem, message);
+    // The text has no time, so that a job that runs every second warns only once in a minute.
+    const report = (detail: string): void =>
+      warn(`run-missed ${name}`, `A run of the job "${name}" ${PROBLEMS[problem]}${why}`, detail);
+    if (onError === undefined) report(`It was due at ${time}.`);
     else {
       const call = async (): Promise<unknown> => onError(error);
-      call().catch((thrown: unknown) => this.#warn(problem, message, `\`onError\` threw: ${messageOf(thrown)}`));
+      call().catch((thrown: unknown) => report(`\`onError\` threw: ${messageOf(thrown)}`));
     }
-  }
-
-  #warn(problem: Problem, message: string, detail?: string): void {
-    const nowMs = this.#clock.nowMs();
-    if (nowMs < (this.#warnedMs.get(problem) ?? Number.NEGATIVE_INFINITY) + WARNING_INTERVAL_MS) return;
-    this.#warnedMs.set(problem, nowMs);
-    warn(message, detail);
   }
 }

@@ -2,7 +2,7 @@
 
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 
 /** Causes can form a cycle. */
 const MAX_CAUSES = 8;
@@ -20,7 +20,7 @@ function isCausedByAbort(thrown: unknown, signal: AbortSignal): boolean {
 
 /** Warns of the error, unless the signal is its cause. @param what the beginning of a sentence, such as "The job" */
 export function warnOfLateError(
-  { warn = warnOnce }: Pick<ClientEnvironment, "warn">,
+  environment: Pick<ClientEnvironment, "warn">,
   what: string,
   error: unknown,
   signal: AbortSignal,
@@ -28,7 +28,11 @@ export function warnOfLateError(
   try {
     if (isCausedByAbort(error, signal)) return;
     const stack = error instanceof Error ? String(error.stack) : "";
-    warn(`${what} has failed after its signal had fired: ${messageOf(error)}`, stack);
+    (environment.warn ?? warn)(
+      "late-error",
+      `${what} has failed after its signal had fired: ${messageOf(error)}`,
+      stack,
+    );
   } catch {
     // A thrown value may be anything, also one whose getters throw.
   }

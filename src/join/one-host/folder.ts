@@ -17,7 +17,7 @@ import { type Owner, requireLockPermissions, waitForOwner } from "../../platform
 import { retryWhileInUse } from "../../platform/runtime/folders.ts";
 import { getNetworkNamespace, getUserId } from "../../platform/runtime/host.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { createSecret, parseSecret } from "../../platform/security/secret.ts";
 import { isNotFoundError, toDiskError } from "../../storage/index.ts";
 import { resolveDataDir } from "../data-dir.ts";
@@ -185,7 +185,10 @@ async function makePrivate(folder: string): Promise<void> {
   if (process.platform === "win32" || !(await isOpen())) return;
   await fsp.chmod(folder, 0o700);
   if (!(await isOpen())) return;
-  warnOnce(`Other users can read the secret in ${folder}: its file system has no permissions. Choose another dataDir.`);
+  warn(
+    "folder-readable",
+    `Other users can read the secret in ${folder}: its file system has no permissions. Choose another dataDir.`,
+  );
 }
 
 /** Another user could have created the file in advance, to know the secret. */

@@ -6,7 +6,7 @@ import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { isInContainer } from "../../platform/runtime/host.ts";
 import { requirePermissions } from "../../platform/runtime/permissions.ts";
 import { isProduction } from "../../platform/runtime/real-environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { checkReplayOptions, JOIN_OPTIONS, type JoinOptions } from "../options.ts";
 import { REPLICA_OPTIONS } from "../replica.ts";
 
@@ -95,7 +95,10 @@ export async function checkOneHostOptions(given: OneHostOptions): Promise<OneHos
     throw new ConclaveError("CONFIG_INVALID", `${reason}, so join has to know where your processes run. ${SHAPES}`);
   }
   if (given.oneHost === undefined && (await isInContainer())) {
-    warnOnce(`This process runs in a container, and shares nothing with those in other containers. ${SHAPES}`);
+    warn(
+      "one-host-container",
+      `This process runs in a container, and shares nothing with those in other containers. ${SHAPES}`,
+    );
   }
   return Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
 }

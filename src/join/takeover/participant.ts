@@ -6,7 +6,7 @@ import type { ConnectOptions, NodeStatus } from "../../client.ts";
 import { Client } from "../../features/client.ts";
 import type { ConclaveError } from "../../platform/errors.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import type { ClusterNode } from "../cluster-node.ts";
 import type { JoinOptions } from "../options.ts";
 import { createClient } from "./client.ts";
@@ -163,7 +163,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   }
 
   #fail(error: ConclaveError): void {
-    if (this.#hasJoined) warnOnce(`This process can't run the node: ${error.message}`);
+    if (this.#hasJoined) warn("takeover-failed", `This process can't run the node: ${error.message}`);
     this.#failed.resolve(error);
     for (const reject of this.#joining) reject(error);
   }
@@ -173,7 +173,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     this.#warning?.cancel();
     if (!isAway) return;
     this.#warning = this.#environment.clock.setTimer(WAIT_MS, () =>
-      warnOnce(`Calls wait for the node. ${this.#takeover.explain()}`),
+      warn("node-away", `Calls wait for the node. ${this.#takeover.explain()}`),
     );
   }
 }

@@ -8,7 +8,7 @@
 
 import { encodeText } from "../codec/bytes.ts";
 import { VIEW_TYPES } from "../codec/plain-value.ts";
-import { warnOnce } from "./warning.ts";
+import { warn } from "./warning.ts";
 
 /** Checking these takes about 2 µs. */
 const COMMON_TYPES = [Object, Function, Array];
@@ -72,7 +72,10 @@ export function restoreBuiltIns(): void {
   let isPolluted = false;
   for (const builtIn of builtIns ?? []) if (restore(builtIn)) isPolluted = true;
   if (!isPolluted) return;
-  warnOnce("A write to a built-in object, such as Object.prototype, was undone. Keep names from clients in a Map.");
+  warn(
+    "built-in-changed",
+    "A write to a built-in object, such as Object.prototype, was undone. Keep names from clients in a Map.",
+  );
 }
 
 /** Returns true if the object had changed. Calls no method that may have been replaced. */

@@ -19,7 +19,7 @@ import { nanoid } from "nanoid";
 import { onAbort, sleep } from "./abort.ts";
 import { standardClock } from "./clock.ts";
 import { isPermitted, requirePermissions } from "./permissions.ts";
-import { warnOnce } from "./warning.ts";
+import { warn } from "./warning.ts";
 
 /** The owner as described in the lock file. */
 export interface Owner {
@@ -96,7 +96,8 @@ export async function claimOwnership(
   };
   if (server === null && owner.scope === "") {
     const remedy = "Choose a shorter path, on a local disk.";
-    warnOnce(
+    warn(
+      "data-lock",
       `After a crash, the lock of ${folder} has to be deleted by hand: no socket can be created there. ${remedy}`,
     );
   }

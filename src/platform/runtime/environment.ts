@@ -21,9 +21,17 @@ export interface Environment {
   readonly security?: Security | undefined;
   /** Shows operators which process holds a lock or runs actors. At most 512 characters. Default: none. */
   readonly processName?: string | undefined;
-  /** @internal Receives the warnings about the environment, such as a blocked event loop. Default: `warnOnce`. */
-  readonly warn?: ((text: string, detail: string) => void) | undefined;
+  /** @internal Receives the warnings about the environment, such as a blocked event loop. Default: `warn`. */
+  readonly warn?: Warn | undefined;
 }
+
+/**
+ * Reports a failure to the operator of the process.
+ *
+ * @param kind warnings of one kind share a limit. It may have names that the program chooses, but no text from a client
+ * @param detail shown below the text, such as a stack trace
+ */
+export type Warn = (kind: string, text: string, detail?: string) => void;
 
 /** The environment of a client, which has no disk: it may run in a browser. */
 export interface ClientEnvironment extends Omit<Environment, "disk" | "memoryBytes"> {

@@ -17,7 +17,7 @@ import { guardPages, REJECTION_STATUS } from "./pages.ts";
 import { Router, shareServer, type UpgradeListener } from "./router.ts";
 import { Strangers } from "./strangers.ts";
 import { withTls } from "./tls-front.ts";
-import { warnOnce } from "./warning.ts";
+import { warn } from "./warning.ts";
 import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
 
 /** How long a connection may take to ask for a WebSocket. Idle connections would use up `maxConnections`. */
@@ -230,7 +230,8 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
       // The program may listen later, or again at another address.
       const warnIfExposed = (): void => {
         const problem = findProblem();
-        if (problem !== null) warnOnce(`The node at ${path} rejects connections from other hosts. ${problem.message}`);
+        if (problem !== null)
+          warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${problem.message}`);
       };
       let hasClosed = false;
       const sockets = acceptor(options, accept, fingerprintOf, () => hasClosed && !http.listening);

@@ -1,23 +1,44 @@
-/** Warnings about failures of the program's own code, for which there is no caller or no complete error. */
+/** Process warnings, for failures that need a person and that no caller learns of. */
 
+import { onOneLine } from "../codec/escape.ts";
 import { shorten } from "../errors.ts";
+import { standardClock } from "./clock.ts";
+import type { Clock, Warn } from "./environment.ts";
 
 /** The defaults tolerate blocks of the event loop of 2 s. Those longer than this get a warning. */
 export const MAX_BLOCK_MS = 2_400;
 
-const MAX_WARNINGS = 100;
+const PERIOD_MS = 60_000;
+const MAX_TEXTS_PER_PERIOD = 10;
 const MAX_TEXT_LENGTH = 2_000;
-const warnings = new Set<string>();
+const LAST_OF_PERIOD = "More warnings of this kind are left out for up to a minute.";
 
-/** Emits a process warning, each text once. @param detail shown below it, such as a stack trace */
-export function warnOnce(fullText: string, detail = ""): void {
-  const text = shorten(fullText, MAX_TEXT_LENGTH);
-  if (warnings.has(text) || warnings.size >= MAX_WARNINGS) return;
-  warnings.add(text);
-  warn(text, detail);
-}
+/**
+ * Emits a process warning. Within a minute, each kind has at most ten warnings, and no text is repeated. So a client
+ * that can cause one kind of failure neither floods the log, nor hides other kinds.
+ */
+export const warn: Warn = limitWarnings(standardClock, (text, detail) =>
+  globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail }),
+);
 
-/** Emits a process warning. The caller limits their rate. */
-export function warn(text: string, detail = ""): void {
-  globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail: shorten(detail, MAX_TEXT_LENGTH) });
+/** Returns a function that limits, shortens and escapes warnings, and passes them to `emit`. */
+export function limitWarnings(clock: Pick<Clock, "nowMs">, emit: (text: string, detail: string) => void): Warn {
+  /** The current period of each kind, the oldest first. */
+  const periods = new Map<string, { readonly endMs: number; readonly texts: Set<string> }>();
+  return (kind, fullText, detail = "") => {
+    const nowMs = clock.nowMs();
+    for (const [oldKind, { endMs }] of periods) {
+      if (endMs > nowMs) break;
+      periods.delete(oldKind);
+    }
+    const period = periods.get(kind) ?? { endMs: nowMs + PERIOD_MS, texts: new Set() };
+    periods.set(kind, period);
+    const text = shorten(fullText, MAX_TEXT_LENGTH);
+    if (period.texts.size === MAX_TEXTS_PER_PERIOD || period.texts.has(text)) return;
+    period.texts.add(text);
+    const lines = detail === "" ? [] : shorten(detail, MAX_TEXT_LENGTH).split("\n");
+    if (period.texts.size === MAX_TEXTS_PER_PERIOD) lines.push(LAST_OF_PERIOD);
+    // With the indentation, text from a client can't pass as another line of the log.
+    emit(onOneLine(text), lines.map((line) => `  ${onOneLine(line)}`).join("\n"));
+  };
 }

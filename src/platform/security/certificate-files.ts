@@ -3,6 +3,7 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { ConclaveError, invalidArgument, messageOf } from "../errors.ts";
+import { warn } from "../runtime/warning.ts";
 import type { ServerCertificate, TlsFiles } from "./encryption.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
 
@@ -51,7 +52,7 @@ export class CertificateFiles {
     } catch (error) {
       // Files are replaced one after the other, so a single failure is expected.
       if (++this.#failures !== 2) return;
-      process.emitWarning(`${messageOf(error)} The earlier certificates remain in use.`, "ConclaveWarning");
+      warn("certificate-invalid", `${messageOf(error)} The earlier certificates remain in use.`);
     }
   }
 }

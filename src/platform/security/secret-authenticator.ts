@@ -3,7 +3,7 @@
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
 import { ConclaveError, messageOf } from "../errors.ts";
-import { warnOnce } from "../runtime/warning.ts";
+import { warn } from "../runtime/warning.ts";
 import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
 import { checkGrant, findForgedSubject, identityOf, parseGrant } from "./grant.ts";
 import type { Grant, Identity } from "./rights.ts";
@@ -140,7 +140,7 @@ export class SecretAuthenticator implements Authenticator, Verifier {
       const grant = (await this.#options.authenticate?.(token)) ?? null;
       return grant === null ? null : checkGrant(grant);
     } catch (cause) {
-      warnOnce(`\`authenticate\` has failed: ${messageOf(cause)}`);
+      warn("authenticate-failed", `\`authenticate\` has failed: ${messageOf(cause)}`);
       throw new Error("the token can't be checked", { cause });
     }
   }

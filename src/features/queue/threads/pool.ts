@@ -7,7 +7,7 @@ import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../../pla
 import { onAbort } from "../../../platform/runtime/abort.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge } from "../../../platform/runtime/thread/bridge.ts";
-import { warnOnce } from "../../../platform/runtime/warning.ts";
+import { warn } from "../../../platform/runtime/warning.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeData } from "../data.ts";
 import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
@@ -181,7 +181,8 @@ export class ThreadPool {
       const index = this.#idle.indexOf(thread);
       if (index === -1) return;
       this.#idle.splice(index, 1);
-      if (!this.#isClosed) warnOnce(`A thread for ${this.#url} has ended between jobs.`, thread.ending.reason.message);
+      if (!this.#isClosed)
+        warn("job-thread-ended", `A thread for ${this.#url} has ended between jobs.`, thread.ending.reason.message);
     });
     try {
       await thread.load(this.#url);

@@ -5,6 +5,7 @@ import { actors, type HostRequest } from "../../../features/actors/machine.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
 import { SLOTS, splitName } from "../../../features/actors/state.ts";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/status.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Button, Table } from "../../../transport/protocol/listing.ts";
 import type { ConsoleCommand, ConsoleContext } from "./command.ts";
@@ -20,7 +21,6 @@ import {
   row,
   textOf,
 } from "./listing.ts";
-import { onOneLine } from "./text.ts";
 
 /** Other processes send the names and errors of their actors, so these can have any length. */
 const MAX_NAME_LENGTH = 1_024;

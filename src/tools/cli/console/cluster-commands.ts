@@ -3,6 +3,7 @@
 import { once } from "node:events";
 import type { MembershipChange, MemberView, NodeReport } from "../../../client.ts";
 import { WARNING_SHARE } from "../../../machine/index.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { hasSecretPrefix, idOfSecret } from "../../../platform/security/secret.ts";
 import type { NodeStatus } from "../../../transport/protocol/node.ts";
 import {
@@ -13,7 +14,7 @@ import {
   nodeOption,
   parseInteger,
 } from "./command.ts";
-import { byteSize, colourOf, colours, leaderText, onOneLine, table } from "./text.ts";
+import { byteSize, colourOf, colours, leaderText, table } from "./text.ts";
 
 /** Backups need the storage and all state machines, which would double the time that each command takes to start. */
 const loadBackups = () => import("../../../backup.ts");

@@ -1,6 +1,7 @@
 /** All commands of the prompt and of `conclave client`, and how one is found and run. */
 
 import { translateRejections } from "../../../features/shared/rejections.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
@@ -12,7 +13,7 @@ import { LOCK_LISTINGS } from "./lock-commands.ts";
 import { MACHINE_COMMANDS } from "./machine-commands.ts";
 import { QUEUE_COMMANDS } from "./queue-commands.ts";
 import { QUEUE_LISTINGS } from "./queue-listings.ts";
-import { colours, errorColours, onOneLine } from "./text.ts";
+import { colours, errorColours } from "./text.ts";
 
 /** The live page shows these, too. */
 export const LISTINGS: readonly ListingCommand[] = [...QUEUE_LISTINGS, ...LOCK_LISTINGS, ...ACTOR_LISTINGS];

@@ -1,7 +1,7 @@
 /** Completes a line at the Tab key: commands, their options, and the names of things in the cluster. */
 
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { type ConsoleCommand, type ConsoleContext, findCommand, joinLine, splitPartialLine } from "./command.ts";
-import { onOneLine } from "./text.ts";
 
 /** The prompt takes no keys while it waits for names. */
 const NAMES_TIMEOUT_MS = 1_000;

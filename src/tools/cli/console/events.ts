@@ -6,13 +6,14 @@ import {
   describeOtherOutcomes,
   describeResumed,
 } from "../../../machine/index.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { describeRestored, describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../../../platform/errors.ts";
 import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/mailbox/index.ts";
 import { describeOwner } from "../../../transport/protocol/entry.ts";
 import { SUSPENSION_REASONS } from "../../../transport/protocol/machine-entries.ts";
-import { byteSize, colourOf, colours, onOneLine } from "./text.ts";
+import { byteSize, colourOf, colours } from "./text.ts";
 
 /** Events of a process itself, and of the processes that it starts. */
 type ProcessLifeEvent =

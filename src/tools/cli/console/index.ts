@@ -21,9 +21,7 @@ export {
   colourOf,
   colours,
   errorColours,
-  escapeControls,
   jsonText,
   leaderText,
-  onOneLine,
   table,
 } from "./text.ts";

@@ -1,6 +1,7 @@
 /** Commands that read and write the key-value store. */
 
 import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import {
   type Arguments,
@@ -10,7 +11,7 @@ import {
   nodeOption,
   parseInteger,
 } from "./command.ts";
-import { colours, jsonEntry, onOneLine, revisionText, table, valueText } from "./text.ts";
+import { colours, jsonEntry, revisionText, table, valueText } from "./text.ts";
 import { txn } from "./transaction.ts";
 
 const READ_OPTIONS = { "--stale": null, "--lease": null, ...NODE_OPTION };

@@ -1,13 +1,14 @@
 /** Commands that list things. Each describes its tables once: the prompt prints them, and the live page draws them. */
 
 import { inspect } from "node:util";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { duration } from "../../../platform/duration.ts";
 import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
 import { UNRESTRICTED } from "../../../platform/security/rights.ts";
 import type { Cell, CommandWords, Listing, Row, Table } from "../../../transport/protocol/listing.ts";
 import { type Arguments, type ConsoleCommand, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
 import { readablePrefixes } from "./identity.ts";
-import { colours, onOneLine, table } from "./text.ts";
+import { colours, table } from "./text.ts";
 
 export interface ListingCommand extends ConsoleCommand {
   /** @returns the tables, and the result for `--json` */

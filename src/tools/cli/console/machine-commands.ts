@@ -1,8 +1,8 @@
 /** The commands for the state machines of programs. */
 
 import { BUILT_IN_MACHINES } from "../../../features/machines.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import type { ConsoleCommand } from "./command.ts";
-import { onOneLine } from "./text.ts";
 
 const machines: ConsoleCommand = {
   name: "machines",

@@ -1,9 +1,9 @@
 /** Commands that retry and remove jobs, and pause queues. */
 
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import type { ConsoleCommand, ConsoleContext } from "./command.ts";
 import { completeJob, completeQueue, isUnused, readQueue } from "./queue-listings.ts";
-import { onOneLine } from "./text.ts";
 
 /** The jobs that are retried at the same time. */
 const BATCH = 200;

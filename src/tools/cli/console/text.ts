@@ -3,6 +3,7 @@
 import { stripVTControlCharacters } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
 import type { LeaderInfo, Value } from "../../../client.ts";
+import { escapeControls } from "../../../platform/codec/escape.ts";
 
 // Chalk respects FORCE_COLOR, but not NO_COLOR (https://no-color.org).
 const isColourOff = (process.env["NO_COLOR"] ?? "") !== "" && process.env["FORCE_COLOR"] === undefined;
@@ -21,19 +22,6 @@ export function colourOf(name: string): (text: string) => string {
   paletteOf.set(name, colour);
   return (text) => colours[colour](text);
 }
-
-/** Shows control characters other than line breaks and tabs as text, so that no input can control the terminal. */
-export const escapeControls = (text: string): string =>
-  text.replace(/\p{Cc}/gu, (char) =>
-    char === "\n" || char === "\t" ? char : `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`,
-  );
-
-/** The same for text that has to stay on one line, and must not reverse the direction of the rest of it. */
-export const onOneLine = (text: string): string =>
-  escapeControls(text)
-    .replaceAll("\n", "\\n")
-    .replaceAll("\t", " ")
-    .replace(/[\u2028-\u202e\u2066-\u2069]/g, (char) => `\\u${char.charCodeAt(0).toString(16)}`);
 
 /** JSON on one line. `JSON.stringify` leaves some control characters as they are. */
 export const jsonText = (value: unknown): string =>

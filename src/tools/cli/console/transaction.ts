@@ -2,10 +2,11 @@
 
 import type { Comparison, TransactionOperation } from "../../../client.ts";
 import type { OperationResult } from "../../../features/key-value/transactions.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import { type ConsoleCommand, parseInteger } from "./command.ts";
-import { colours, jsonEntry, onOneLine, revisionText, valueText } from "./text.ts";
+import { colours, jsonEntry, revisionText, valueText } from "./text.ts";
 
 const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";

@@ -1,5 +1,6 @@
 /** The output of `simulate`: traces, violations, progress and summary. */
 
+import { escapeControls, onOneLine } from "../../../platform/codec/escape.ts";
 import {
   INVARIANTS,
   type SimulationOptions,
@@ -7,7 +8,7 @@ import {
   type TraceLine,
   type Violation,
 } from "../../simulation/index.ts";
-import { colours, describeEvent, escapeControls, logLine, messageText, onOneLine } from "../console/index.ts";
+import { colours, describeEvent, logLine, messageText } from "../console/index.ts";
 
 /** The sums of all runs. */
 export interface Totals {

@@ -79,7 +79,7 @@ export class Process implements NetworkProcess {
       network: network.of(this),
       disk,
       security: options.security,
-      warn: (text, detail) => void this.warnings.set(text, detail),
+      warn: (_kind, text, detail = "") => void this.warnings.set(text, detail),
     };
   }
 
