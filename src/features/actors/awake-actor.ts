@@ -6,6 +6,7 @@
 import type { CallOptions } from "../../client/options.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
@@ -91,6 +92,7 @@ export class AwakeActor {
   #idleTimer: Timer | null = null;
   #usedMs: number;
   #calls = 0;
+  #hasRun = false;
   #lastError: string | null = null;
   #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
@@ -98,7 +100,8 @@ export class AwakeActor {
   constructor(options: AwakeActorOptions) {
     this.#options = options;
     const { environment, definition } = options;
-    this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
+    const builtIns = new BuiltInGuard();
+    this.#runOwner = { clock: environment.clock, definition, builtIns, getLostSignal: () => this.#getSignal() };
     this.#usedMs = options.environment.clock.nowMs();
     const onRejected = (): void => this.#dropUnsaved();
     this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop(), onRejected });
@@ -370,6 +373,8 @@ export class AwakeActor {
 
   #contextOf({ caller }: ActorCall, from: MethodRun, state: object, timers: readonly ActorTimer[] | null): CallContext {
     const { id, token, definition, environment, getActor, getMachine } = this.#options;
+    if (!this.#hasRun) from.builtIns.inspect([id, state]);
+    this.#hasRun = true;
     return new CallContext({
       id,
       caller,

@@ -2,7 +2,6 @@
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
-import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { warn } from "../../platform/runtime/warning.ts";
@@ -42,15 +41,15 @@ export async function callMethod(
     time?.charge(environment.clock.nowMs() - startMs);
   }
   const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
-  noteArguments(call.args);
+  from.builtIns.inspect(args);
   const run = async (): Promise<unknown> => {
-    const value = await from.waitFor(keepBuiltIns(() => body(context, ...args)));
+    const value = await from.waitFor(from.builtIns.run(() => body(context, ...args)));
     if (!isAsyncIterable(value)) return value;
     return produce === null ? from.waitFor(dropItems(value, from)) : produce(value);
   };
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
-    const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
+    const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run());
     const result = encode("result", value, MAX_ANSWER_BYTES);
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };

@@ -5,7 +5,7 @@
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { checkBeforeRead } from "../../platform/runtime/abort.ts";
-import { restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
+import type { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 import { CallingMethod } from "./calling-method.ts";
 import type { AnyActor } from "./definition.ts";
@@ -15,6 +15,7 @@ import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } fro
 export interface RunOwner {
   readonly clock: Clock;
   readonly definition: AnyActor;
+  readonly builtIns: BuiltInGuard;
   /** Returns the signal that is aborted before another process can run the actor. */
   getLostSignal(): AbortSignal;
 }
@@ -55,6 +56,10 @@ export class MethodRun extends CallingMethod {
     const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
     this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
     this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
+  }
+
+  get builtIns(): BuiltInGuard {
+    return this.#owner.builtIns;
   }
 
   get isAborted(): boolean {
@@ -103,9 +108,7 @@ export class MethodRun extends CallingMethod {
       return result;
     }
     return new Promise((resolve, reject) => {
-      const settled = Promise.resolve(result);
-      const restore = (): void => void (this.isAborted && restoreBuiltIns());
-      void settled.then(resolve, reject).then(restore);
+      Promise.resolve(result).then(resolve, reject);
       this.#abandon = reject;
       if (this.#error !== null) reject(this.#error);
       else if (this.#timer === null) this.#setTimer();

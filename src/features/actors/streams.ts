@@ -3,7 +3,6 @@
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
-import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS, Shares } from "../../platform/security/shares.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
@@ -144,7 +143,8 @@ export class Stream {
           await run.waitFor(turn);
         run.throwIfAborted();
         if (!this.hasLeft) run.restartDeadline();
-        const { done, value } = (await run.waitFor(keepBuiltIns(() => iterator.next()))) as IteratorResult<unknown>;
+        const next = run.builtIns.run(() => iterator.next());
+        const { done, value } = (await run.waitFor(next)) as IteratorResult<unknown>;
         run.throwIfAborted();
         if (done === true) return;
         const item = encode("item of a stream", value, MAX_ITEM_BYTES);
@@ -156,7 +156,7 @@ export class Stream {
     } catch (error) {
       // Runs its `finally`, at once or at its next `yield`.
       run.abandon();
-      void (async () => iterator.return?.())().catch(() => {});
+      void (async () => run.builtIns.run(() => iterator.return?.()))().catch(() => {});
       throw error;
     }
   }

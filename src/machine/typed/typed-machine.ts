@@ -7,7 +7,7 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
-import { keepBuiltIns, noteArguments } from "../../platform/runtime/built-ins.ts";
+import { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import {
   decodeCall,
@@ -60,6 +60,8 @@ export class TypedMachine implements StateMachine {
   readonly #newest: AnyMachine;
   readonly #options: TypedMachineOptions;
   readonly #onChange: ChangeListener;
+  /** Null for a trusted machine. */
+  readonly #builtIns: BuiltInGuard | null;
   #state: TypedMachineState;
   /** The revision at which all subscribers were last asked to check whether they are outdated. */
   #checkedRevision = 0;
@@ -73,6 +75,7 @@ export class TypedMachine implements StateMachine {
     this.#newest = newest;
     this.#options = options;
     this.#onChange = onChange;
+    this.#builtIns = options.isTrusted === true ? null : new BuiltInGuard();
     this.#state = this.#runUserCode(() => initialState(definitionOf(newest, version)));
   }
 
@@ -166,8 +169,8 @@ export class TypedMachine implements StateMachine {
   }
 
   fire(_id: string, data: Uint8Array, context: ApplyContext): void {
-    if (this.#options.isTrusted !== true) noteArguments(data);
     const { command, args } = decodeDeferredCall(data);
+    this.#builtIns?.inspect(args);
     const { name, version, commands } = this.#state.definition;
     this.#observe(command, context, (outcome) => {
       // Another version has set it.
@@ -255,6 +258,7 @@ export class TypedMachine implements StateMachine {
       add: (piece) => reader.add(piece),
       finish: () => {
         this.#state = this.#runUserCode(() => reader.finish());
+        this.#builtIns?.inspect(this.#state.userState.root);
       },
     };
   }
@@ -272,7 +276,6 @@ export class TypedMachine implements StateMachine {
   }
 
   #decode(bytes: Uint8Array, { account }: Sender): MachineCall | { readonly type: "invalid"; readonly reason: string } {
-    if (this.#options.isTrusted !== true) noteArguments(bytes);
     try {
       return decodeCall(bytes, this.#state.definition, account !== null);
     } catch (error) {
@@ -289,6 +292,7 @@ export class TypedMachine implements StateMachine {
   #answer(call: { readonly name: string; readonly args: unknown }, run: (args: unknown) => Uint8Array): Uint8Array {
     const { definition } = this.#state;
     let { args } = call;
+    this.#builtIns?.inspect(args);
     try {
       if (definition.args?.[call.name]) args = this.#runUserCode(() => validateArgs(definition, call.name, args, true));
     } catch (error) {
@@ -404,7 +408,7 @@ export class TypedMachine implements StateMachine {
   }
 
   #guard<T>(run: () => T): T {
-    return this.#options.isTrusted === true ? run() : keepBuiltIns(run);
+    return this.#builtIns === null ? run() : this.#builtIns.run(run);
   }
 
   #changesPage({ topic, fromRevision, limit }: MachineCall & { readonly type: "changes" }): TypedChangesPage {

@@ -2,117 +2,225 @@
  * Undoes prototype pollution by the functions of machines and actors. With the name "__proto__" or "constructor" from a
  * client, `(all[name] ??= {})[field] = value` writes to `Object.prototype` or to `Object`.
  *
- * Hiding inherited values from the state is not enough: arguments, strings and new objects have them, too, and functions
- * that compare values need `constructor`. Freezing the prototypes would break programs that assign `toString`.
+ * The built-in objects are compared before and after each function, so changes by the rest of the program stay. New
+ * functions and getters always stay, because a client can only send data: they come from a package that was loaded.
+ *
+ * Hiding inherited values from the state is not enough: arguments, strings and new objects have them, too. Rejecting the
+ * names would reject ordinary texts, and freezing the built-in objects would break other packages.
+ *
+ * The code that compares and restores calls no method of a built-in object, because that may have been replaced.
  */
 
-import { encodeText } from "../codec/bytes.ts";
-import { VIEW_TYPES } from "../codec/plain-value.ts";
+import { isObject, VIEW_TYPES } from "../codec/plain-value.ts";
 import { warn } from "./warning.ts";
 
-/** Checking these takes about 2 µs. */
-const COMMON_TYPES = [Object, Function, Array];
-/** Checking these takes four times as long. Only code that follows a path from a client reaches them. */
-const OTHER_TYPES = [Map, Set, Date, String, Number, Boolean, BigInt, ArrayBuffer, ...VIEW_TYPES];
-/** Each path from a plain value to a constructor or prototype has one of these names. */
-const INHERITED_NAMES = ["__proto__", "constructor"].map(encodeText);
+const { keys, hasOwn } = Object;
 
-/** A constructor or prototype that plain values inherit, as it was at first. */
+/** Each path from a plain value to a constructor or prototype has one of these names. A word in a sentence is no path. */
+const INHERITED_NAME = /__proto__|(?<!\w ?)constructor(?! ?\w)/i;
+
+/** The functions that wait at an `await`, and those among them whose guard has seen an `INHERITED_NAME`. */
+const waiting = { all: 0, withName: 0 };
+
+/** Runs the functions of one machine or actor. */
+export class BuiltInGuard {
+  /** The input has had an `INHERITED_NAME`. This stays true, because a function may have stored the name. */
+  #hasName = false;
+
+  /** Looks at arguments or a loaded state, before a function gets them. Returns the same value. */
+  inspect<T>(input: T): T {
+    this.#hasName ||= hasInheritedName(input);
+    return input;
+  }
+
+  /**
+   * Runs a function, and undoes its writes to built-in objects. That is no error, because a command must have the same
+   * outcome on all replicas.
+   */
+  run<T>(run: () => T): T {
+    const hasName = this.#hasName;
+    check(hasName, findWaitingWriter());
+    let result: T;
+    try {
+      result = run();
+    } finally {
+      check(hasName, "call");
+    }
+    if (result instanceof Promise) checkWhenSettled(result, hasName);
+    return result;
+  }
+}
+
+/** Undoes the writes of functions that still wait, before a node or client works with the built-in objects. */
+export function restoreBuiltIns(): void {
+  if (waiting.withName > 0) check(true, "call");
+}
+
+function checkWhenSettled(result: Promise<unknown>, hasName: boolean): void {
+  waiting.all++;
+  if (hasName) waiting.withName++;
+  const end = (): void => {
+    check(hasName, findWaitingWriter());
+    waiting.all--;
+    if (hasName) waiting.withName--;
+  };
+  result.then(end, end);
+}
+
+function hasInheritedName(value: unknown): boolean {
+  if (typeof value === "string") return INHERITED_NAME.test(value);
+  if (!isObject(value) || ArrayBuffer.isView(value)) return false;
+  if (Array.isArray(value)) return value.some(hasInheritedName);
+  return hasInheritedName(value instanceof Map || value instanceof Set ? [...value] : Object.entries(value));
+}
+
+/**
+ * The code that has run since the last check. While a function waits, the program runs too. If the function has no name
+ * that leads to built-in objects, the writer is "unknown", and only writes that no package makes are undone.
+ */
+type Writer = "call" | "program" | "unknown";
+
+function findWaitingWriter(): Writer {
+  if (waiting.withName > 0) return "call";
+  return waiting.all > 0 ? "unknown" : "program";
+}
+
+/** Returns constructors with their prototypes. */
+const listObjects = (...types: readonly unknown[]): readonly object[] =>
+  types.flatMap((type) => (typeof type === "function" ? [type, type.prototype] : []));
+
+/** Built-in objects that are checked together. */
+interface Group {
+  readonly objects: readonly object[];
+  /** The methods of these objects are checked, too: a write to `toString.call` would break most programs. */
+  readonly methodOwners: readonly object[];
+  /** As they were at the last check. */
+  builtIns: readonly BuiltIn[] | null;
+}
+
+/** Always checked, which takes about 3 µs. */
+const common: Group = {
+  objects: listObjects(Object, Function, Array),
+  methodOwners: [Object.prototype, Array.prototype],
+  builtIns: null,
+};
+
+const BINARY_TYPES = [ArrayBuffer, Reflect.getPrototypeOf(Uint8Array), ...VIEW_TYPES];
+const OTHER_OBJECTS = listObjects(Map, Set, Date, String, Number, Boolean, BigInt, ...BINARY_TYPES);
+
+/** Checked only for input with an `INHERITED_NAME`, because that takes four times as long. */
+const others: Group = {
+  objects: OTHER_OBJECTS,
+  methodOwners: [Object, Array, Function.prototype, ...OTHER_OBJECTS],
+  builtIns: null,
+};
+
+function check(hasName: boolean, writer: Writer): void {
+  const isCommonIntact = isGroupIntact(common);
+  const areOthersIntact = !(hasName || waiting.withName > 0) || isGroupIntact(others);
+  if (isCommonIntact && areOthersIntact) return;
+  let undone = 0;
+  if (writer !== "program") undone += restoreGroup(common, writer);
+  if (writer === "call" && !areOthersIntact) undone += restoreGroup(others, writer);
+  if (!isCommonIntact) common.builtIns = recordGroup(common);
+  if (!areOthersIntact) others.builtIns = recordGroup(others);
+  if (undone === 0) return;
+  const what = "A write to a built-in object, such as Object.prototype, was undone";
+  warn("built-in-changed", `${what}. Keep names from clients in a Map.`);
+}
+
 interface BuiltIn {
   readonly object: Record<string, unknown>;
+  readonly isMethod: boolean;
   readonly prototype: object | null;
-  /** The properties that can be replaced or deleted. */
+  readonly descriptors: Readonly<Record<string, PropertyDescriptor>>;
+  /** Built-in properties are not enumerable, and assigned ones are. */
+  readonly enumerableCount: number;
+  /** The properties that can be replaced or deleted. They repeat parts of `descriptors`, which are slow to read. */
   readonly properties: readonly Property[];
 }
 
-/** It repeats parts of the descriptor, which is slow to read because it has no prototype. */
 interface Property {
   readonly key: string;
-  readonly descriptor: PropertyDescriptor;
   readonly value: unknown;
   readonly isAccessor: boolean;
 }
 
-let builtIns: readonly BuiltIn[] | null = null;
-/** A call has contained one of `INHERITED_NAMES`. It may have been stored, so this stays true. */
-let checksAllTypes = false;
-
-/** Looks at the encoded arguments of a call before it runs: if they could lead to `OTHER_TYPES`, those are checked, too. */
-export function noteArguments(bytes: Uint8Array): void {
-  if (checksAllTypes || !INHERITED_NAMES.some((name) => contains(bytes, name))) return;
-  checksAllTypes = true;
-  const others = record([...OTHER_TYPES, Object.getPrototypeOf(Uint8Array)]);
-  builtIns = [...(builtIns ?? record(COMMON_TYPES)), ...others];
-}
-
-function contains(bytes: Uint8Array, part: Uint8Array): boolean {
-  for (let at = 0; at + part.length <= bytes.length; at++) {
-    let length = 0;
-    while (length < part.length && bytes[at + length] === part[length]) length++;
-    if (length === part.length) return true;
+/** Leaves no loop early, because that would call a polluted `return` of the iterator. */
+function isGroupIntact({ builtIns }: Group): boolean {
+  let isIntact = builtIns !== null;
+  for (const { object, prototype, enumerableCount, properties } of builtIns ?? []) {
+    isIntact &&= keys(object).length === enumerableCount && Reflect.getPrototypeOf(object) === prototype;
+    for (const property of properties) isIntact &&= hasProperty(object, property);
   }
-  return false;
+  return isIntact;
 }
 
-/** Runs a function, and then undoes its writes to the constructors and prototypes of plain values. */
-export function keepBuiltIns<T>(run: () => T): T {
-  builtIns ??= record(COMMON_TYPES);
-  try {
-    return run();
-  } finally {
-    restoreBuiltIns();
+const hasProperty = (object: BuiltIn["object"], { key, value, isAccessor }: Property): boolean =>
+  isAccessor ? hasOwn(object, key) : object[key] === value;
+
+/** Returns the number of writes that it has undone. */
+function restoreGroup({ builtIns }: Group, writer: Writer): number {
+  let undone = 0;
+  for (const builtIn of builtIns ?? []) {
+    const undoesAll = writer === "call" || builtIn.isMethod || builtIn.object === Object.prototype;
+    undone += restoreProperties(builtIn, undoesAll) + (undoesAll ? removeAdditions(builtIn) : 0);
   }
+  return undone;
 }
 
-/**
- * Undoes writes of data since the first `keepBuiltIns`. Functions stay: they come from polyfills, not from clients. It
- * does not throw, because the write may be that of other code, and a command must have the same outcome on all replicas.
- */
-export function restoreBuiltIns(): void {
-  let isPolluted = false;
-  for (const builtIn of builtIns ?? []) if (restore(builtIn)) isPolluted = true;
-  if (!isPolluted) return;
-  warn(
-    "built-in-changed",
-    "A write to a built-in object, such as Object.prototype, was undone. Keep names from clients in a Map.",
-  );
-}
-
-/** Returns true if the object had changed. Calls no method that may have been replaced. */
-function restore({ object, prototype, properties }: BuiltIn): boolean {
-  let hasChanged = Reflect.getPrototypeOf(object) !== prototype && Reflect.setPrototypeOf(object, prototype);
-  // Built-in properties are not enumerable, and assigned ones are.
-  for (const key in object) {
-    if (typeof object[key] !== "function" && Reflect.deleteProperty(object, key)) hasChanged = true;
+/** @param undoesAll if false, restores only functions that data has replaced */
+function restoreProperties({ object, descriptors, properties }: BuiltIn, undoesAll: boolean): number {
+  let undone = 0;
+  for (const property of properties) {
+    const { key, value } = property;
+    if (hasProperty(object, property)) continue;
+    const isPolluted = hasOwn(object, key)
+      ? hasData(object, key) && (undoesAll || typeof value === "function")
+      : undoesAll;
+    if (isPolluted && Reflect.defineProperty(object, key, descriptors[key] as PropertyDescriptor)) undone++;
   }
-  for (const { key, descriptor, value, isAccessor } of properties) {
-    const isIntact = isAccessor ? hasOwn(object, key) : isMethod(object, key, value);
-    if (!isIntact && Reflect.defineProperty(object, key, descriptor)) hasChanged = true;
-  }
-  return hasChanged;
+  return undone;
 }
 
-const { hasOwn } = Object;
+function removeAdditions({ object, prototype, descriptors }: BuiltIn): number {
+  let undone = 0;
+  if (Reflect.getPrototypeOf(object) !== prototype && Reflect.setPrototypeOf(object, prototype)) undone++;
+  for (const key of keys(object)) {
+    if (!hasOwn(descriptors, key) && hasData(object, key) && Reflect.deleteProperty(object, key)) undone++;
+  }
+  return undone;
+}
 
-/** After a `delete`, the object may inherit another function with that name. */
-const isMethod = (object: BuiltIn["object"], key: string, value: unknown): boolean =>
-  object[key] === value || (typeof object[key] === "function" && hasOwn(object, key));
+function hasData(object: object, key: string): boolean {
+  const descriptor = Reflect.getOwnPropertyDescriptor(object, key);
+  return descriptor !== undefined && hasOwn(descriptor, "value") && typeof descriptor.value !== "function";
+}
 
-function record(types: readonly unknown[]): readonly BuiltIn[] {
-  const objects = new Set<BuiltIn["object"]>(
-    types.flatMap((type) => (typeof type === "function" ? [type, type.prototype] : [])),
-  );
-  return [...objects].map((object) => {
-    const properties = Object.entries(Object.getOwnPropertyDescriptors(object))
-      .map(([key, descriptor]): Property => {
-        Object.setPrototypeOf(descriptor, null); // It would inherit a polluted `get` or `set`.
-        return { key, descriptor, value: descriptor.value, isAccessor: descriptor.get !== undefined };
-      })
-      .filter(({ descriptor, isAccessor }) => descriptor.writable === true || isAccessor);
-    for (const { value } of properties) {
-      // There are too many methods to check each time, and no program adds properties to them.
-      if (typeof value === "function" && !objects.has(value as never)) Object.preventExtensions(value);
-    }
-    return { object, prototype: Reflect.getPrototypeOf(object), properties };
+function recordGroup({ objects, methodOwners }: Group): readonly BuiltIn[] {
+  const methods = methodOwners
+    .flatMap((owner) => record(owner, false).properties)
+    .flatMap(({ key, value }) => (key !== "constructor" && isNativeFunction(value) ? [record(value, true)] : []));
+  return [...objects.map((object) => record(object, false)), ...methods];
+}
+
+/** The program's own functions may keep data on themselves: a spy counts its calls. */
+const isNativeFunction = (value: unknown): value is object =>
+  typeof value === "function" && Function.prototype.toString.call(value).includes("[native code]");
+
+function record(object: object, isMethod: boolean): BuiltIn {
+  const descriptors = Object.getOwnPropertyDescriptors(object);
+  const properties = Object.entries(descriptors).flatMap(([key, descriptor]): Property[] => {
+    Object.setPrototypeOf(descriptor, null); // It would inherit a polluted `get` or `set`.
+    return descriptor.writable === false ? [] : [{ key, value: descriptor.value, isAccessor: "get" in descriptor }];
   });
+  const prototype = Reflect.getPrototypeOf(object);
+  return {
+    object: object as BuiltIn["object"],
+    isMethod,
+    prototype,
+    descriptors,
+    enumerableCount: keys(object).length,
+    properties,
+  };
 }

@@ -1,5 +1,6 @@
 /** The queue of deliveries for one actor. */
 
+import { restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
 /** The share of the free places that one sender may take. */
@@ -65,6 +66,7 @@ export class Mailbox<D> {
   }
 
   #drain(): void {
+    restoreBuiltIns();
     const batch = this.#waiting;
     this.#waiting = [];
     this.#shares = new Map();

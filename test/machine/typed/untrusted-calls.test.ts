@@ -11,6 +11,7 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { TestMachine } from "../../features/test-machine.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 
 const test = suite("typed machine: untrusted calls");
 
@@ -222,6 +223,86 @@ test.virtual("a method of an actor changes no built-in object, and its result an
   assert.equal([await codeOf(one.result(300)), await codeOf(one.send(300))], ["TOO_LARGE", "TOO_LARGE"]);
   await Promise.all([one.result(0), one.send(2)]);
 });
+
+/** Changes built-in objects as packages do. Returns a function that asserts that the changes are there, and removes them. */
+function extendBuiltIns(): () => void {
+  const { parse } = Date;
+  const spy = Object.assign(() => ++spy.calls, { calls: 0 });
+  Date.parse = spy;
+  Object.defineProperty(String.prototype, "loud", { get: () => "LOUD", enumerable: true, configurable: true });
+  Object.assign(Array, { version: "1" });
+  Object.assign(Map.prototype, { version: "1" });
+  return () => {
+    const found = [Reflect.get(String.prototype, "loud"), Reflect.get(Array, "version"), "version" in new Map()];
+    assert.equal([...found, Date.parse === spy, spy.calls > 0], ["LOUD", "1", true, true, true]);
+    assert.ok([spy, parse, Object.keys, Array.prototype.push].every(Object.isExtensible));
+    Date.parse = parse;
+    Reflect.deleteProperty(String.prototype, "loud");
+    for (const object of [Array, Map.prototype]) Reflect.deleteProperty(object, "version");
+  };
+}
+
+/** Returns a cluster with an actor whose method `wait` runs until `resume` is called. */
+async function startWaitingActor() {
+  const [entered, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const definition = defineActor({
+    name: "waiting",
+    state: () => ({ path: "" }),
+    methods: {
+      store: ({ state }, path: string) => Object.assign(state, { path }),
+      set: (_, path: string) => setAt(newTree(), path) ?? Date.parse(""),
+      async wait({ state }) {
+        await null;
+        setAt(newTree(), state.path);
+        entered.resolve();
+        await resumed.promise;
+        return Date.parse("");
+      },
+    },
+  });
+  const cluster = await testCluster({ nodes: 1, actors: [definition] });
+  const [one, other] = [cluster.client.actor(definition, "one"), cluster.client.actor(definition, "other")];
+  return { cluster, one, other, entered: entered.promise, resume: resumed.resolve };
+}
+
+test.virtual("the program's changes of built-in objects stay when the write of a later call is undone", async () => {
+  const { cluster, one } = await startWaitingActor();
+  await using _ = cluster;
+  await one.set("list.constructor.isAdmin");
+  const assertExtended = extendBuiltIns();
+  for (const path of ["list.constructor.version", "map.__proto__.isAdmin"]) await one.set(path);
+  assertExtended();
+  await one.set("text.__proto__.isAdmin");
+  assert.equal([polluted(), "version" in Array, "loud" in String.prototype], [[], false, false]);
+});
+
+test.virtual("the program's changes of built-in objects stay if it makes them while a method waits", async () => {
+  const { cluster, one, entered, resume } = await startWaitingActor();
+  await using _ = cluster;
+  await one.store("Which constructor leads?");
+  const waiting = one.wait();
+  await entered;
+  const assertExtended = extendBuiltIns();
+  resume();
+  await waiting;
+  assertExtended();
+});
+
+for (const path of ["all.constructor.keys", "all.toString.call", "text.__proto__.isAdmin"]) {
+  test.virtual(`a write to the stored path ${path} is undone while its method still waits`, async () => {
+    const { cluster, one, other, entered, resume } = await startWaitingActor();
+    await using _ = cluster;
+    await one.store(path);
+    await cluster.restart("n1");
+    const waiting = one.wait();
+    await entered;
+    await sleep(1_000); // The node takes some turns.
+    assert.equal(polluted(), []);
+    await other.store("");
+    resume();
+    await waiting;
+  });
+}
 
 test("a replica reports ten failures of its machine in ten seconds, with short texts", () => {
   const lengths: number[] = [];
