@@ -75,7 +75,10 @@ export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<Connec
   readonly server?: Server;
   /** Receives the events of the node, for a log. By default, failures and a nearly used quota become process warnings. */
   readonly onEvent?: (event: NodeEvent) => void;
-  /** Commands that read the clock or draw random numbers throw. It must be the same on all nodes. Default: true. */
+  /**
+   * While a command runs, clocks give the time of its log entry, and `Math.random` is seeded. It must be the same on all
+   * nodes. Default: true.
+   */
   readonly checkDeterminism?: boolean | undefined;
   /**
    * Runs the node in a worker thread, so that it keeps answering while the program blocks its event loop. With true, `join`

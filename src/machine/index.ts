@@ -20,7 +20,7 @@
  * | typed/plain-state.ts, typed/draft.ts | the state of such a machine, and its transactions |
  * | typed/typed-machine-snapshot.ts, typed/plain-snapshot.ts, typed/custom-snapshot.ts | its snapshots |
  * | change-feed.ts | the latest changes of a machine, for watches |
- * | typed/determinism.ts, typed/seeded-random.ts | forbids clocks and random numbers, and replaces the latter |
+ * | typed/determinism.ts, typed/seeded-random.ts | the same clocks and random numbers on every replica |
  */
 
 export { Digest } from "./digest.ts";

@@ -230,10 +230,10 @@ export class Machines implements StateMachine {
     if (!isExpected(present, activation)) return false;
     const machine = this.#switch(name, context, () => {
       if (present instanceof TypedMachine) {
-        present.convertTo(version);
+        present.convertTo(version, context);
         return present;
       }
-      const created = this.#create(name, version);
+      const created = this.#create(name, version, context);
       if (present instanceof SuspendedMachine) present.loadInto(created);
       else created.skipNumbers(this.#lastUsed);
       return created;
@@ -305,14 +305,14 @@ export class Machines implements StateMachine {
   }
 
   /** @throws ConclaveError `MACHINE_MISSING`, `MACHINE_FAILED` */
-  #create(name: string, version: number): NamedMachine {
+  #create(name: string, version: number, context?: ApplyContext): NamedMachine {
     const onChange: ChangeListener = (topic) => this.#listener(topic === null ? null : name + COLON + topic);
     const definition = this.#definitions.get(name);
     if (definition !== undefined) {
       const isTrusted = this.#options.trusted?.includes(definition) === true;
       const checkDeterminism = this.#options.checkDeterminism && !isTrusted;
       const checkOutcomes = this.#checksOutcomes(name);
-      return new TypedMachine(definition, version, { checkDeterminism, checkOutcomes, isTrusted }, onChange);
+      return new TypedMachine(definition, version, { checkDeterminism, checkOutcomes, isTrusted }, onChange, context);
     }
     const builtIn = this.#builtIn.get(name)?.create();
     builtIn?.onChange?.(onChange);

@@ -335,7 +335,12 @@ test.real(
 
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>
   withCluster(1, async ({ start }) => {
-    const hasty = defineMachine({ name: "hasty", version: 1, state: () => ({}), commands: { now: () => Date.now() } });
+    const hasty = defineMachine({
+      name: "hasty",
+      version: 1,
+      state: () => ({}),
+      commands: { now: () => process.exit() },
+    });
     const { client } = await start("n1", { machines: [hasty] });
     const warnings = new Events<string>();
     const listen = ({ name, message }: Error): void => {
@@ -347,7 +352,7 @@ test("an error of a state machine becomes one process warning if there is no onE
     process.off("warning", listen);
     assert.is(
       warning,
-      "A state machine has failed: The current time would give each replica another state: use context.elapsedMs for durations, context.loggedAt for the time of day.",
+      "A state machine has failed: process.exit() would end every node of the cluster: throw an error.",
     );
     assert.is(warnings.all.length, 1);
   }));

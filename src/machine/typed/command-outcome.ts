@@ -6,20 +6,25 @@ import type { CommandRun, Outcomes } from "../outcomes.ts";
 import { OverQuota } from "../quota.ts";
 import { hashValue } from "./change-hash.ts";
 import type { CommandEffects } from "./command-effects.ts";
+import { countCryptoCalls } from "./determinism.ts";
 
 const FAILED = hashValue(false);
 
 export class CommandOutcome {
-  /** The command runs only for its hash, and changes nothing. It needs its own copy of the arguments. */
-  readonly isTrial: boolean;
+  /** The command runs only for its hash, and changes nothing. */
+  readonly #isTrial: boolean;
   /** That of a failure, until the command has ended in another way. */
   hash = FAILED;
   isDone = false;
   /** The hash of all that the command has done so far. */
   #partial = 0;
+  readonly #cryptoCalls = countCryptoCalls();
+  /** The hash of the run before, if that has drawn cryptographic random bytes. */
+  readonly #expectedHash: number | null;
 
-  constructor(isTrial: boolean) {
-    this.isTrial = isTrial;
+  constructor(isTrial: boolean, expectedHash: number | null = null) {
+    this.#isTrial = isTrial;
+    this.#expectedHash = expectedHash;
   }
 
   /** @param value may contain drafts */
@@ -32,7 +37,12 @@ export class CommandOutcome {
     this.add(stateHash);
     for (const { key, bytes } of emitted) this.add([key, decodeState(bytes)]);
     if (timers.size + attachments.size > 0) this.add([decodeCalls(timers), decodeCalls(attachments)]);
-    if (!this.isTrial) return;
+    if (this.#expectedHash !== null) {
+      if (this.#partial === this.#expectedHash) return;
+      throw new Error("Random bytes of crypto would give each replica another state: use context.id() or an argument.");
+    }
+    // A command may log a random id, but not store or return it. A second run shows which of these it does.
+    if (!this.#isTrial && countCryptoCalls() === this.#cryptoCalls) return;
     this.hash = this.#partial;
     throw END_OF_TRIAL;
   }
@@ -49,6 +59,7 @@ export class CommandOutcome {
 const decodeCalls = (calls: CommandEffects["attachments"]): unknown =>
   new Map(Array.from(calls, ([id, call]) => [id, call && { ...call, data: decodeState(call.data) }]));
 
+/** May be called more than once, and needs new arguments each time: a command can change them. */
 type Run = (outcome: CommandOutcome) => Uint8Array;
 
 /** Ends a trial before it changes the state. */
@@ -56,14 +67,21 @@ const END_OF_TRIAL = new Error("the trial has ended");
 
 /** Runs a command, adds its outcome to `outcomes`, and returns its encoded result. */
 export function runWithOutcome(outcomes: Outcomes, command: CommandRun, run: Run): Uint8Array {
-  const outcome = new CommandOutcome(false);
+  let outcome = new CommandOutcome(false);
   let trial: CommandOutcome | null = null;
   try {
     if (!outcomes.begin(command)) {
       throw new Error(`"${command.command}" is skipped, because an operator has named it in skipCommands`);
     }
     if (outcomes.isTrialDue(command)) trial = runTrial(run);
-    return outcome.end(run(outcome));
+    try {
+      return outcome.end(run(outcome));
+    } catch (error) {
+      if (error !== END_OF_TRIAL) throw error;
+      trial = null;
+      outcome = new CommandOutcome(false, outcome.hash);
+      return outcome.end(run(outcome));
+    }
   } catch (error) {
     if (error instanceof OverQuota) trial = null; // A trial ends before it asks the quota.
     throw error;

@@ -1,80 +1,50 @@
 /**
- * Replaces clocks, random numbers and I/O by functions that throw while a command runs. Without this, a machine that
- * calls `Date.now()` gives each replica another state.
+ * Gives the functions of a machine the same clocks and `Math.random` on every replica, as Temporal does for workflows.
+ * Nothing that a logger or tracer uses may throw: if only one node logs, the command would fail only on that node.
  *
- * A function that the program has copied or imported by name before is not replaced. Only a lasting change of the
- * globals could do that, and it would affect all other code. `outcomes.ts` detects what gets through.
+ * The globals are replaced only while a function runs. So a copy that the program has made or imported by name before
+ * is not replaced. `outcomes.ts` detects what gets through.
  */
 
-const ADVICE = {
-  time: "would give each replica another state: use context.elapsedMs for durations, context.loggedAt for the time of day",
-  random: "would give each replica another state: use context.random() or context.id()",
-  async:
-    "would give each replica another state: commands are synchronous; use context.setTimer to run another command later",
-  exit: "would end every node of the cluster: throw an error",
-} as const;
+import { messageOf } from "../../platform/errors.ts";
+import { warn } from "../../platform/runtime/warning.ts";
+import type { ApplyContext } from "../machine.ts";
+import { seededRandom } from "./seeded-random.ts";
 
-class NondeterminismError extends Error {
-  override readonly name = "NondeterminismError";
+/** The place of a command in the log, and the time of its entry. */
+export type LogPoint = Pick<ApplyContext, "index" | "position" | "loggedAt" | "elapsedMs">;
+
+/** For functions that replicas run at different entries, such as `snapshot.save`. */
+export const START_OF_LOG: LogPoint = { index: 0, position: 0, loggedAt: 0, elapsedMs: 0 };
+
+interface Run {
+  readonly point: LogPoint;
+  random: (() => number) | null;
 }
 
-function throwing(call: string, advice: keyof typeof ADVICE): () => never {
-  return () => {
-    throw new NondeterminismError(`${call} ${ADVICE[advice]}.`);
-  };
+let running: Run | null = null;
+let cryptoCalls = 0;
+
+/** Runs a synchronous function. Until it returns, clocks give the time of the entry, and `Math.random` is seeded. */
+export function runDeterministic<T>(point: LogPoint, run: () => T): T {
+  const outer = running;
+  const before = REPLACEMENTS.map(({ owner, name }) => owner[name]);
+  running = { point, random: null };
+  for (const { owner, name, substitute } of REPLACEMENTS) assign(owner, name, substitute);
+  try {
+    return run();
+  } finally {
+    running = outer;
+    let i = 0;
+    for (const { owner, name } of REPLACEMENTS) assign(owner, name, before[i++]);
+  }
 }
+
+/** Returns how often machines have drawn cryptographic random bytes. These are real, so they differ between replicas. */
+export const countCryptoCalls = (): number => cryptoCalls;
 
 type Methods = Record<string, unknown>;
-
-interface Replacement {
-  readonly owner: Methods;
-  readonly name: string;
-  readonly substitute: unknown;
-}
-
-/** Returns nothing if this runtime does not have the function. */
-function replace(object: unknown, name: string, substitute: unknown): Replacement[] {
-  // The prototype, if that has the method: adding and deleting a property of the object would be slow.
-  for (let owner = object as Methods | null | undefined; owner != null; owner = Object.getPrototypeOf(owner)) {
-    if (Object.hasOwn(owner, name)) return [{ owner, name, substitute }];
-  }
-  return [];
-}
-
-const forbid = (object: unknown, prefix: string, names: readonly string[], advice: keyof typeof ADVICE) =>
-  names.flatMap((name) => replace(object, name, throwing(`${prefix}${name}()`, advice)));
-
-function listReplacements(): readonly Replacement[] {
-  // Cast, because not every supported runtime declares all of these.
-  const { performance, crypto, process } = globalThis as unknown as Readonly<Record<string, Methods | undefined>>;
-  const nodeCrypto = globalThis.process?.getBuiltinModule?.("node:crypto");
-  const bigint = throwing("process.hrtime.bigint()", "time");
-  return [
-    ...replace(globalThis, "Date", dateWithoutNow()),
-    ...replace(process, "hrtime", Object.assign(throwing("process.hrtime()", "time"), { bigint })),
-    ...forbid(Math, "Math.", ["random"], "random"),
-    ...forbid(performance, "performance.", ["now"], "time"),
-    ...forbid(process, "process.", ["uptime"], "time"),
-    ...forbid(process, "process.", ["exit"], "exit"),
-    ...forbid(crypto, "crypto.", ["randomUUID", "getRandomValues"], "random"),
-    ...forbid(nodeCrypto, "crypto.", ["randomUUID", "randomBytes", "randomInt"], "random"),
-    ...forbid(globalThis, "", ["setTimeout", "setInterval", "setImmediate", "queueMicrotask", "fetch"], "async"),
-    ...forbid(AbortSignal, "AbortSignal.", ["timeout"], "async"),
-  ];
-}
-
-/** Returns a `Date` that can be created from a given time, but not from the current one. */
-function dateWithoutNow(): typeof Date {
-  const throwError = throwing("The current time", "time");
-  return new Proxy(Date, {
-    apply: throwError,
-    construct: (target, args, newTarget) =>
-      args.length === 0 ? throwError() : Reflect.construct(target, args, newTarget),
-    get: (target, property) => (property === "now" ? throwError : Reflect.get(target, property)),
-  });
-}
-
-const REPLACED = listReplacements();
+type AnyFunction = (...args: unknown[]) => unknown;
 
 /** Assigning is several times faster than `Reflect.set` and `Object.defineProperty`. */
 function assign(owner: Methods, name: string, value: unknown): void {
@@ -85,14 +55,96 @@ function assign(owner: Methods, name: string, value: unknown): void {
   }
 }
 
-/** Runs a synchronous function. Clocks, random numbers and I/O throw until it returns. */
-export function runDeterministic<T>(run: () => T): T {
-  const before = REPLACED.map(({ owner, name }) => owner[name]);
-  for (const { owner, name, substitute } of REPLACED) assign(owner, name, substitute);
-  try {
-    return run();
-  } finally {
-    let i = 0;
-    for (const { owner, name } of REPLACED) assign(owner, name, before[i++]);
-  }
+interface Replacement {
+  readonly owner: Methods;
+  readonly name: string;
+  readonly substitute: unknown;
 }
+
+/** The behaviour of a global function while a machine runs. */
+type Behaviour = (run: Run, args: readonly unknown[], original: AnyFunction) => unknown;
+
+/** Leaves out the functions that this runtime does not have. */
+function replace(object: unknown, names: readonly string[], behaviour: Behaviour): Replacement[] {
+  return names.flatMap((name) => {
+    // The prototype, if that has the method: adding and deleting a property of the object would be slow.
+    let owner = object as Methods | null | undefined;
+    while (owner != null && !Object.hasOwn(owner, name)) owner = Object.getPrototypeOf(owner);
+    if (owner == null) return [];
+    const original = owner[name] as AnyFunction;
+    const bound = original.bind(object);
+    // A module that a command loads may keep the substitute, and call it later.
+    const substitute = new Proxy(original, {
+      apply: (_target, _this, args) => (running === null ? bound(...args) : behaviour(running, args, bound)),
+    });
+    return [{ owner, name, substitute }];
+  });
+}
+
+const drawSeeded: Behaviour = (run) => {
+  // Not the numbers of `context.random`, which must not depend on whether a tracer has drawn the id of a span.
+  run.random ??= seededRandom(run.point.index, -1 - run.point.position);
+  return run.random();
+};
+
+const drawReal: Behaviour = (_run, args, original) => {
+  cryptoCalls++;
+  return original(...args);
+};
+
+const readHrtime: Behaviour = ({ point }, [since = [0, 0]]) => {
+  const [sinceSeconds, sinceNs] = since as [number, number];
+  const ns = Math.floor(point.elapsedMs % 1_000) * 1e6 - sinceNs;
+  const seconds = Math.floor(point.elapsedMs / 1_000) - sinceSeconds;
+  return ns < 0 ? [seconds - 1, ns + 1e9] : [seconds, ns];
+};
+
+/** Loggers write in timers. But a callback that uses the state throws, which would end every node, also at each replay. */
+const catchLateError: Behaviour = (_run, [callback, ...rest], original) => {
+  function guarded(this: unknown, ...args: unknown[]): void {
+    const call = async (): Promise<unknown> => (callback as AnyFunction).apply(this, args);
+    call().catch((error: unknown) => {
+      const remedy = "Commands are synchronous. Use context.setTimer to run another command later.";
+      warn(
+        "machine-callback-failed",
+        `A callback that a command has scheduled has failed: ${messageOf(error)}`,
+        remedy,
+      );
+    });
+  }
+  return original(guarded, ...rest);
+};
+
+const forbid = (message: string) => (): never => {
+  throw new Error(message);
+};
+
+const dateOfEntry = new Proxy(Date, {
+  apply: (target): string => (running === null ? target() : new target(running.point.loggedAt).toString()),
+  construct: (target, args, newTarget): Date =>
+    Reflect.construct(target, args.length === 0 && running !== null ? [running.point.loggedAt] : args, newTarget),
+});
+
+// Cast, because not every supported runtime declares all of these.
+const { performance, crypto, process } = globalThis as unknown as Readonly<Record<string, Methods | undefined>>;
+const nodeCrypto = globalThis.process?.getBuiltinModule?.("node:crypto");
+
+const REPLACEMENTS: readonly Replacement[] = [
+  { owner: globalThis, name: "Date", substitute: dateOfEntry },
+  ...replace(Date, ["now"], ({ point }) => point.loggedAt),
+  ...replace(performance, ["now"], ({ point }) => point.elapsedMs),
+  ...replace(process, ["uptime"], ({ point }) => point.elapsedMs / 1_000),
+  ...replace(process, ["hrtime"], readHrtime),
+  ...replace(process?.["hrtime"], ["bigint"], ({ point }) => BigInt(Math.floor(point.elapsedMs)) * 1_000_000n),
+  ...replace(Math, ["random"], drawSeeded),
+  ...replace(crypto, ["randomUUID", "getRandomValues"], drawReal),
+  ...replace(nodeCrypto, ["randomUUID", "randomBytes"], drawReal),
+  // A second run can't show that a command depends on a small number, because it may draw the same one.
+  ...replace(
+    nodeCrypto,
+    ["randomInt"],
+    forbid("crypto.randomInt() would give each replica another state: use context.random()."),
+  ),
+  ...replace(process, ["exit"], forbid("process.exit() would end every node of the cluster: throw an error.")),
+  ...replace(globalThis, ["setTimeout", "setInterval", "setImmediate", "queueMicrotask"], catchLateError),
+];

@@ -26,7 +26,7 @@ import { hashValue } from "./change-hash.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
 import { type CommandOutcome, runWithOutcome } from "./command-outcome.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
-import { runDeterministic } from "./determinism.ts";
+import { type LogPoint, runDeterministic, START_OF_LOG } from "./determinism.ts";
 import { plainCopy, WITH_DRAFTS } from "./draft.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
 import {
@@ -40,7 +40,7 @@ import { keyOf, validateArgs } from "./validate-args.ts";
 import { conversionsOf, definitionOf, versionsOf } from "./versions.ts";
 
 export interface TypedMachineOptions {
-  /** If true, clocks, random numbers and I/O throw while a command runs. */
+  /** If true, clocks give the time of the entry while a command runs, and `Math.random` is seeded. */
   readonly checkDeterminism: boolean;
   /** If true, the outcomes of commands are compared with those in the log, see `outcomes.ts`. */
   readonly checkOutcomes?: boolean;
@@ -69,14 +69,21 @@ export class TypedMachine implements StateMachine {
   /**
    * @param newest the definition that this program has
    * @param version the version to run: that of `newest`, or of a previous definition in its `upgrade`
+   * @param point the entry that activates the machine
    * @throws ConclaveError `MACHINE_MISSING`, `MACHINE_FAILED`
    */
-  constructor(newest: AnyMachine, version: number, options: TypedMachineOptions, onChange: ChangeListener = () => {}) {
+  constructor(
+    newest: AnyMachine,
+    version: number,
+    options: TypedMachineOptions,
+    onChange: ChangeListener = () => {},
+    point?: LogPoint,
+  ) {
     this.#newest = newest;
     this.#options = options;
     this.#onChange = onChange;
     this.#builtIns = options.isTrusted === true ? null : new BuiltInGuard();
-    this.#state = this.#runUserCode(() => initialState(definitionOf(newest, version)));
+    this.#state = this.#runUserCode(() => initialState(definitionOf(newest, version)), point);
   }
 
   /** The active version. */
@@ -117,13 +124,14 @@ export class TypedMachine implements StateMachine {
       return this.#observe(describeCall(bytes).name, context, () => rejected("BAD_CALL", call.reason));
     }
     if (call.type !== "command") return rejected("BAD_CALL", "This is not a command.");
-    return this.#observe(call.name, context, (outcome) =>
-      this.#state.definition.timerCommands?.includes(call.name)
-        ? rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`)
-        : this.#answer(outcome?.isTrial ? { ...call, args: plainCopy(call.args) } : call, (args) =>
-            this.#run(call.name, args, context, outcome),
-          ),
-    );
+    let runs = 0;
+    return this.#observe(call.name, context, (outcome) => {
+      if (this.#state.definition.timerCommands?.includes(call.name)) {
+        return rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`);
+      }
+      const unused = runs++ === 0 ? call : (this.#decode(bytes, context) as typeof call);
+      return this.#answer(unused, context, (args) => this.#run(call.name, args, context, outcome));
+    });
   }
 
   query(bytes: Uint8Array, _time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
@@ -142,10 +150,10 @@ export class TypedMachine implements StateMachine {
       );
     }
     const context = { caller: sender.caller, account: sender.account, revision: changes.lastRevision };
-    return this.#answer(call, (args) =>
+    return this.#answer(call, null, (args) =>
       userState.read((state) =>
         encodeRejection(() =>
-          this.#encodeResult(this.#guard(() => query(state as never, args as never, context as never))),
+          this.#encodeResult(this.#runUserCode(() => query(state as never, args as never, context as never), null)),
         ),
       ),
     );
@@ -172,6 +180,7 @@ export class TypedMachine implements StateMachine {
     const { command, args } = decodeDeferredCall(data);
     this.#builtIns?.inspect(args);
     const { name, version, commands } = this.#state.definition;
+    let runs = 0;
     this.#observe(command, context, (outcome) => {
       // Another version has set it.
       if (!Object.hasOwn(commands, command)) {
@@ -179,13 +188,14 @@ export class TypedMachine implements StateMachine {
           `version ${version} of "${name}" has no command "${command}", which a timer or lease calls`,
         );
       }
-      return catchRejection(() => this.#run(command, outcome?.isTrial ? plainCopy(args) : args, context, outcome));
+      const unused = runs++ === 0 ? args : decodeDeferredCall(data).args;
+      return catchRejection(() => this.#run(command, unused, context, outcome));
     });
   }
 
   /** Converts the state to a newer or older version. @throws like `checkConversion` */
-  convertTo(version: number): void {
-    this.#state = this.#converted(version);
+  convertTo(version: number, point?: LogPoint): void {
+    this.#state = this.#converted(version, point);
   }
 
   /** Takes as long as a copy of the state. */
@@ -216,7 +226,7 @@ export class TypedMachine implements StateMachine {
   }
 
   /** Applies the `upgrade` or `downgrade` of every version on the way to a copy of the state. */
-  #converted(version: number): TypedMachineState {
+  #converted(version: number, point?: LogPoint): TypedMachineState {
     const old = this.#state;
     if (version === this.version) return old;
     const definition = definitionOf(this.#newest, version);
@@ -225,7 +235,7 @@ export class TypedMachine implements StateMachine {
       const root = old.userState.read((oldRoot) => {
         let state = plainCopy(oldRoot);
         for (const convert of conversions) {
-          const converted = this.#runUserCode(() => convert(state as never));
+          const converted = this.#runUserCode(() => convert(state as never), point);
           checkSynchronous(converted, "an upgrade or downgrade");
           state = checkRoot(plainCopy(converted));
         }
@@ -289,12 +299,17 @@ export class TypedMachine implements StateMachine {
   }
 
   /** Validates the arguments of a client's call, and returns the encoded result of `run`, or why there is none. */
-  #answer(call: { readonly name: string; readonly args: unknown }, run: (args: unknown) => Uint8Array): Uint8Array {
+  #answer(
+    call: { readonly name: string; readonly args: unknown },
+    point: LogPoint | null,
+    run: (args: unknown) => Uint8Array,
+  ): Uint8Array {
     const { definition } = this.#state;
     let { args } = call;
     this.#builtIns?.inspect(args);
     try {
-      if (definition.args?.[call.name]) args = this.#runUserCode(() => validateArgs(definition, call.name, args, true));
+      if (definition.args?.[call.name])
+        args = this.#runUserCode(() => validateArgs(definition, call.name, args, true), point);
     } catch (error) {
       if (hasCode(error, "INVALID_ARGUMENT")) return failed(error.code, error.message);
       throw error;
@@ -342,7 +357,7 @@ export class TypedMachine implements StateMachine {
     const result = userState.change(
       (draft) =>
         encodeRejection(() => {
-          const value = this.#runUserCode(() => command(draft as never, args as never, effects as never));
+          const value = this.#runUserCode(() => command(draft as never, args as never, effects as never), context);
           // Only the draft has changed so far. Measuring takes a tenth of the time of a command.
           if (effects.account !== null || context.quota.hasCharges) bytesBefore = this.#bytesOf(key);
           const encoded = this.#encodeResult(value);
@@ -402,13 +417,11 @@ export class TypedMachine implements StateMachine {
     return encodeCallResult({ type: "done", value }, this.#options.isTrusted === true ? AS_TRUSTED_ANSWER : AS_ANSWER);
   }
 
-  /** Runs a function of the user. */
-  #runUserCode<T>(run: () => T): T {
-    return this.#options.checkDeterminism ? runDeterministic(() => this.#guard(run)) : this.#guard(run);
-  }
-
-  #guard<T>(run: () => T): T {
-    return this.#builtIns === null ? run() : this.#builtIns.run(run);
+  /** Runs a function of the user. @param point null for a query, which only one replica runs */
+  #runUserCode<T>(run: () => T, point: LogPoint | null = START_OF_LOG): T {
+    const builtIns = this.#builtIns;
+    const guarded = builtIns === null ? run : () => builtIns.run(run);
+    return this.#options.checkDeterminism && point !== null ? runDeterministic(point, guarded) : guarded();
   }
 
   #changesPage({ topic, fromRevision, limit }: MachineCall & { readonly type: "changes" }): TypedChangesPage {

@@ -10,6 +10,8 @@ import type { Clock, Random, Timer } from "./environment.ts";
 const builtin = globalThis.process?.getBuiltinModule;
 const { setTimeout, clearTimeout, setImmediate } = builtin?.("node:timers") ?? globalThis;
 const { performance } = builtin?.("node:perf_hooks") ?? globalThis;
+/** Copies, because the clocks give the time of the log entry while a command runs. */
+const nowMs = performance.now.bind(performance);
 const { now: timeOfDay } = Date;
 
 /** Node, Deno and Bun run `setImmediate` after they have read from the sockets. Browsers do not have it. */
@@ -22,8 +24,8 @@ const MAX_TIMER_MS = 2 ** 31 - 1;
 function setTimer(delayMs: number, fire: () => void): Timer {
   let handle: ReturnType<typeof setTimeout>;
   const wait = (leftMs: number): void => {
-    const nowMs = Math.min(Math.max(0, Math.ceil(leftMs)), MAX_TIMER_MS);
-    handle = setTimeout(() => (leftMs > nowMs ? wait(leftMs - nowMs) : fire()), nowMs);
+    const stepMs = Math.min(Math.max(0, Math.ceil(leftMs)), MAX_TIMER_MS);
+    handle = setTimeout(() => (leftMs > stepMs ? wait(leftMs - stepMs) : fire()), stepMs);
   };
   wait(delayMs);
   return { cancel: () => clearTimeout(handle) };
@@ -32,7 +34,7 @@ function setTimer(delayMs: number, fire: () => void): Timer {
 /** Runs a function as a microtask. Test runners replace `queueMicrotask` by one that waits for the test, but not promises. */
 export const runSoon = (run: () => void): void => void Promise.resolve().then(run);
 
-export const standardClock: Clock = { nowMs: () => performance.now(), timeMs: () => timeOfDay(), setTimer, defer };
+export const standardClock: Clock = { nowMs, timeMs: () => timeOfDay(), setTimer, defer };
 
 export const standardRandom: Random = {
   next: () => Math.random(),

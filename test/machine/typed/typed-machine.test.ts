@@ -55,7 +55,6 @@ const bank = defineMachine({
     audit(state, _args: undefined, context) {
       state.opened.push(`audited at ${context.loggedAt}`);
     },
-    clock: () => Date.now(),
     later: async () => {},
     draw: (_state, _args: undefined, context) => [context.random(), context.random(), context.id()],
   },
@@ -156,10 +155,8 @@ test("a command that throws changes nothing, whether it is a rejection or a bug"
     /token: a symbol can't be stored/,
   );
   assert.throws(() => fixture.do("bank", "later"), /synchronous/);
-  assert.throws(() => fixture.do("bank", "clock"), /context\.elapsedMs .* context\.loggedAt/);
   assert.equal(piecesOf(fixture.machines), before);
   assert.equal([...fixture.set], timers);
-  assert.type(Date.now(), "number");
 });
 
 test("asynchronous functions are rejected, and their errors do not end the process", async () => {
@@ -182,20 +179,7 @@ test("asynchronous functions are rejected, and their errors do not end the proce
   await new Promise<void>((resolve) => setImmediate(resolve)); // An unhandled rejection would end the process here.
 });
 
-test("the initial state can't depend on clocks or random numbers", () => {
-  const states: readonly (() => object)[] = [
-    () => ({ salt: Math.random() }),
-    () => ({ at: Date.now() }),
-    () => ({ at: process.hrtime.bigint() }),
-    () => ({ at: process.uptime() }),
-  ];
-  for (const state of states) {
-    const fixture = new Fixture(defineMachine({ name: "salted", version: 1, state, commands: {} }));
-    assert.throws(() => fixture.activate("salted"), /would give each replica another state/);
-  }
-});
-
-test("a command can't use node:crypto or end the process, also in production", () => {
+test("a command can't call crypto.randomInt or end the process, also in production", () => {
   const commands = { draw: () => nodeCrypto.randomInt(9), exit: () => process.exit(1) };
   const machines = machineOf({ machines: [defineMachine({ name: "wild", version: 1, state: () => ({}), commands })] });
   machines.activate?.({ name: "wild", version: 1 }, CONTEXT);
@@ -485,7 +469,6 @@ const words = defineMachine({
   queries: { initials: (state) => [...state.initials] },
   snapshot: {
     save: (state) => {
-      if (state.words.includes("now")) Date.now();
       if (state.words.includes("no")) return "not bytes" as never;
       return new TextEncoder().encode(state.words.join(" "));
     },
@@ -540,7 +523,6 @@ test("errors in a custom snapshot format do not change the state", async () => {
   assert.match(String(error), /"words" can't load its state: boom/);
   assert.equal(piecesOf(fixture.machines), before);
   assert.throws(() => withWords("no").machines.snapshot(), /"snapshot.save" of "words" has to return a Uint8Array/);
-  assert.throws(() => withWords("now").machines.snapshot(), /would give each replica another state/);
 });
 
 test("a snapshot with a machine that the program does not have is rejected with MACHINE_MISSING", async () => {
@@ -620,11 +602,6 @@ for (const [mistake, definition, why] of [
     "whose upgrade returns an object as a key",
     { ...bank2, upgrade: { from: bank, state: () => ({ accounts: new Map([[{}, 1]]), fees: 0 }) as never } },
     /to 2: .*an object as a key/,
-  ],
-  [
-    "whose upgrade reads the clock",
-    { ...bank2, upgrade: { from: bank, state: () => Date.now() as never } },
-    /to 2: .* would give each replica another state/,
   ],
 ] satisfies [string, AnyMachine, RegExp][]) {
   test(`activating a machine ${mistake} fails and changes nothing, and the check before it detects that`, async () => {
