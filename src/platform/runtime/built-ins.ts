@@ -16,8 +16,8 @@ import { warn } from "./warning.ts";
 
 const { keys, hasOwn } = Object;
 
-/** Each path from a plain value to a constructor or prototype has one of these names. A word in a sentence is no path. */
-const INHERITED_NAME = /__proto__|(?<!\w ?)constructor(?! ?\w)/i;
+/** The names that lead to constructors, prototypes and the most used methods. A word in a sentence is no path. */
+const INHERITED_NAME = /__proto__|(?<!\w ?)(constructor|toString|valueOf|hasOwnProperty)(?! ?\w)/i;
 
 /** The functions that wait at an `await`, and those among them whose guard has seen an `INHERITED_NAME`. */
 const waiting = { all: 0, withName: 0 };
@@ -38,33 +38,74 @@ export class BuiltInGuard {
    * outcome on all replicas.
    */
   run<T>(run: () => T): T {
-    const hasName = this.#hasName;
-    check(hasName, findWaitingWriter());
-    let result: T;
+    check(this.#hasName, findWaitingWriter());
     try {
-      result = run();
+      return run();
     } finally {
-      check(hasName, "call");
+      check(this.#hasName, "call");
     }
-    if (result instanceof Promise) checkWhenSettled(result, hasName);
-    return result;
+  }
+
+  /** Like `run`, and if the function returns a promise, also undoes its writes until that has settled. */
+  runAsync<T>(run: () => T): T {
+    const hasName = this.#hasName;
+    const end = (): void => {
+      check(hasName, findWaitingWriter());
+      countWaiting(-1, hasName);
+    };
+    return this.run(() => {
+      let result: T | undefined;
+      countWaiting(1, hasName);
+      try {
+        result = hasName && awaitHook !== null ? awaitHook.run(run) : run();
+        return result;
+      } finally {
+        if (result instanceof Promise) result.then(end, end);
+        else countWaiting(-1, hasName);
+      }
+    });
   }
 }
 
-/** Undoes the writes of functions that still wait, before a node or client works with the built-in objects. */
+/** Undoes the writes of functions that still wait, before other code works with the built-in objects. */
 export function restoreBuiltIns(): void {
   if (waiting.withName > 0) check(true, "call");
 }
 
-function checkWhenSettled(result: Promise<unknown>, hasName: boolean): void {
-  waiting.all++;
-  if (hasName) waiting.withName++;
-  const end = (): void => {
-    check(hasName, findWaitingWriter());
-    waiting.all--;
-    if (hasName) waiting.withName--;
+function countWaiting(change: 1 | -1, hasName: boolean): void {
+  waiting.all += change;
+  if (!hasName) return;
+  restoreBuiltIns(); // The hook needs built-in methods.
+  waiting.withName += change;
+  if (waiting.withName > 0) awaitHook ??= startAwaitHook();
+  else {
+    awaitHook?.stop();
+    awaitHook = null;
+  }
+}
+
+/** Restores the built-in objects at each `await` of the functions that it runs. */
+interface AwaitHook {
+  run<T>(run: () => T): T;
+  stop(): void;
+}
+
+/** A hook slows down all promises of the process, so it exists only while a function with an `INHERITED_NAME` waits. */
+let awaitHook: AwaitHook | null = null;
+
+/** Returns null in Bun, which has no promise hooks. There, the next turn of a mailbox restores. */
+function startAwaitHook(): AwaitHook | null {
+  const builtin = globalThis.process?.getBuiltinModule;
+  if (builtin === undefined || "Bun" in globalThis) return null;
+  const isInFunction = new (builtin("node:async_hooks").AsyncLocalStorage)<true>();
+  const stopHook = builtin("node:v8").promiseHooks.onAfter(() => isInFunction.getStore() && restoreBuiltIns());
+  return {
+    run: (run) => isInFunction.run(true, run),
+    stop: () => {
+      stopHook();
+      isInFunction.disable();
+    },
   };
-  result.then(end, end);
 }
 
 function hasInheritedName(value: unknown): boolean {
@@ -172,9 +213,8 @@ function restoreGroup({ builtIns }: Group, writer: Writer): number {
 /** @param undoesAll if false, restores only functions that data has replaced */
 function restoreProperties({ object, descriptors, properties }: BuiltIn, undoesAll: boolean): number {
   let undone = 0;
-  for (const property of properties) {
-    const { key, value } = property;
-    if (hasProperty(object, property)) continue;
+  for (const { key, value, isAccessor } of properties) {
+    if (!isAccessor && object[key] === value) continue;
     const isPolluted = hasOwn(object, key)
       ? hasData(object, key) && (undoesAll || typeof value === "function")
       : undoesAll;

@@ -9,9 +9,8 @@ import { limitFailures } from "../../../src/machine/failure-reports.ts";
 import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { TestMachine } from "../../features/test-machine.ts";
-import { codeOf } from "../../support/network.ts";
+import { codeOf, runtime } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { sleep } from "../../support/virtual-time.ts";
 
 const test = suite("typed machine: untrusted calls");
 
@@ -132,6 +131,7 @@ const PATHS = [...Object.keys(newTree()), "new"].flatMap((start) =>
     "constructor.isAdmin",
     "constructor.keys",
     "constructor.prototype.toString",
+    "constructor.prototype.__proto__",
     "constructor.__proto__.isAdmin",
     "toString.call",
   ].map((path) => `${start}.${path}`),
@@ -296,7 +296,7 @@ for (const path of ["all.constructor.keys", "all.toString.call", "text.__proto__
     await cluster.restart("n1");
     const waiting = one.wait();
     await entered;
-    await sleep(1_000); // The node takes some turns.
+    if (runtime === "bun") await cluster.client.get("a"); // It restores in the next turn of a mailbox.
     assert.equal(polluted(), []);
     await other.store("");
     resume();
