@@ -16,6 +16,7 @@ import { Client } from "./features/client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "./features/options.ts";
 import { invalidArgument } from "./platform/errors.ts";
 import { checkOptions } from "./platform/options.ts";
+import { bindCallbacks, withoutContext } from "./platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "./platform/runtime/environment.ts";
 import { hasSecurityOptions } from "./platform/security/security.ts";
 
@@ -68,7 +69,8 @@ export async function connect(options: ConnectOptions): Promise<Client> {
   if (options.secret !== undefined && options.accessToken !== undefined) {
     throw invalidArgument("connect has both `secret` and `accessToken`. Leave out one of them.");
   }
-  return new Client(options, await environmentOf(options));
+  const bound = bindCallbacks(options);
+  return withoutContext(async () => new Client(bound, await environmentOf(bound)));
 }
 
 async function environmentOf(options: ConnectOptions): Promise<ClientEnvironment> {

@@ -63,7 +63,13 @@ export const machineNames: Plugin = {
 
 /** Each part has these files, and all that they import. */
 const PARTS = {
-  definitions: ["machine/typed/definition.ts", "features/actors/definition.ts", "features/queue/unrecoverable.ts"],
+  definitions: [
+    "machine/typed/definition.ts",
+    "features/actors/definition.ts",
+    "features/queue/unrecoverable.ts",
+    // It keeps the context of the import. The first `join` may be within a request.
+    "platform/runtime/async-context.ts",
+  ],
   secrets: ["platform/security/secret.ts"],
   environment: ["platform/runtime/real-environment.ts"],
   client: ["client.ts"],

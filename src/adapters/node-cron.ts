@@ -22,6 +22,7 @@ import {
 } from "../features/schedule/client.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
+import { bindCallbacks } from "../platform/runtime/async-context.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
 import type { EtcdClient } from "./etcd/client.ts";
 
@@ -78,9 +79,10 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  */
 export function cronCoordinator(client: Client | EtcdClient, options: CronCoordinatorOptions = {}): CronCoordinator {
   checkOptions("cronCoordinator", options, { ...ONE_PROCESS_OPTIONS, noOverlap: "boolean?" });
+  const bound = bindCallbacks(options);
   const tasks = new Map<string, CoordinatedTask>();
   const getTask = (name: string): CoordinatedTask => {
-    const task = tasks.get(name) ?? new CoordinatedTask(client, name, options);
+    const task = tasks.get(name) ?? new CoordinatedTask(client, name, bound);
     tasks.set(name, task);
     return task;
   };

@@ -83,15 +83,20 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
     tracer.startSpan(name, { kind, attributes }, parent);
   /** Returns a context whose active span is that of a caller in another process. */
   const contextOf = (traceparent: string): Context => {
-    const [, traceId = "", spanId = ""] = traceparent.split("-");
-    return trace.setSpanContext(context.active(), { traceId, spanId, traceFlags: SAMPLED, isRemote: true });
+    const [, traceId = "", spanId = "", flags] = traceparent.split("-");
+    return trace.setSpanContext(context.active(), {
+      traceId,
+      spanId,
+      traceFlags: Number(flags) & SAMPLED,
+      isRemote: true,
+    });
   };
   const stops = [
     recordChannel(tracing.command, "asyncEnd", (command) => {
       if (isInternal(command)) return null;
       const span = startSpan(nameOf(command), Kind.client, attributesOf(command));
-      const traceparent = traceparentOf(span);
-      if (traceparent !== null) command.traceparent = traceparent;
+      // It takes room in the log, so only a trace that is recorded continues on the replicas.
+      if ((span.spanContext().traceFlags & SAMPLED) !== 0) command.traceparent = traceparentOf(span);
       return span;
     }),
     recordChannel(tracing.query, "asyncEnd", (query) => {
@@ -183,10 +188,10 @@ function endSpan(span: Span, { attempts, index, error, ran }: Outcome): void {
 
 type Call = Pick<TraceContexts["conclave.query"], "machine" | "name" | "keys">;
 
-/** The W3C `traceparent` of a span; null if it is not sampled. */
-function traceparentOf(span: Span): string | null {
+/** The W3C `traceparent` of a span. */
+function traceparentOf(span: Span): string {
   const { traceId, spanId, traceFlags } = span.spanContext();
-  return (traceFlags & SAMPLED) === 0 ? null : `00-${traceId}-${spanId}-01`;
+  return `00-${traceId}-${spanId}-0${traceFlags & SAMPLED}`;
 }
 
 /** The commands for virtual actors concern many callers at once. */

@@ -7,6 +7,7 @@ import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../platform/limits.ts";
 import { suggestName } from "../platform/options.ts";
+import { bindContext } from "../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../platform/runtime/tracing.ts";
 import { REVOKED } from "../platform/security/security.ts";
@@ -153,9 +154,10 @@ export class ClientActor implements StateMachineClient {
       );
     }
     const listeners: Set<(value: ClientEvents[Name]) => void> = this.#listeners[name];
-    listeners.add(listener);
-    if (name === "leader" && this.leader !== null) callListener(listener, this.leader as ClientEvents[Name]);
-    return () => listeners.delete(listener);
+    const bound = bindContext(listener);
+    listeners.add(bound);
+    if (name === "leader" && this.leader !== null) callListener(bound, this.leader as ClientEvents[Name]);
+    return () => listeners.delete(bound);
   }
 
   #emit<Name extends keyof ClientEvents>(name: Name, value: ClientEvents[Name]): void {

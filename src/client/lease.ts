@@ -9,7 +9,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { ConclaveError, hasCode } from "../platform/errors.ts";
-import { checkBeforeRead, linkAbort } from "../platform/runtime/abort.ts";
+import { exposeSignal, linkAbort } from "../platform/runtime/abort.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
 import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { Lease } from "./options.ts";
@@ -257,7 +257,7 @@ export class LeaseHandle implements Lease {
     if (this.#controller === null) {
       this.#controller = new AbortController();
       if (this.#abortReason !== null) this.#controller.abort(this.#abortReason(this.#what));
-      checkBeforeRead(this.#controller.signal, () => void this.isHeld);
+      exposeSignal(this.#controller, () => void this.isHeld);
     }
     return this.#controller.signal;
   }

@@ -6,6 +6,7 @@ import { decodeUntrusted } from "../platform/codec/value-codec.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
+import { bindContext } from "../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TopicNotification } from "../transport/protocol/topics.ts";
 import { callListener } from "./call-listener.ts";
@@ -98,7 +99,7 @@ export class MemberLists {
   async open(topic: string, value: Uint8Array | null, options: PresenceOptions): Promise<Presence> {
     const { onChange = () => {}, signal } = options;
     const own = value === null ? null : { id: this.#environment.random.id(), value };
-    const participant: Participant = { own, onChange, isActive: false };
+    const participant: Participant = { own, onChange: bindContext(onChange), isActive: false };
     const list = this.#lists.get(topic) ?? this.#createList(topic);
     list.participants.add(participant);
     let removeListener: (() => void) | undefined;

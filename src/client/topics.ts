@@ -7,6 +7,7 @@ import { checkSize, convertArgument, invalidArgument } from "../platform/errors.
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
+import { bindCallbacks } from "../platform/runtime/async-context.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
@@ -124,7 +125,7 @@ export class Topics {
     const { kind, topic } = channel;
     checkTopic(topic);
     const { signal, onGap = () => {} } = options;
-    const listener: Listener = { onMessage, onGap, isActive: false };
+    const listener: Listener = bindCallbacks({ onMessage, onGap, isActive: false });
     const listeners = this.#listeners.get(idOf(channel))?.all ?? new Set();
     this.#listeners.set(idOf(channel), { kind, topic, all: listeners.add(listener) });
     const close = async (): Promise<void> => {

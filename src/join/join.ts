@@ -5,6 +5,7 @@
 import { connect, type NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
+import { bindCallbacks, withoutContext } from "../platform/runtime/async-context.ts";
 import { onStopSignal } from "../platform/runtime/signals.ts";
 import { warn } from "../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
@@ -58,8 +59,11 @@ export function join(
   options: OneHostOptions | ReplicaOptions | StorageOptions | JoinOptions = {},
 ): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
-  if (hasStorage(options)) return joinStorage(options);
-  return isOneHost(options) ? joinOneHost(options) : joinWithHooks(options, {});
+  const bound = bindCallbacks(options);
+  return withoutContext(() => {
+    if (hasStorage(bound)) return joinStorage(bound);
+    return isOneHost(bound) ? joinOneHost(bound) : joinWithHooks(bound, {});
+  });
 }
 
 /** @internal */

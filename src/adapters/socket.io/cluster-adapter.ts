@@ -1,5 +1,6 @@
 /** The adapter of one namespace. It extends Socket.IO's own, which knows only the sockets of its server. */
 
+import { bindCallbacks } from "../../platform/runtime/async-context.ts";
 import type { RestoredSession } from "./history.ts";
 import type { Request, Room, Session, Target } from "./messages.ts";
 import type { AnswerHandlers, Replies, ServerGroup } from "./server-group.ts";
@@ -160,7 +161,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     }
 
     #ask(request: Request, handlers: AnswerHandlers): Promise<void> {
-      return this.#group.ask(this.nsp.name, request, handlers);
+      return this.#group.ask(this.nsp.name, request, bindCallbacks(handlers));
     }
 
     #handle(request: Request, { answer, ack }: Replies): void {

@@ -2,6 +2,7 @@
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { warn } from "../../platform/runtime/warning.ts";
@@ -49,7 +50,7 @@ export async function callMethod(
   };
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
-    const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run());
+    const value = await withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
     const result = encode("result", value, MAX_ANSWER_BYTES);
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };

@@ -7,6 +7,7 @@ import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
+import { bindCallbacks } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ActorCalls } from "./calls.ts";
 import type { Probe } from "./deadlocks.ts";
@@ -127,7 +128,7 @@ export class Actors {
     options: SubscribeOptions = {},
   ): Promise<Subscription> {
     checkOptions("actor.subscribe", options, SUBSCRIBE_OPTIONS);
-    const { onGap, signal } = options;
+    const { onGap, signal } = bindCallbacks(options);
     const subscription = await this.#messenger.listen(
       { kind: "broadcast", topic: name },
       (message: unknown) => {

@@ -7,6 +7,7 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
@@ -229,7 +230,7 @@ class Membership {
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
-    return this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost));
+    return withoutContext(() => this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost)));
   }
 
   readonly #markLost = (answer: ActorAnswer): ActorAnswer =>

@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
-import { checkBeforeRead } from "../../platform/runtime/abort.ts";
+import { exposeSignal } from "../../platform/runtime/abort.ts";
 import type { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 import { CallingMethod } from "./calling-method.ts";
@@ -73,7 +73,7 @@ export class MethodRun extends CallingMethod {
     this.#controller = controller;
     if (this.#reason !== null) controller.abort(this.#reason);
     const lost = this.getLostSignal();
-    return checkBeforeRead(controller.signal, () => {
+    return exposeSignal(controller, () => {
       if (this.#reason === null && lost.aborted) this.#abort(lost.reason);
       this.#checkTime();
     });

@@ -6,6 +6,7 @@ import { hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
+import { bindCallbacks, bindContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warn } from "../../platform/runtime/warning.ts";
@@ -97,8 +98,8 @@ export class FunctionWorker<T> implements QueueWorker {
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
-    this.#run = typeof run === "function" ? run : createThreadPool(source.environment, run);
-    this.#options = options;
+    this.#run = typeof run === "function" ? bindContext(run) : createThreadPool(source.environment, run);
+    this.#options = bindCallbacks(options);
     const { concurrency = 1 } = options;
     if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= MAX_CONCURRENCY)) {
       throw invalidArgument(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${concurrency}.`);

@@ -7,6 +7,7 @@ import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
+import { bindCallbacks } from "../../platform/runtime/async-context.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
@@ -122,9 +123,9 @@ export class ScheduledJob {
   #earlyCount = 0;
 
   constructor(options: ScheduledJobOptions) {
-    this.#options = options;
+    this.#options = bindCallbacks(options);
     this.#environment = { clock: options.clock ?? standardClock, random: options.random ?? standardRandom };
-    this.#reporter = new Reporter(options.name, options.onError);
+    this.#reporter = new Reporter(options.name, this.#options.onError);
   }
 
   report(problem: Problem, timeMs: number, cause?: unknown): void {

@@ -1,6 +1,6 @@
 /** Abort signals that are aborted at a certain time, and never appear to be valid after it. */
 
-import { checkBeforeRead, linkAbort } from "../../platform/runtime/abort.ts";
+import { exposeSignal, linkAbort } from "../../platform/runtime/abort.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 
 /**
@@ -20,7 +20,7 @@ export class ExpiringSignal {
     this.#clock = clock;
     this.#expiryError = expiryError;
     this.#expiresAtMs = expiresAtMs;
-    checkBeforeRead(this.#controller.signal, () => this.#check());
+    exposeSignal(this.#controller, () => this.#check());
     this.#setTimer();
   }
 
@@ -79,5 +79,7 @@ export class ExpiringSignal {
 /** A signal that is aborted with either of two signals. Reading it checks the clock for `expiring`. */
 export function linkExpiringSignal(expiring: AbortSignal, other: AbortSignal | undefined): AbortSignal {
   if (other === undefined) return expiring;
-  return checkBeforeRead(linkAbort(new AbortController(), expiring, other), () => void expiring.aborted);
+  const controller = new AbortController();
+  linkAbort(controller, expiring, other);
+  return exposeSignal(controller, () => void expiring.aborted);
 }

@@ -5,6 +5,7 @@
 import type { ConnectOptions, NodeStatus } from "../../client.ts";
 import { Client } from "../../features/client.ts";
 import type { ConclaveError } from "../../platform/errors.ts";
+import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { ClusterNode } from "../cluster-node.ts";
@@ -53,7 +54,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     this.#starterOf = starterOf;
     this.#environment = environment;
     this.#sinceMs = environment.clock.timeMs();
-    const start: StartNode<Held> = (onFatal, held) => this.#starterOf(this.#options)(onFatal, held);
+    const start: StartNode<Held> = (onFatal, held) =>
+      withoutContext(() => this.#starterOf(this.#options)(onFatal, held));
     this.#takeover = new Takeover({ environment, lock, start, onFailure: (error) => this.#fail(error) });
     this.client = createClient(this.#takeover, environment, clientOptions);
     const closeClient = this.client.close.bind(this.client);

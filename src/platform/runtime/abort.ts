@@ -1,5 +1,6 @@
 /** Listeners of abort signals, signals that are linked to others, and waits that a signal ends. */
 
+import { bindContext, withoutContext } from "./async-context.ts";
 import type { Clock } from "./environment.ts";
 
 interface SignalListeners {
@@ -64,8 +65,15 @@ function link(controller: AbortController, signal: AbortSignal): void {
     );
 }
 
-/** Runs `check`, which may abort the signal, before each read of its state. */
-export function checkBeforeRead(signal: AbortSignal, check: () => void): AbortSignal {
+/**
+ * Returns the signal of a lock, job or method for the program. Each listener runs in the context in which it was added,
+ * also if another request ends the lock.
+ *
+ * @param check runs before each read of the signal's state, and may abort it
+ */
+export function exposeSignal(controller: AbortController, check: () => void): AbortSignal {
+  const { signal } = controller;
+  bindListeners(controller);
   const read = (): boolean => {
     check();
     return Reflect.get(AbortSignal.prototype, "aborted", signal) === true;
@@ -77,6 +85,23 @@ export function checkBeforeRead(signal: AbortSignal, check: () => void): AbortSi
     },
   });
   return signal;
+}
+
+function bindListeners(controller: AbortController): void {
+  const { signal, abort } = controller;
+  const { addEventListener, removeEventListener } = signal;
+  type Arguments = Parameters<EventTarget["addEventListener"]>;
+  const bound = new WeakMap<object, Arguments[1]>();
+  signal.addEventListener = (...[type, listener, options]: Arguments) => {
+    if (typeof listener === "function" && !bound.has(listener)) bound.set(listener, bindContext(listener.bind(signal)));
+    addEventListener.call(signal, type, bound.get(listener) ?? listener, options);
+  };
+  signal.removeEventListener = (...[type, listener, options]: Arguments) => {
+    removeEventListener.call(signal, type, bound.get(listener) ?? listener, options);
+    bound.delete(listener);
+  };
+  // For the listeners of derived signals, as from `AbortSignal.any`.
+  controller.abort = (reason) => withoutContext(() => abort.call(controller, reason));
 }
 
 /** Resolves after a delay, or as soon as one of the signals is aborted. Never rejects. */

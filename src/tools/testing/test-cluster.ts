@@ -12,6 +12,7 @@ import { parseConfig } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { bindCallbacks } from "../../platform/runtime/async-context.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { disk } from "../../platform/runtime/disk.ts";
 import { MemoryDisk } from "../../platform/runtime/memory-disk.ts";
@@ -121,7 +122,7 @@ const getUrl = (host: string): string => `ws://${host}:${PORT}`;
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
-  const { nodes: count = 3, machine, machines = [], secret = NO_SECRET, onEvent = warn } = options;
+  const { nodes: count = 3, machine, machines = [], secret = NO_SECRET, onEvent = warn } = bindCallbacks(options);
   if (!(Number.isInteger(count) && count >= 1 && count <= MAX_NODES)) {
     throw invalidArgument(`A test cluster has 1 to ${MAX_NODES} nodes, not ${count}.`);
   }

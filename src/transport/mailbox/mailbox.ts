@@ -1,5 +1,6 @@
 /** The queue of deliveries for one actor. */
 
+import { withoutContext } from "../../platform/runtime/async-context.ts";
 import { restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
@@ -62,7 +63,7 @@ export class Mailbox<D> {
 
   #schedule(): void {
     this.#isBusy = true;
-    this.#clock.defer(() => this.#drain());
+    this.#clock.defer(() => withoutContext(() => this.#drain()));
   }
 
   #drain(): void {

@@ -239,8 +239,8 @@ if (!("Deno" in globalThis || "Bun" in globalThis)) {
   test(
     "this file calls every public function that takes options",
     async () => {
-      const { findObjectParameters } = await import("./object-parameters.ts");
-      const parameters = [...findObjectParameters()].filter(([name]) => !NOT_OPTIONS.some((one) => one.test(name)));
+      const { findParameters } = await import("./parameters.ts");
+      const parameters = [...findParameters().objects].filter(([name]) => !NOT_OPTIONS.some((one) => one.test(name)));
       await using cluster = await startCluster();
       const { rejecting, throwing } = await createCalls(cluster);
       const names = parameters.map(([name]) => name);

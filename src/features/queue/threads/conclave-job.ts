@@ -3,7 +3,7 @@
 import { type MessagePort, parentPort } from "node:worker_threads";
 import { abortedError } from "../../../client/errors.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
-import { checkBeforeRead, isAborted } from "../../../platform/runtime/abort.ts";
+import { exposeSignal, isAborted } from "../../../platform/runtime/abort.ts";
 import { standardClock as clock } from "../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts";
@@ -35,7 +35,7 @@ function createSignal({ id, expiry }: SentJob): AbortSignal {
         : new ConclaveError("LOST", `Job "${id}" was not acknowledged in time. Another client may have it.`),
     );
   };
-  return checkBeforeRead(controller.signal, checkSignal);
+  return exposeSignal(controller, checkSignal);
 }
 
 /** Keeps a loop that reports each step from flooding the program's thread. */

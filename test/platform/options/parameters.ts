@@ -1,4 +1,4 @@
-/** Finds the parameters of the public API that are plain objects, such as options and definitions. */
+/** Finds the parameters of the public API that are plain objects, such as options, or callbacks. */
 
 import * as path from "node:path";
 import { type Symbol as Named, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/sync";
@@ -6,13 +6,18 @@ import { EXPORTS } from "../../package/from-sources.ts";
 import { PROJECT } from "../../package/packed.ts";
 import { SOURCES_CONFIG, withCompiler } from "../../package/reference.ts";
 
-/**
- * Returns names such as `Queue.push(options)`, and for each whether its function returns a promise. Starts at the
- * exports of all entry points, and follows members, results and type arguments.
- */
-export function findObjectParameters(): Map<string, boolean> {
+interface PublicParameters {
+  /** Names such as `Queue.push(options)`, and for each whether its function returns a promise. */
+  readonly objects: ReadonlyMap<string, boolean>;
+  /** Names such as `Queue.work(run)` and `Queue.work(onError)`: parameters and options that may be functions. */
+  readonly callbacks: ReadonlySet<string>;
+}
+
+/** Starts at the exports of all entry points, and follows members, results and type arguments. */
+export function findParameters(): PublicParameters {
   return withCompiler(SOURCES_CONFIG, ({ program, checker }) => {
     const found = new Map<string, boolean>();
+    const callbacks = new Set<string>();
     const visited = new Set<unknown>();
 
     const isOwn = (symbol: Named | undefined): symbol is Named =>
@@ -28,6 +33,14 @@ export function findObjectParameters(): Map<string, boolean> {
     const partsOf = (type: Type): readonly Type[] => (type.isUnionType() ? type.getTypes() : [type]);
     const isPlainObject = (type: Type): boolean =>
       ((type.getSymbol()?.flags ?? 0) & SymbolFlags.Class) === 0 && checker.getPropertiesOfType(type).some(isOwn);
+    const typesOf = (symbol: Named): readonly Type[] => [checker.getTypeOfSymbol(symbol) ?? []].flat().flatMap(partsOf);
+    const listCallbacks = (parameter: Named): Named[] => {
+      const options =
+        parameter.name === "options" ? typesOf(parameter).flatMap((type) => checker.getPropertiesOfType(type)) : [];
+      return [parameter, ...options.filter(isPublic)].filter((one) =>
+        typesOf(one).some((type) => checker.getSignaturesOfType(type, SignatureKind.Call).length > 0),
+      );
+    };
 
     const visit = (type: Type | undefined, location: string): void => {
       if (type === undefined || visited.has(type.id)) return;
@@ -41,9 +54,8 @@ export function findObjectParameters(): Map<string, boolean> {
           const result = checker.getReturnTypeOfSignature(signature);
           const returnsPromise = result !== undefined && nameOf(result) === "Promise";
           for (const parameter of signature.getParameters()) {
-            const given = checker.getTypeOfSymbol(parameter);
-            if (given !== undefined && partsOf(given).some(isPlainObject))
-              found.set(`${location}(${parameter.name})`, returnsPromise);
+            for (const { name } of listCallbacks(parameter)) callbacks.add(`${location}(${name})`);
+            if (typesOf(parameter).some(isPlainObject)) found.set(`${location}(${parameter.name})`, returnsPromise);
           }
           visit(result, `${location}()`);
         }
@@ -69,6 +81,6 @@ export function findObjectParameters(): Map<string, boolean> {
         visit(isValue ? checker.getTypeOfSymbol(symbol) : checker.getDeclaredTypeOfSymbol(symbol), name);
       }
     }
-    return found;
+    return { objects: found, callbacks };
   });
 }

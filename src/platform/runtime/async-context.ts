@@ -1,0 +1,31 @@
+/**
+ * Decides what the program's functions find in an `AsyncLocalStorage`. One client serves all requests of a process, so
+ * its timers and batches inherit the context of whichever request came first. No function may see that context:
+ *
+ * - A callback runs in the context in which the program has passed it to Conclave.
+ * - The functions of actors and machines serve many callers, and run in the context of none.
+ */
+
+/** Browsers have no such contexts. */
+const AsyncResource = globalThis.process?.getBuiltinModule?.("node:async_hooks").AsyncResource;
+
+/** Returns a function that calls `callback` in the current context. */
+export function bindContext<Args extends unknown[], T>(callback: (...args: Args) => T): (...args: Args) => T {
+  if (AsyncResource === undefined) return callback;
+  const context = new AsyncResource("conclave");
+  // Each call gets a copy of the context. Before Node 24, `enterWith` would change it for all later calls.
+  return (...args) =>
+    context.runInAsyncScope(() => new AsyncResource("conclave").runInAsyncScope(callback, undefined, ...args));
+}
+
+/** Returns the options with each of their functions bound to the current context. They need not be valid. */
+export function bindCallbacks<Options extends object>(options: Options): Options {
+  let bound = options;
+  for (const [name, value] of Object.entries(options ?? {})) {
+    if (typeof value === "function") bound = { ...bound, [name]: bindContext(value.bind(options)) };
+  }
+  return bound;
+}
+
+/** Runs a function outside of all requests. No runtime offers an empty context, so this is that of the package's import. */
+export const withoutContext = bindContext(<T>(run: () => T): T => run());

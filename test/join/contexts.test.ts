@@ -1,0 +1,208 @@
+/** No function of the program sees the `AsyncLocalStorage` of another request. In real time, whose timers pass it on. */
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import { mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:http";
+import { tmpdir } from "node:os";
+import * as path from "node:path";
+import { Cron } from "croner";
+import * as assert from "uvu/assert";
+import * as v from "valibot";
+import { runInOneProcess } from "../../src/adapters/croner.ts";
+import { cronCoordinator } from "../../src/adapters/node-cron.ts";
+import { Redlock } from "../../src/adapters/redlock.ts";
+import { type Client, connect, createSecret, defineActor, defineMachine, join } from "../../src/index.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
+import { eventually, runtime } from "../support/network.ts";
+import { afterTest, suite } from "../support/suite.ts";
+import { choosePorts } from "../support/virtual-time.ts";
+
+const test = suite("contexts of callbacks");
+
+const tenant = new AsyncLocalStorage<string>();
+/** For each function: the tenant that it has to see, and those that it has seen. */
+const probes = new Map<string, { readonly expected: string | undefined; readonly seen: Set<string | undefined> }>();
+
+function createProbe(name: string, expected?: string): () => undefined {
+  const seen = new Set<string | undefined>();
+  probes.set(name, { expected, seen });
+  return () => void seen.add(tenant.getStore());
+}
+
+/** Passes a callback to Conclave within a request of its own. */
+const register = <T>(name: string, pass: (probe: () => undefined) => T): T =>
+  tenant.run(name, pass, createProbe(name, name));
+
+const asStranger = <T>(run: () => T): T => tenant.run("stranger", run);
+
+/** Waits until each function has run. */
+async function assertContexts(): Promise<void> {
+  for (const [name, { seen }] of probes) await eventually(`a call of ${name}`, () => seen.size > 0);
+  const leaks = [...probes].filter(([, { expected, seen }]) => seen.size > 1 || !seen.has(expected));
+  assert.equal(
+    leaks.map(([name, { seen }]) => `${name} saw ${[...seen].map(String)}`),
+    [],
+  );
+}
+
+const room = defineActor({ name: "room", state: () => ({}), methods: { say: ({ broadcast }) => broadcast("hi") } });
+const ignore = (): void => {};
+const fail = (): never => {
+  throw new Error("as expected");
+};
+
+/** By the name of the public callback: a function that passes `probe` as that callback. */
+const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined) => unknown>> = {
+  "Client.on(listener)": (client, probe) => client.on("leader", probe),
+  "Client.subscribe(onMessage)": (client, probe) => client.subscribe("news", probe),
+  "Client.subscribe(onGap)": (client, onGap) => client.subscribe("news", ignore, { onGap }),
+  "Client.presence(onChange)": (client, onChange) => client.presence("hall", { onChange }),
+  "Client.runSingleton(run)": (client, probe) => client.runSingleton("single", probe),
+  "Client.runOnce(run)": (client, probe) => client.runOnce("once", probe),
+  "ActorClient.subscribe(onMessage)": (client, probe) => client.actor(room, "1").subscribe(probe),
+  "ActorClient.subscribe(onGap)": (client, onGap) => client.actor(room, "1").subscribe(ignore, { onGap }),
+  "Queue.work(run)": (client, probe) => client.queue("mails").work(() => probe() ?? tenant.enterWith("last job")),
+  "Queue.work(onError)": (client, onError) => client.queue("failing").work(fail, { onError }),
+  "Queue.subscribe(onEvent)": (client, probe) => client.queue("mails").subscribe(probe),
+  "Queue.subscribe(onGap)": (client, onGap) => client.queue("mails").subscribe(ignore, { onGap }),
+  "Queue.push(onDuplicate)": (client, onDuplicate) =>
+    Promise.all([1, 2].map((data) => client.queue("twice").push(data, { id: "same", onDuplicate }))),
+  "Redlock.using(routine)": (client, probe) => new Redlock(client).using(["a"], 60_000, async () => probe()),
+  "the loop of a watch": (client, probe) => void client.watch("key", { fromRevision: 1 }).next().then(probe),
+  "the signal of a lease": async (client, probe) => (await client.lease()).signal.addEventListener("abort", probe),
+  "the signal of a shared lock": async (client, probe) => {
+    await asStranger(async () => (await client.lock("shared", { reentrant: true })).signal);
+    (await client.lock("shared", { reentrant: true })).signal.addEventListener("abort", probe);
+  },
+  "the signal of a job": async (client, probe) =>
+    (await client.queue("twice").take()).signal.addEventListener("abort", probe),
+};
+
+test("each callback of a client runs in the context in which it was passed", async () => {
+  probes.clear();
+  await using cluster = await register("testCluster(onEvent)", (onEvent) => testCluster({ actors: [room], onEvent }));
+  const { client } = cluster;
+  for (const [name, pass] of Object.entries(OF_CLIENT)) await register(name, (probe) => pass(client, probe));
+  await asStranger(async () => {
+    const mails = client.queue("mails");
+    for (const data of [1, 2]) await mails.result(await mails.push(data));
+    await Promise.all([client.publish("news", 1), client.presence("hall", { value: 1 }), client.put("key", "1")]);
+    await Promise.all([client.actor(room, "1").say(), client.queue("failing").push(1)]);
+    const haveRun = (except: RegExp): boolean =>
+      [...probes].every(([name, { seen }]) => except.test(name) || seen.size > 0);
+    await eventually("all messages", () => haveRun(/signal|onGap/));
+    await cluster.restart((await cluster.leader()).id);
+    await eventually("all gaps", () => haveRun(/signal/));
+    await client.close();
+  });
+  await assertContexts();
+});
+
+test("the callbacks of cron jobs run in the context in which they were passed", async () => {
+  probes.clear();
+  await using cluster = await testCluster({ nodes: 1 });
+  const closed = await cluster.connect();
+  await closed.close();
+  const createJob = (name: string) => asStranger(() => new Cron("* * * * * *", { name, catch: true }));
+  const jobs = [
+    register("runInOneProcess(run)", (run) =>
+      runInOneProcess(cluster.client, createJob("a"), run, { onError: ignore }),
+    ),
+    register("runInOneProcess(onError)", (onError) => runInOneProcess(closed, createJob("b"), ignore, { onError })),
+  ];
+  for (const job of jobs) afterTest(() => job.stop());
+  const coordinator = register("cronCoordinator(onError)", (onError) => cronCoordinator(closed, { onError }));
+  await asStranger(() => coordinator.shouldRun(`c:${new Date().toISOString()}`));
+  await assertContexts();
+});
+
+function createFolder(): string {
+  const folder = mkdtempSync(path.join(tmpdir(), "conclave-contexts-"));
+  afterTest(() => rmSync(folder, { recursive: true, force: true }));
+  return folder;
+}
+
+test("the callbacks of join and connect run in the context in which they were passed", async () => {
+  probes.clear();
+  const [port] = await choosePorts(1);
+  const url = `ws://127.0.0.1:${port}/conclave`;
+  const server = asStranger(() => createServer().listen(port, "127.0.0.1"));
+  afterTest(() => server.close());
+  await using node = await register("join(onEvent)", (onEvent) => {
+    const probe = createProbe("join(authenticate)", tenant.getStore());
+    const authenticate = async () =>
+      probe() ?? ({ right: "write", allow: { keys: ["a"] }, expiresAt: Date.now() + 600_000 } as const);
+    return join({
+      id: "a",
+      peers: { a: url },
+      server,
+      dataDir: createFolder(),
+      secret: createSecret(),
+      onEvent,
+      authenticate,
+    });
+  });
+  await using user = await register("connect(accessToken)", (probe) =>
+    connect({ nodes: [url], accessToken: async () => probe() ?? "a-token" }),
+  );
+  await asStranger(() => Promise.all([user.put("a", "1"), node.client.cluster.compareStates()]));
+  await assertContexts();
+});
+
+test("actors and machines run in the context of no caller, also if a request has called join", async () => {
+  probes.clear();
+  const [ofActor, ofMachine] = [createProbe("an actor"), createProbe("a machine")];
+  const cart = defineActor({
+    name: "cart",
+    state: () => ofActor() ?? {},
+    args: { add: v.custom<[]>(() => ofActor() ?? true) },
+    methods: {
+      add: () => ofActor() ?? tenant.enterWith("last method"),
+      async *follow() {
+        for (let i = 0; i < 3; i++) yield ofActor();
+      },
+    },
+  });
+  const functions = { state: () => ofMachine() ?? {}, commands: { add: ofMachine }, queries: { read: ofMachine } };
+  const tally = defineMachine({ name: "tally", version: 1, ...functions });
+  const dataDir = createFolder();
+  for (const start of ["first start", "replay"]) {
+    await using node = await tenant.run(start, () =>
+      join({ oneHost: true, dataDir, actors: [cart], machines: [tally] }),
+    );
+    const [actor, machine] = [node.client.actor(cart, "1"), node.client.machine(tally)];
+    const request = async (): Promise<void> => {
+      await Promise.all([actor.add(), actor.add(), machine.add(), machine.read()]);
+      for await (const _ of actor.follow());
+    };
+    await Promise.all(["ann", "bob"].map((name) => tenant.run(name, request)));
+  }
+  await assertContexts();
+});
+
+/** The callbacks that are not in `OF_CLIENT`. */
+const OTHER_CALLBACKS = [
+  // The tests above cover these functions, each of which treats all of its callbacks alike.
+  /^(join|connect|Client|TestCluster\.connect|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
+  // These share `ScheduledJob` with `runInOneProcess`, call their callback from a promise of the caller, or never call it.
+  /^(oneProcessModule|InOneProcess|History|Store\.\w+|KeyvStore\.on|bootstrap)\(/,
+  // The program implements these interfaces.
+  /^(Clock|Network|TraceContexts|StateMachine|PostgresPool|CronerJob|OpenTelemetryApi)\./,
+  // A simulation serves no requests.
+  /^(simulate|shrink|ShrinkOptions|Process|WorkloadContext)\b/,
+];
+
+if (runtime === "node") {
+  test.slow("this file covers every public callback", async () => {
+    const { findParameters } = await import("../platform/options/parameters.ts");
+    const names = [...findParameters().callbacks].filter((name) => !OTHER_CALLBACKS.some((one) => one.test(name)));
+    assert.equal(
+      names.sort(),
+      Object.keys(OF_CLIENT)
+        .filter((name) => name.endsWith(")"))
+        .sort(),
+    );
+  });
+}
+
+test.run();
