@@ -344,7 +344,9 @@ test("a command that was sent only to a former leader ends with UNKNOWN_OUTCOME"
 const WITHOUT_RETRIES = {
   ...realEnvironment,
   clock: {
-    ...realEnvironment.clock,
+    nowMs: () => realEnvironment.clock.nowMs(),
+    timeMs: () => realEnvironment.clock.timeMs(),
+    defer: (run: () => void) => realEnvironment.clock.defer(run),
     setTimer: (delayMs: number, fire: () => void) =>
       // Timers below 10 ms are for deadlines: those whose timer has fired too early are set again.
       delayMs >= 10 && delayMs < 40 ? { cancel: () => {} } : realEnvironment.clock.setTimer(delayMs, fire),
