@@ -12,6 +12,7 @@ import { queues } from "../../src/features/queue/machine.ts";
 import type { NewJob } from "../../src/features/queue/producers.ts";
 import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
+import { decodeUntrusted, encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../src/transport/protocol/machine-calls.ts";
 import { fromDisk } from "../support/pieces.ts";
@@ -107,6 +108,16 @@ for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
     assert.is(second.getBytes(), first.getBytes());
     test.note([`${name}: memory / estimate ${ratios.map((ratio) => ratio.toFixed(2)).join(", after a snapshot ")}`]);
     assert.ok(Math.max(...ratios) > 0.5 && Math.max(...ratios) < 1.5);
+  });
+}
+
+if (hasV8) {
+  test("decoded objects with a large integer key take no memory for the smaller integers", () => {
+    const sent = Array.from({ length: 2_000 }).fill({ 1000: 0 });
+    const start = getMemory();
+    const decoded = decodeUntrusted(encodeValue(sent));
+    assert.ok(getMemory() - start < 2_000 * sent.length);
+    assert.equal(decoded, sent);
   });
 }
 

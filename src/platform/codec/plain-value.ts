@@ -123,8 +123,22 @@ export function keysOf(object: PlainObject, position: ValuePosition): string[] {
   return keys;
 }
 
+const DIGIT_NINE = 0x39;
+const LAST_INDEX = 2 ** 32 - 2;
+
+/**
+ * V8 stores integer keys in an array with holes, so `{ 1000: 0 }` would take 12 kB for 8 encoded bytes. An object that
+ * has once had a huge index stores them in a hash table.
+ */
+function avoidHoles(object: PlainObject, index: number): void {
+  if (!(index > 0) || index - 1 in object || LAST_INDEX in object || Array.isArray(object)) return;
+  object[LAST_INDEX] = undefined;
+  delete object[LAST_INDEX];
+}
+
 /** Sets an own property, even if the key is `__proto__`. */
 export function setProperty(object: PlainObject, key: PropertyKey, value: unknown): void {
+  if (typeof key === "string" && key.charCodeAt(0) <= DIGIT_NINE) avoidHoles(object, Number(key));
   if (key !== "__proto__") object[key] = value;
   else Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
 }
