@@ -4,6 +4,9 @@
  *
  * The bytes are a plain value: the JSON text, or an array of the text and the values that JSON lacks. In the text, a
  * string with the prefix `MARK` stands for the value with that index, or begins the array of a Map or Set.
+ *
+ * Any client may have written the bytes. Decoded data is a tree whose size is proportional to theirs, so that programs
+ * can copy and print it.
  */
 
 import { isLeaf, isObject, type PlainObject, setProperty } from "../../platform/codec/plain-value.ts";
@@ -16,6 +19,8 @@ const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
 /** A sender can choose numbers whose hashes collide, as `value-codec.ts` explains. A bigint takes longer. */
 const MAX_NUMERIC_KEYS = 16_384;
 const KEYS_PER_BIGINT = 16;
+/** `JSON.parse` accepts any depth, but `JSON.stringify` and other recursive functions overflow the stack. */
+const MAX_DEPTH = 500;
 
 /** @param name for errors, such as "data" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 export const encodeData = (name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array =>
@@ -33,6 +38,7 @@ const toJson = (name: string, value: unknown): JobData | undefined =>
     if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`it is a ${typeof value}`);
     const converter = new Converter();
     const text = JSON.stringify(converter.convert(value, ""));
+    checkDepth(text ?? "");
     if (!converter.hasMarks) return text;
     const marked = encodeValue([text, ...converter.values]);
     decodeData(name, marked); // Fails if it has too many objects or numeric keys.
@@ -66,7 +72,8 @@ export function decodeData<T>(name: string, data: JobData | undefined): T {
     if (decoded === undefined) return undefined as T;
     const [text, ...values] = Array.isArray(decoded) ? decoded : [decoded];
     if (typeof text !== "string") throw new TypeError("it has no JSON text");
-    return Array.isArray(decoded) ? JSON.parse(text, reviverOf(values)) : JSON.parse(text);
+    checkDepth(text);
+    return Array.isArray(decoded) ? (parseMarked(text, values) as T) : JSON.parse(text);
   } catch (cause) {
     throw new ConclaveError("BAD_MESSAGE", `The ${name} is invalid: ${messageOf(cause)}`, { cause });
   }
@@ -91,9 +98,7 @@ class Converter {
     const toJson = isObject(given) && !isLeaf(given) ? (given as PlainObject)["toJSON"] : undefined;
     const value: unknown = typeof toJson === "function" ? toJson.call(given, key) : given;
     if (typeof value === "string") return value.startsWith(MARK) ? this.#mark(MARK + value) : value;
-    if (typeof value === "bigint" || (isObject(value) && isLeaf(value))) {
-      return this.#mark(`${MARK}${this.values.push(value) - 1}`);
-    }
+    if (isAttachable(value)) return this.#mark(`${MARK}${this.values.push(value) - 1}`);
     if (!isObject(value)) return typeof value === "function" ? undefined : value;
     if (this.#ancestors.has(value)) throw new TypeError(`it has a cycle, at "${key}"`);
     this.#ancestors.add(value);
@@ -121,21 +126,50 @@ class Converter {
   }
 }
 
-function reviverOf(values: readonly unknown[]): (key: string, value: unknown) => unknown {
+const isAttachable = (value: unknown): boolean => typeof value === "bigint" || (isObject(value) && isLeaf(value));
+
+function checkDepth(json: string): void {
+  if (json.length <= 2 * MAX_DEPTH) return;
+  for (let i = 0, depth = 0, isInString = false; i < json.length; i++) {
+    const char = json[i];
+    if (char === "\\") i++;
+    else if (char === '"') isInString = !isInString;
+    else if (isInString) continue;
+    else if (char === "]" || char === "}") depth--;
+    else if (char === "[" || char === "{") depth++;
+    if (depth > MAX_DEPTH) throw new RangeError(`it is nested more than ${MAX_DEPTH} levels deep`);
+  }
+}
+
+function parseMarked(text: string, values: unknown[]): unknown {
+  /** The marks of Maps and Sets that have not been found at the start of an array. */
+  let openMarks = 0;
   let numericKeys = 0;
   const count = (key: unknown): void => {
     numericKeys += typeof key === "number" ? 1 : typeof key === "bigint" ? KEYS_PER_BIGINT : 0;
     if (numericKeys <= MAX_NUMERIC_KEYS) return;
     throw new RangeError(`Maps and Sets can have at most ${MAX_NUMERIC_KEYS} numbers as keys: use text, or an array`);
   };
-  return (_, value) => {
-    if (typeof value === "string" && value.startsWith(MARK)) {
-      if (value === MAP || value === SET) return value === MAP ? Map : Set;
-      return value[1] === MARK ? value.slice(1) : values[Number(value.slice(1))];
+  const reviveMark = (mark: string): unknown => {
+    if (mark[1] === MARK) return mark.slice(1);
+    if (mark === MAP || mark === SET) {
+      openMarks++;
+      return mark === MAP ? Map : Set;
     }
+    const index = Number(mark.slice(1));
+    const value = values[index];
+    if (!isAttachable(value)) throw new TypeError("it refers to a value that is missing, invalid or already used");
+    values[index] = undefined;
+    return value;
+  };
+  const parsed: unknown = JSON.parse(text, (_, value) => {
+    if (typeof value === "string" && value.startsWith(MARK)) return reviveMark(value);
     if (!Array.isArray(value) || (value[0] !== Map && value[0] !== Set)) return value;
+    openMarks--;
     const entries = value.slice(1);
     for (const entry of entries) count(value[0] === Map ? entry[0] : entry);
     return value[0] === Map ? new Map(entries) : new Set(entries);
-  };
+  });
+  if (openMarks > 0) throw new TypeError("it has a Map or Set without an array");
+  return parsed;
 }

@@ -3,6 +3,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { decodeData, encodeData } from "../../../src/features/queue/data.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("queue: data");
@@ -56,6 +57,24 @@ test("data that can't be stored is rejected with the reason", () => {
   assert.throws(() => stored(cycle), /cycle, at "cycle"/);
   assert.throws(() => stored(() => {}), /it is a function/);
   assert.throws(() => stored("x".repeat(1024 * 1024)), /limit is 1048576/);
+});
+
+test("forged data can't use a value twice, attach a container, or contain a constructor", () => {
+  const decode = (json: unknown, value: unknown) => decodeData("data", encodeValue([JSON.stringify(json), value]));
+  const bytes = Uint8Array.of(1);
+  assert.equal(decode(["\x000"], bytes), [bytes]);
+  assert.throws(() => decode(["\x000", "\x000.0"], bytes), /already used/);
+  assert.throws(() => decode(["\x000"], [1]), /invalid/);
+  assert.throws(() => decode({ a: "\0Map" }, bytes), /without an array/);
+  assert.equal(stored([bytes, bytes]), [bytes, bytes]);
+});
+
+test("data that is nested too deeply is neither written nor read, and brackets in texts do not count", () => {
+  const nested = (depth: number): string => "[".repeat(depth) + "]".repeat(depth);
+  assert.is(JSON.stringify(stored(JSON.parse(nested(500)))), nested(500));
+  assert.throws(() => encodeData("data", JSON.parse(nested(501))), /nested/);
+  assert.throws(() => decodeData("data", nested(501)), /nested/);
+  assert.is(stored(`"${nested(501)}`), `"${nested(501)}`);
 });
 
 test.run();
