@@ -4,7 +4,6 @@
 
 import { callListener } from "../../client/call-listener.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import {
   CALL_OPTIONS,
@@ -83,11 +82,10 @@ export class WorkQueue<T> implements Queue<T> {
       const job = await takeJob<T>(this.#client, request, options.signal);
       if (job.schedule === undefined && job.dataProblem === null) return job;
       const problem = (await this.#continueSchedule(job)) ?? job.dataProblem;
-      if (isAborted(options.signal)) {
-        await job.release();
-        throw abortedError(options.signal);
+      if (isAborted(options.signal) || job.signal.aborted) {
+        await job.releaseUnstarted();
+        continue; // `takeJob` rejects if the call was aborted.
       }
-      if (job.signal.aborted) continue;
       if (problem === null) return job;
       // Another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});

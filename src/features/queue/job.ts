@@ -11,6 +11,7 @@ import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.t
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
@@ -29,6 +30,7 @@ import {
   type OfTaker,
   type Outcome,
   type Report,
+  type TakeOptions,
 } from "./records.ts";
 import type { AssignedJob, Failure, PendingSchedule } from "./state.ts";
 
@@ -131,7 +133,8 @@ export class TakenJob<T> implements Job<T> {
     client: QueueClientOptions,
     taker: OfTaker,
     { id, serial, name = "", data, backoff, attempt, token, schedule }: AssignedJob,
-    { visibilityTimeoutMs, requestedMs }: { readonly visibilityTimeoutMs: number; readonly requestedMs: number },
+    { visibilityTimeoutMs }: TakeOptions,
+    requestedMs: number,
   ) {
     this.id = id;
     this.name = name;
@@ -244,10 +247,13 @@ export class TakenJob<T> implements Job<T> {
 
   /** Returns the job, unless it has ended. The attempt does not count. */
   async release(): Promise<void> {
-    const { openJobs } = this.#client;
-    if (!openJobs.holders.has(this)) return;
+    if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted();
+  }
+
+  /** Returns a job that the program has not seen. The attempt does not count, even if its time has passed. */
+  releaseUnstarted(): Promise<void> {
     this.#expiringSignal.abort(this.#releasedError());
-    await openJobs.leave(this.#taker);
+    return this.#client.openJobs.leave(this.#taker);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -276,6 +282,17 @@ export class TakenJob<T> implements Job<T> {
   #lostError(): ConclaveError {
     return new ConclaveError("LOST", `Job "${this.id}" was not acknowledged in time. Another client may have it.`);
   }
+}
+
+/** Each queue has its own limit for each kind, so that the producers of one queue can't hide the failures of another. */
+export function warnOfQueue(
+  environment: ClientEnvironment,
+  kind: string,
+  queue: string,
+  text: string,
+  detail = "",
+): void {
+  (environment.warn ?? warn)(`${kind} ${queue}`, `Queue "${queue}": ${text}`, detail);
 }
 
 /** Cuts off the text of an error, so that it can be stored. */

@@ -20,6 +20,7 @@ import {
   deleteIfEmpty,
   emitChange,
   enqueueAfter,
+  expireAttempt,
   type Failure,
   failAttempt,
   findTaken,
@@ -90,9 +91,10 @@ export const queues = defineMachine({
 
     take,
 
-    /** Restarts the deadline of a job. False if another taker has it. */
+    /** Restarts the deadline of a job, and confirms its attempt. False if another taker has it. */
     extend(state, request: OfTakenJob, context): boolean {
       const found = report(state, request, context);
+      if (found?.job.taken?.isUnconfirmed === true) found.job.taken.isUnconfirmed = false;
       if (found !== null) restartDeadline(found.queue, request.id, found.job, context);
       return found !== null;
     },
@@ -160,11 +162,7 @@ export const queues = defineMachine({
     },
 
     /** A job was not acknowledged in time. Committed by the timer that `restartDeadline` starts. */
-    jobExpired(state, job: OfJob, context): void {
-      const taken = state.queues.get(job.queue)?.jobs.get(job.id)?.taken;
-      const failure = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
-      if (taken !== undefined) failAttempt(state, { ...job, ...taken }, failure, context);
-    },
+    jobExpired: expireAttempt,
 
     /** Committed by the timer that `notifyTakers` starts. */
     takerLate(state, { queue: name, taker }: OfTaker, context): void {

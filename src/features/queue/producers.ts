@@ -19,6 +19,7 @@ import {
   deleteJob,
   emitChange,
   enqueueAfter,
+  forgetStalledTaker,
   getOrCreateQueue,
   ownOptions,
   pendingSchedule,
@@ -182,6 +183,7 @@ function replaceJob(
   queue.bytes += bytesOf(id, data) - bytesOf(id, job.data);
   job.data = data;
   job.options = ownOptions(queue, options);
+  forgetStalledTaker(queue, job);
   if (job.attempts !== undefined) Object.assign(job, NOT_STARTED);
   if (options.owner !== undefined) job.isWatched = true;
   if (isMoved) enqueueAfter(queue, id, job, delayMs, context);

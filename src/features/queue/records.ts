@@ -75,6 +75,27 @@ export interface TakeOptions {
   readonly maxAttempts: number;
 }
 
+interface Attempt extends TakeOptions {
+  readonly taker: string;
+  readonly token: number;
+  /** The taker has not started the job, see `needsConfirmation`. */
+  isUnconfirmed?: boolean;
+}
+
+/**
+ * The cluster can't see whether a silent taker has started its job. It assumes so once, to save a commit for most jobs,
+ * but never fails a job for that assumption. In these other cases, the taker has to extend the job before it starts,
+ * and the attempt counts only from then on.
+ */
+export const needsConfirmation = ({ hasStalled, isLast }: StallRisk): boolean => hasStalled || isLast;
+
+export interface StallRisk {
+  /** An earlier attempt has stalled. */
+  readonly hasStalled: boolean;
+  /** The job fails if this attempt stalls. */
+  readonly isLast: boolean;
+}
+
 interface JobRecord {
   /** Distinguishes the job from earlier and later ones with the same id. */
   readonly serial: number;
@@ -97,7 +118,9 @@ export interface OpenJob extends JobRecord {
   data: JobData;
   /** When its delay ends or has ended, if that is not `createdAt`. */
   dueAt?: number;
-  taken?: (TakeOptions & { readonly taker: string; readonly token: number }) | undefined;
+  taken?: Attempt | undefined;
+  /** The taker of the last attempt that has stalled: it was not acknowledged in time. */
+  stalledTaker?: string;
   /** Its changes are emitted on `jobTopic`. */
   isWatched?: true;
   /** Debouncing has added a job with a later data. A retry of this one could undo the work of that. */

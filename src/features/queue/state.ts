@@ -15,12 +15,15 @@ import {
   jobIdOf,
   jobTopic,
   MAX_DATA_BYTES,
+  needsConfirmation,
+  type OfJob,
   type OfTakenJob,
   type OfTaker,
   type OpenJob,
   type Outcome,
   type Policy,
   type SentOptions,
+  type StallRisk,
   type StoredOptions,
   type TakeOptions,
 } from "./records.ts";
@@ -34,7 +37,7 @@ export interface QueueChange {
 }
 
 /** A job that a taker has. */
-export interface AssignedJob {
+export interface AssignedJob extends StallRisk {
   readonly id: string;
   readonly serial: number;
   readonly name: string | undefined;
@@ -94,6 +97,8 @@ export interface QueueState {
   isPaused: boolean;
   /** The ids of the active jobs, by taker. */
   readonly takers: Map<string, string>;
+  /** The ids of jobs by their `stalledTaker`, which can still report that it has not started its job. */
+  readonly stalled: Map<string, string>;
   /** The takers without a job. */
   readonly idle: IdleTakers;
   readonly deduplications: Map<string, Deduplication>;
@@ -132,6 +137,19 @@ export function ownOptions(queue: QueueState, options: StoredOptions): StoredOpt
 
 const policyOf = (queue: QueueState, { options }: OpenJob): Policy => JSON.parse(options?.policy ?? queue.policy);
 
+/** Returns true if an active job has no attempt left after this one. */
+function isLastAttempt(queue: QueueState, job: OpenJob, isStalled: boolean): boolean {
+  const own = policyOf(queue, job).attempts;
+  // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
+  const maxAttempts = own === undefined ? (job.taken?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
+  return (job.attempts ?? 1) >= maxAttempts;
+}
+
+const stallRiskOf = (queue: QueueState, job: OpenJob): StallRisk => ({
+  hasStalled: job.stalledTaker !== undefined,
+  isLast: isLastAttempt(queue, job, true),
+});
+
 const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 
 /** Notifies the clients that watch a job. */
@@ -152,6 +170,7 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
     policy: "{}",
     isPaused: false,
     takers: new Map(),
+    stalled: new Map(),
     idle: newIdleTakers(),
     deduplications: new Map(),
     schedules: new Map(),
@@ -240,6 +259,7 @@ export function assign(
   job.attempts = (job.attempts ?? 0) + 1;
   job.processedAt = context.loggedAt;
   job.taken = { ...options, token: context.fencingToken() };
+  if (needsConfirmation(stallRiskOf(queue, job))) job.taken.isUnconfirmed = true;
   queue.takers.set(options.taker, id);
   emitChange(queue, id, job, context);
 }
@@ -252,7 +272,8 @@ export function restartDeadline(queue: QueueState, id: string, job: OpenJob, con
   context.setTimer(jobTimer(name, id), visibilityTimeoutMs, "jobExpired", { queue: name, id }, { monotonic: true });
   const { serial, data, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
-  const assigned = { id, serial, name: options?.name, data, backoff: policyOf(queue, job).backoff, attempt, token };
+  const { backoff } = policyOf(queue, job);
+  const assigned = { id, serial, name: options?.name, data, backoff, attempt, token, ...stallRiskOf(queue, job) };
   return schedule === null ? assigned : { ...assigned, schedule };
 }
 
@@ -266,9 +287,14 @@ export function pendingSchedule(queue: QueueState, job: string, of: OpenJob, con
   return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.loggedAt) };
 }
 
+/** A taker continues the schedule before it starts the job. Until then no attempt counts, or the schedule could end. */
+const isScheduleWaiting = (queue: QueueState, id: string, job: OpenJob, context: Context): boolean =>
+  pendingSchedule(queue, id, job, context) !== null;
+
 /** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */
 export function removeTaker(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
   const queue = state.queues.get(name);
+  if (queue !== undefined) cancelStalledAttempt(queue, taker);
   const id = queue?.takers.get(taker);
   if (queue === undefined || (!removeIdle(queue, taker, context) && id === undefined)) return false;
   context.detach(joinNames(name, taker));
@@ -285,6 +311,37 @@ export function removeTaker(state: State, { queue: name, taker }: OfTaker, conte
 export function cancelAttempt(queue: QueueState, id: string, job: OpenJob, context: Context): void {
   unlist(queue, id, job, context);
   job.attempts = (job.attempts ?? 1) - 1;
+}
+
+const STALLED = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
+
+/** Ends an attempt that was not acknowledged in time. */
+export function expireAttempt(state: State, { queue: name, id }: OfJob, context: Context): void {
+  const queue = state.queues.get(name);
+  const job = queue?.jobs.get(id);
+  if (queue === undefined || job?.taken === undefined) return;
+  const { taker, token, isUnconfirmed } = job.taken;
+  if (isUnconfirmed === true || isScheduleWaiting(queue, id, job, context)) {
+    removeTaker(state, { queue: name, taker }, context);
+    return;
+  }
+  forgetStalledTaker(queue, job);
+  job.stalledTaker = taker;
+  queue.stalled.set(taker, id);
+  failAttempt(state, { queue: name, id, taker, token }, STALLED, context);
+}
+
+/** Gives a job its attempt back, if it has stalled with a taker that turns out not to have started it. */
+export function cancelStalledAttempt(queue: QueueState, taker: string): void {
+  const job = queue.jobs.get(queue.stalled.get(taker) ?? "");
+  if (job === undefined) return;
+  queue.stalled.delete(taker);
+  job.attempts = (job.attempts ?? 1) - 1;
+  if (job.reason === STALLED.reason) job.reason = undefined;
+}
+
+export function forgetStalledTaker(queue: QueueState, { stalledTaker }: OpenJob): void {
+  if (stalledTaker !== undefined) queue.stalled.delete(stalledTaker);
 }
 
 /** Returns the job, with its queue, if this taker still has it. */
@@ -319,17 +376,16 @@ export function failAttempt(
   const found = findTaken(state, { id, ...taken });
   if (found === null) return null;
   const { queue, job } = found;
-  const own = policyOf(queue, job).attempts;
-  // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
-  const maxAttempts = own === undefined ? (job.taken?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
-  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && (job.attempts ?? 1) < maxAttempts;
+  const hasAttempt =
+    isUnrecoverable !== true && job.hasSuccessor !== true && !isLastAttempt(queue, job, isStalled === true);
   job.reason = reason;
-  // Without its last job, a schedule would not continue: no client has computed the next time yet.
-  if (!hasAttempt && pendingSchedule(queue, id, job, context) === null) {
+  const isUnstarted = isScheduleWaiting(queue, id, job, context);
+  if (!hasAttempt && !isUnstarted) {
     finish(state, queue, id, { state: "failed", token: taken.token }, context);
     return "failed";
   }
-  unlist(queue, id, job, context);
+  if (isUnstarted) cancelAttempt(queue, id, job, context);
+  else unlist(queue, id, job, context);
   enqueueAfter(queue, id, job, delayMs, context);
   return job.state ?? "waiting";
 }
@@ -353,6 +409,7 @@ export function finish(state: State, queue: QueueState, id: string, outcome: Out
 export function deleteJob(queue: QueueState, id: string, job: OpenJob, context: Context): void {
   unlist(queue, id, job, context);
   emitChange(queue, id, job, context);
+  forgetStalledTaker(queue, job);
   queue.jobs.delete(id);
   queue.bytes -= bytesOf(id, job.data);
   const key = job.options?.deduplicationId;

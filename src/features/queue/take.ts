@@ -8,6 +8,7 @@ import {
   type AssignedJob,
   assign,
   type Context,
+  cancelStalledAttempt,
   deleteIfEmpty,
   getOrCreateQueue,
   type QueueState,
@@ -72,6 +73,8 @@ function takeJobs(
   share: number,
   context: Context,
 ): { readonly jobs: readonly AssignedJob[]; readonly isFull: boolean } {
+  // The client asks for these numbers again only if it has not received their jobs.
+  for (let i = 0; i < count && queue.stalled.size > 0; i++) cancelStalledAttempt(queue, takerOf(requester, first + i));
   const jobs: AssignedJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
     const taker = takerOf(requester, first + jobs.length);
@@ -79,11 +82,13 @@ function takeJobs(
     const id = held ?? (jobs.length < share ? firstByPriority(queue.waiting) : null);
     if (id === null) return { jobs, isFull: false };
     const job = queue.jobs.get(id) as OpenJob;
-    bytes += byteLengthOf(job.data);
+    // A job that has stalled gets an answer of its own: it may end the process before the other jobs start.
+    bytes += job.stalledTaker === undefined ? byteLengthOf(job.data) : Number.POSITIVE_INFINITY;
     if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
     if (held === undefined) assign(queue, { taker, visibilityTimeoutMs, maxAttempts }, id, job, context);
     // The client counts the time for its job from this call on, also if it has lost an earlier answer.
     jobs.push(restartDeadline(queue, id, job, context));
+    if (bytes > MAX_ANSWER_BYTES) break;
   }
   return { jobs, isFull: true };
 }

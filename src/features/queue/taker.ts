@@ -7,19 +7,30 @@
 import { abortedError, closedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import { runSoon } from "../../platform/runtime/clock.ts";
 import { joinNames } from "../shared/checks.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import { MAX_TAKE_COUNT } from "./arguments.ts";
-import { type QueueClientOptions, TakenJob } from "./job.ts";
-import { type OfTaker, type TakeOptions, takerOf } from "./records.ts";
+import { type QueueClientOptions, TakenJob, warnOfQueue } from "./job.ts";
+import { needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "./records.ts";
 import type { AssignedJob } from "./state.ts";
 import type { TakeAnswer } from "./take.ts";
 
 /** The loss of the lease only costs the position among the waiting workers, so it can be short. */
 const WAITING_TTL_MS = 5_000;
+/** The part of `visibilityTimeoutMs` that a confirmation may take. The rest is for returning the job in time. */
+const CONFIRMATION_SHARE = 0.8;
+
+const LAST_ATTEMPT =
+  "gets its last attempt, and an earlier one was not acknowledged in time. Check whether it ends or blocks its process.";
+
+/**
+ * Jobs that run beside one that ends their process stall with it again and again. So their taker lets the last attempt
+ * of each end before it asks for the next job. A single crash, with `attempts: 1`, is no reason to slow down.
+ */
+const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
 type Options = TakeOptions & Pick<OfTaker, "queue">;
 
@@ -78,7 +89,7 @@ class Taker {
     if (!this.#leave()) return;
     this.#ended.abort(error);
     for (const call of this.#calls) this.#remove(call).reject(error);
-    this.#returnUnanswered();
+    void this.#returnUnanswered();
   }
 
   #abort(call: Call, signal: AbortSignal): void {
@@ -101,17 +112,18 @@ class Taker {
   /** Asks for jobs until all calls have one. */
   async #serve(lease: LeaseHandle, ended: AbortSignal): Promise<void> {
     const { environment, machine } = this.#client;
-    for (let lateToken = 0; this.#calls.size > 0; ) {
+    const { visibilityTimeoutMs } = this.#options;
+    while (this.#calls.size > 0) {
       this.#setOpen(false);
-      const requestedMs = environment.clock.nowMs();
+      const askedMs = environment.clock.nowMs();
       const { jobs, isIdle, revision } = await this.#ask(this.#calls.size, lease, ended);
       this.#ended.signal.throwIfAborted();
-      const token = jobs[0]?.token ?? lateToken;
-      if (token !== lateToken && environment.clock.nowMs() - requestedMs >= this.#options.visibilityTimeoutMs / 2) {
-        lateToken = token; // Asks once more, which restarts the deadlines.
-        continue;
-      }
-      this.#deliver(jobs, requestedMs);
+      this.#unanswered = jobs.length;
+      const answeredMs = environment.clock.nowMs();
+      const isLate = answeredMs - askedMs >= visibilityTimeoutMs / 2;
+      const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
+      if (mustConfirm && !(await this.#confirm(jobs))) continue;
+      const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs);
       if (this.#calls.size === 0) {
         this.#leave();
         if (!isIdle) lease.forget();
@@ -119,8 +131,33 @@ class Taker {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
         // The change only says that jobs wait. Another taker may get them first.
         await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
+      } else if (jobs.some(runsAlone)) {
+        this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
+        await sleep(environment.clock, visibilityTimeoutMs, first?.signal, ended);
       }
     }
+  }
+
+  /** Extends jobs before they start. If that does not succeed in time, gives them back, and returns false. */
+  async #confirm(jobs: readonly AssignedJob[]): Promise<boolean> {
+    const { environment, machine } = this.#client;
+    const { queue, visibilityTimeoutMs } = this.#options;
+    const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
+    const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
+    const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
+      // If the job ends this process too, no worker is left to report its failure.
+      if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", queue, `Job "${id}" ${LAST_ATTEMPT}`);
+      return machine()
+        .extend({ ...this.#takerOf(this.#received + i), id, token }, options)
+        .catch(() => false);
+    });
+    const isConfirmed = (await Promise.all(extensions)).every(Boolean);
+    this.#ended.signal.throwIfAborted();
+    if (isConfirmed && environment.clock.nowMs() <= deadlineMs) return true;
+    const text = `Jobs can't start, because the cluster's answers are too slow for a \`visibilityTimeoutMs\` of ${visibilityTimeoutMs}.`;
+    warnOfQueue(environment, "worker-too-slow", queue, `${text} Raise it, or check the network and the event loop.`);
+    await this.#returnUnanswered(); // Lets faster clients take them first.
+    return false;
   }
 
   async #ask(wanted: number, lease: LeaseHandle, signal: AbortSignal): Promise<TakeAnswer> {
@@ -134,34 +171,35 @@ class Taker {
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
-      this.#returnUnanswered(); // Otherwise each further request would have to ask for as many.
+      void this.#returnUnanswered(); // Otherwise each further request would have to ask for as many.
       if (count > 1) return this.#ask(1, lease, signal);
       // Even the reserve of the quota is used up. Jobs that end make room.
       throw new ConclaveError("BUSY", error.message, { cause: error });
     }
   }
 
-  #deliver(jobs: readonly AssignedJob[], requestedMs: number): void {
-    const { visibilityTimeoutMs } = this.#options;
-    this.#unanswered = jobs.length;
+  #deliver(jobs: readonly AssignedJob[], requestedMs: number): TakenJob<unknown>[] {
+    const delivered: TakenJob<unknown>[] = [];
     for (const call of this.#calls) {
       const job = jobs[jobs.length - this.#unanswered];
       if (job === undefined) break;
       this.#unanswered--;
       const taker = this.#takerOf(this.#received++);
-      this.#remove(call).resolve(new TakenJob(this.#client, taker, job, { visibilityTimeoutMs, requestedMs }));
+      const taken = new TakenJob(this.#client, taker, job, this.#options, requestedMs);
+      delivered.push(taken);
+      this.#remove(call).resolve(taken);
     }
-    this.#returnUnanswered(); // Their calls were aborted.
+    void this.#returnUnanswered(); // Their calls were aborted.
+    return delivered;
   }
 
   /** The last first, because each returns to the front of the queue. */
-  #returnUnanswered(): void {
-    const first = this.#received;
-    this.#received += this.#unanswered;
+  #returnUnanswered(): Promise<unknown> {
+    const length = this.#unanswered;
+    this.#received += length;
     this.#unanswered = 0;
-    for (let number = this.#received - 1; number >= first; number--) {
-      void this.#client.openJobs.leave(this.#takerOf(number));
-    }
+    const takers = Array.from({ length }, (_, i) => this.#takerOf(this.#received - 1 - i));
+    return Promise.all(takers.map((taker) => this.#client.openJobs.leave(taker)));
   }
 
   #takerOf(number: number): OfTaker {

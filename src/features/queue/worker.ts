@@ -163,7 +163,8 @@ export class FunctionWorker<T> implements QueueWorker {
     let next: Promise<TakenJob<T> | null> | undefined;
     try {
       for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
-      if (!job.signal.aborted) {
+      if (job.signal.aborted) await job.releaseUnstarted();
+      else {
         const run = this.#run;
         const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
         const completed = hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);

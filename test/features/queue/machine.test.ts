@@ -56,7 +56,8 @@ test("a job gets one more than its own attempts if the last is not acknowledged 
   machine.advance(VISIBILITY_TIMEOUT_MS);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 2, failed: 1 });
   machine.nack(machine.takeReady("4"));
-  assert.is(machine.takeReady("5").attempt, 2);
+  const last = machine.takeReady("5");
+  assert.equal([last.attempt, machine.extend(last)], [2, true]);
   machine.advance(VISIBILITY_TIMEOUT_MS);
   assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
 });
@@ -64,9 +65,9 @@ test("a job gets one more than its own attempts if the last is not acknowledged 
 test("a job has failed after too many attempts, until it is retried or removed", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) machine.push(id);
-  for (const _attempt of [1, 2]) {
+  for (const attempt of [1, 2]) {
     machine.nack(machine.takeReady("1"));
-    machine.takeReady("2");
+    machine.extend(machine.takeReady(`silent ${attempt}`));
     machine.nack(machine.takeReady("3"));
     machine.advance(VISIBILITY_TIMEOUT_MS);
   }

@@ -131,7 +131,7 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
   void fc.assert(
     fc.property(steps, (script) => {
       const machine = new TestQueues();
-      const seen = new Set<string>();
+      const seen = new Map<string, number>();
       const taken = new Map<number, AssignedJob>();
       const schedule = (which: number): void => {
         const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
@@ -143,10 +143,8 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
       const take = (which: number, survives: boolean): void => {
         const job = machine.take(`taker ${which}`, false);
         if (job === null) return;
-        if (job.attempt === 1 && job.token !== taken.get(which)?.token) {
-          assert.not(seen.has(job.id), `${job.id} is added again`);
-          seen.add(job.id);
-        }
+        assert.is(seen.get(job.id) ?? job.serial, job.serial, `${job.id} is added again`);
+        seen.set(job.id, job.serial);
         taken.set(which, job);
         if (job.schedule === undefined || !survives) return;
         machine.continueSchedule(job.schedule.lastMs, nextMinute(job.schedule.afterMs));

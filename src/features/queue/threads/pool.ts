@@ -149,11 +149,13 @@ export class ThreadPool {
     } catch (error) {
       // It is not the fault of this job. `ready` tries once more, without one.
       this.#loaded = null;
-      await job.release();
+      await job.releaseUnstarted();
       throw error;
     }
     // The job may have been lost while the thread started.
-    const running = job.signal.aborted ? Promise.reject(job.signal.reason) : thread.run(job);
+    const running = job.signal.aborted
+      ? job.releaseUnstarted().then(() => Promise.reject(job.signal.reason))
+      : thread.run(job);
     this.#runs.add(running);
     try {
       return await running;

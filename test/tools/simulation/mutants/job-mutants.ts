@@ -91,7 +91,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine.ts", find: ", isStalled: true }", replace: " }" }],
+    edits: [{ file: "features/queue/state.ts", find: ", isStalled: true }", replace: " }" }],
   },
   {
     name: "debounce-changes-active-job",
@@ -202,5 +202,27 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-workers"],
     caughtBy: ["mutual-exclusion", "queue-exact"],
     edits: [{ file: "features/queue/taker.ts", find: "first: this.#received", replace: "first: 0" }],
+  },
+  {
+    name: "unconfirmed-attempt-counts",
+    rule: "An attempt that its taker had to confirm, and has not, does not count.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/state.ts", find: "isUnconfirmed === true || ", replace: "" }],
+  },
+  {
+    name: "unstarted-attempt-counts",
+    rule: "A job gets its attempt back if its taker has received it too late.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/state.ts",
+        find: "if (queue !== undefined) cancelStalledAttempt(queue, taker);",
+        replace: "",
+      },
+    ],
   },
 ];

@@ -4,6 +4,7 @@ import { type Job, type JobInfo, type Queue, UnrecoverableError } from "../../..
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { checkSlowWorker } from "./slow-worker.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 2_000 };
 const WAIT_MS = 3_000;
@@ -130,6 +131,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
       const operations = [useIdAgain, keepSome, debounce, throttle, postponeAndFail, abandon, failForGood];
       return worker.prng.pick(operations)(worker, worker.client.queue<number>(name, OPTIONS), name);
     },
+    finish: (worker) => checkSlowWorker(context, worker),
     findUnreleased: async ({ client }) => {
       for (const name of expiring) {
         if ((await client.queue(name).getJobCounts()).completed > 0) return `the jobs of ${name} have not expired`;

@@ -1,6 +1,8 @@
 /** Clients that add jobs and wait for their results, and workers whose function fails for some of them. */
 
 import type { Job, Queue, QueueEvent, QueueWorker } from "../../../../client.ts";
+import type { JobAnswer } from "../../../../features/queue/queries.ts";
+import type { Report } from "../../../../features/queue/records.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, hasAllowedClock } from "./feature.ts";
@@ -35,8 +37,17 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const { log } = context;
   const jobs = new Map<string, ObservedJob>();
   const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
-  /** The tokens of the attempts that have started. */
-  const started = new Set<number>();
+  /** The numbers of the attempts that have started, by token. */
+  const started = new Map<number, number>();
+  /** The jobs that got an unstarted attempt back while their last one ran. */
+  const regained = new Set<string>();
+  log.on("queues", (event, machine) => {
+    if (event.type !== "command" || event.name !== "nack" || event.result.type !== "done") return;
+    const { queue, id, token } = event.args as Report;
+    if (queue !== QUEUE || started.get(token) !== OPTIONS.maxAttempts) return;
+    const { job } = machine.query("anyJob", { queue, id }) as JobAnswer;
+    if (job !== null && job.attemptsMade < OPTIONS.maxAttempts) regained.add(id);
+  });
   let lastWorker: QueueWorker | null = null;
 
   /** Checks an attempt whose signal has not fired: no later one has started. */
@@ -62,7 +73,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     if (attempt > OPTIONS.maxAttempts) report(id, `has attempt ${attempt}`);
     if (token > job.token && !job.mayBeDue()) context.report("timer-safety", `job ${id} runs before its delay is over`);
     if (started.has(token)) report(id, `runs twice with token ${token}`);
-    started.add(token);
+    started.set(token, attempt);
     if (token > job.token) job.mayBeDue = () => true;
     job.token = Math.max(job.token, token);
     context.count("grants");
@@ -142,7 +153,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
 
   const checkEvent = (event: QueueEvent): void => {
     const job = jobs.get(event.id);
-    const isWrong = event.type === "failed" && event.willRetry === (event.attempt === OPTIONS.maxAttempts);
+    const isLast = event.attempt === OPTIONS.maxAttempts;
+    const isWrong = event.type === "failed" && (event.willRetry ? isLast && !regained.has(event.id) : !isLast);
     if (job === undefined || job.token === 0 || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
     else if (event.type === "completed") job.isDone = true;
   };

@@ -19,9 +19,14 @@ export const createToken = ({ client }: Pick<Worker, "client">, grant: Simulated
   client.accessToken({ ...grant, expiresInMs: SECRET_LIFE_MS });
 
 /** Returns a new client. If the run has secrets, it has a token with the grant. */
-export function connectWith(worker: Worker, grant: SimulatedGrant, timeoutMs = TIMEOUT_MS): Client {
+export function connectWith(
+  worker: Worker,
+  grant: SimulatedGrant,
+  timeoutMs = TIMEOUT_MS,
+  network = worker.process.environment.network,
+): Client {
   const { client, process } = worker;
   const nodes = [...new Set([client.leader?.url ?? [], worker.nodes.map((id) => getUrl(id))].flat())];
   const security = hasSecrets(worker) ? createClientSecurity(createToken(worker, grant)) : undefined;
-  return new Client({ nodes, cluster: CLUSTER, timeoutMs }, { ...process.environment, security });
+  return new Client({ nodes, cluster: CLUSTER, timeoutMs }, { ...process.environment, network, security });
 }

@@ -1,0 +1,96 @@
+/** A job fails only for its own faults, and its failure leaves a trace. */
+
+import * as assert from "uvu/assert";
+import { type Client, type Job, type Queue, realEnvironment } from "../../../src/index.ts";
+import { delayAnswers } from "../../../src/tools/simulation/workloads/features/slow-worker.ts";
+import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+import { TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
+
+const test = virtualSuite("queue: attempts");
+
+const OPTIONS = { visibilityTimeoutMs: 1_000 };
+
+interface Tools {
+  readonly queue: Queue<string>;
+  /** Those of all clients from `connectAs`, each with its detail. */
+  readonly warnings: string[];
+  connectAs(process: string, getDelayMs?: () => number): Promise<Client>;
+}
+
+const withQueue = (host: VirtualHost, body: (tools: Tools) => Promise<void>): Promise<void> =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const warnings: string[] = [];
+    const warn = (_: string, text: string, detail = ""): void => void warnings.push(`${text}\n${detail}`);
+    const connectAs = (process: string, getDelayMs = () => 0): Promise<Client> => {
+      const network = delayAnswers({ ...realEnvironment, network: host.network.at(process) }, getDelayMs);
+      return connect({ secret: SECRET, environment: { ...realEnvironment, network, warn } });
+    };
+    await body({ queue: (await start("n1")).client.queue("q"), warnings, connectAs });
+  });
+
+const pushAll = (queue: Queue<string>, ...ids: string[]) => queue.pushBulk(ids.map((id) => ({ id, data: id })));
+
+test("a worker with slow answers uses up no attempt, and warns", (host) =>
+  withQueue(host, async ({ queue, warnings, connectAs }) => {
+    let delayMs = 0;
+    const client = await connectAs("worker", () => delayMs);
+    for (const [maxAttempts, slowMs] of [
+      [1, 900],
+      [1, 1_200],
+      [5, 1_200],
+      [2, 7_000],
+    ] as const) {
+      await using _worker = client
+        .queue("q", { ...OPTIONS, maxAttempts })
+        .work((job) => job.attempt, { concurrency: 3 });
+      await sleep(2_000);
+      delayMs = slowMs;
+      const ids = await pushAll(queue, "a", "b");
+      await sleep(10_000);
+      delayMs = 700;
+      assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [1, 1]);
+    }
+    assert.match(warnings.join(), "too slow");
+  }));
+
+test("a job that expires while another one blocks the event loop keeps its attempt", (host) =>
+  withQueue(host, async ({ queue, connectAs }) => {
+    await pushAll(queue, "blocks", "waits");
+    const run = ({ id, attempt }: Job<unknown>): number => {
+      if (id === "blocks" && attempt === 1) host.block(2_000);
+      return attempt;
+    };
+    (await connectAs("worker")).queue("q", OPTIONS).work(run, { concurrency: 2 });
+    assert.is(await queue.result("waits"), 1);
+  }));
+
+test("a job that ends its process fails with a warning, and the jobs that ran beside it do not", (host) =>
+  withQueue(host, async ({ queue, warnings, connectAs }) => {
+    await pushAll(queue, "before", "poison", "after");
+    for (const process of ["1", "2", "3", "4"]) {
+      const run = async ({ id }: Job<unknown>): Promise<void> => {
+        await sleep(id === "poison" ? 100 : 200);
+        if (id === "poison") host.network.cut(process, "host");
+      };
+      (await connectAs(process)).queue("q", { ...OPTIONS, maxAttempts: 3 }).work(run, { concurrency: 3 });
+      await sleep(3_000);
+    }
+    assert.equal(await queue.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 2, failed: 1 });
+    assert.is((await queue.getJob("poison"))?.attemptsMade, 3);
+    assert.match(warnings.join(), 'Job "poison" gets its last attempt');
+  }));
+
+test("takers that never receive a job cost it one attempt, until the first of them asks again", () => {
+  const machine = new TestQueues();
+  machine.push("a");
+  for (const taker of ["1", "2", "3"]) {
+    machine.takeReady(taker);
+    machine.advance(VISIBILITY_TIMEOUT_MS);
+  }
+  assert.is(machine.job("a")?.attemptsMade, 1);
+  assert.is(machine.takeReady("1").attempt, 1);
+});
+
+test.run();
