@@ -22,6 +22,7 @@ import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
 import { MAX_PRIORITY } from "./priorities.ts";
 import { JOB_STATES, type JobData, jobIdOf, type KeepJobs, MAX_TEXT_LENGTH, SCHEDULED } from "./records.ts";
+import { MAX_STACK_LENGTH } from "./stack.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const MAX_REASON_LENGTH = 1_000;
@@ -108,7 +109,13 @@ export const QUEUE_ARGS = {
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args(ACK),
   ackBulk: args({ queue: NAME, acks: list(fields(ACK_OF_QUEUE), MAX_TAKE_COUNT) }),
-  nack: args({ ...REPORT, delayMs: DURATION, reason: REASON, isUnrecoverable: v.optional(BOOLEAN) }),
+  nack: args({
+    ...REPORT,
+    delayMs: DURATION,
+    reason: REASON,
+    stack: v.optional(text(MAX_STACK_LENGTH)),
+    isUnrecoverable: v.optional(BOOLEAN),
+  }),
   moveToDelayed: args({ ...REPORT, delayMs: DURATION }),
   watchJob: JOB_REQUEST,
   retry: args(JOB),

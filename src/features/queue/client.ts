@@ -22,7 +22,7 @@ import { translateRejections } from "../shared/rejections.ts";
 import { Completions } from "./completions.ts";
 import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
-import type { Job, QueueClientOptions, TakenJob } from "./job.ts";
+import { type Job, type QueueClientOptions, type TakenJob, warnOfQueue } from "./job.ts";
 import type { queues } from "./machine.ts";
 import {
   type BulkJob,
@@ -87,6 +87,7 @@ export class WorkQueue<T> implements Queue<T> {
         continue; // `takeJob` rejects if the call was aborted.
       }
       if (problem === null) return job;
+      warnOfQueue(this.#client.environment, "job-invalid", this.#name, `Job "${job.id}" can't start. ${problem}`);
       // Another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
     }
@@ -105,7 +106,7 @@ export class WorkQueue<T> implements Queue<T> {
     const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
     const completions = new Completions(this.#client, this.#name);
-    return new FunctionWorker({ environment, visibilityTimeoutMs, completions, take }, run, options);
+    return new FunctionWorker({ environment, queue: this.#name, visibilityTimeoutMs, completions, take }, run, options);
   }
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {

@@ -226,7 +226,7 @@ const kindOf = ({ data, state }: FinishedJob): ListKind => (data === undefined ?
 const listKeyOf = (key: string, job: FinishedJob): string => joinNames(nameOf(key), kindOf(job));
 const timerOf = (listKey: string): string => `history ${listKey}`;
 
-function sizeOfJob(key: string, { data, result, progress, reason, resultError, options }: FinishedJob): number {
+function sizeOfJob(key: string, { data, result, progress, reason, stack, resultError, options }: FinishedJob): number {
   const { name, owner, policy, account, schedule, deduplicationId } = options ?? {};
   let bytes = JOB_BYTES + 2 * sizeOfText(key) + (options === undefined ? 0 : OPTIONS_BYTES);
   for (const part of [
@@ -234,6 +234,7 @@ function sizeOfJob(key: string, { data, result, progress, reason, resultError, o
     result,
     progress,
     reason,
+    stack,
     resultError,
     name,
     owner,

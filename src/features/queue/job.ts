@@ -207,12 +207,12 @@ export class TakenJob<T> implements Job<T> {
   }
 
   /** Like `nack`. Returns the new state of the job; null if this client no longer had it. */
-  async fail({ delayMs, reason, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
+  async fail({ delayMs, reason, stack, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
     this.#expiringSignal.abort(this.#releasedError());
     const failure = { delayMs: toDuration(delayMs), reason: reason && toReason(reason), isUnrecoverable };
     return this.#end((report, isBrief) => {
       const brief = isBrief && reason !== undefined && { reason: toReason(reason.slice(0, BRIEF_REASON_LENGTH)) };
-      return this.#client.machine().nack({ ...report, ...failure, ...brief }, options);
+      return this.#client.machine().nack({ ...report, ...failure, ...(brief || { stack }) }, options);
     });
   }
 

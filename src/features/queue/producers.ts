@@ -168,7 +168,7 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
 const canReplace = ({ options }: OpenJob, key: string, account: string | null): boolean =>
   options?.deduplicationId === key && (account === null || options.account === account);
 
-const NOT_STARTED = { attempts: 0, processedAt: undefined, progress: undefined, reason: undefined };
+const NOT_STARTED = { attempts: 0, processedAt: undefined, progress: undefined, reason: undefined, stack: undefined };
 
 function replaceJob(
   queue: QueueState,

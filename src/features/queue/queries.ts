@@ -92,17 +92,19 @@ export const queueQueries = {
 
   job: ownJob,
 
-  anyJob: (state: State, request: JobRequest, { revision }: QueryContext): JobAnswer =>
-    ownJob(state, request, { revision, account: null }),
+  anyJob(state: State, request: JobRequest, { account, revision }: QueryContext): JobAnswer {
+    const { job } = ownJob(state, request, { revision, account: null });
+    return { job: job && hideStack(job, account), mayBeHidden: false, revision };
+  },
 
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
-  jobs(state: State, request: JobsRequest) {
+  jobs(state: State, request: JobsRequest, { account }: QueryContext) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
     let [bytes, positions] = [0, 0];
     for (const [cursor, id, job] of jobsAfter(state, request)) {
       if (job !== undefined && (request.name === undefined || request.name === job.options?.name)) {
         const view = request.isBrief === true ? withoutLargeData(viewOf(id, job)) : viewOf(id, job);
-        jobs.push({ ...view, cursor });
+        jobs.push({ ...hideStack(view, account), cursor });
         bytes += sizeOfView(view);
       }
       const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++positions === MAX_PAGE_POSITIONS;
@@ -124,7 +126,7 @@ export function ownJob(
   const found = isOpen ? open : findFinished(state.history, request);
   const isAllowed = account === null || account === found?.options?.account || account === found?.options?.owner;
   if (found === undefined || !isAllowed) return { job: null, mayBeHidden: account !== null, revision };
-  const job = { ...viewOf(id, found), ...(isBrief && { data: undefined, progress: undefined }) };
+  const job = { ...hideStack(viewOf(id, found), account), ...(isBrief && { data: undefined, progress: undefined }) };
   if (account === null || (job.reason ?? job.resultError) === undefined) return { job, mayBeHidden: false, revision };
   const resultError = job.resultError && "it can't be stored";
   return { job: { ...job, reason: undefined, resultError }, mayBeHidden: true, revision };
@@ -136,10 +138,21 @@ function viewOf(id: string, job: OpenJob | FinishedJob) {
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   return {
     ...{ id, serial, state: state as JobState, data, name: options?.name, priority: options?.priority ?? 0, isWatched },
-    ...{ progress, result, resultError, reason, attemptsMade: state === "active" ? attempts - 1 : attempts },
+    ...{
+      progress,
+      result,
+      resultError,
+      reason,
+      stack: job.stack,
+      attemptsMade: state === "active" ? attempts - 1 : attempts,
+    },
     ...{ createdAt, dueAt: state === "delayed" ? dueAt : undefined, processedAt, finishedAt },
   };
 }
+
+/** A stack shows the code and the hosts of the program, which are outside of the scope of any limited secret. */
+const hideStack = (job: JobView, account: string | null): JobView =>
+  account === null ? job : { ...job, stack: undefined };
 
 const ifBrief = <T extends JobData>(part: T | undefined): T | undefined =>
   byteLengthOf(part ?? "") <= MAX_BRIEF_BYTES ? part : undefined;
@@ -149,8 +162,8 @@ const withoutLargeData = (job: JobView): JobView => ({
   ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
 });
 
-const sizeOfView = ({ data, progress, result, reason }: JobView): number =>
-  byteLengthOf(data ?? "") + (progress?.byteLength ?? 0) + (result?.byteLength ?? 0) + (reason?.length ?? 0);
+const sizeOfView = ({ data, progress, result, reason, stack }: JobView): number =>
+  [data, progress, result, reason, stack].reduce((sum, part) => sum + byteLengthOf(part ?? ""), 0);
 
 /** Yields the positions of a list: the newest of the finished jobs first, and the oldest of the others. */
 function* jobsAfter(

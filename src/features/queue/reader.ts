@@ -29,6 +29,11 @@ export interface JobInfo<T> {
   readonly resultError: string | null;
   /** Why the last attempt that failed did so; null if there is none, or the secret may not read it. */
   readonly failedReason: string | null;
+  /**
+   * One text with the stack and the causes of the error of that attempt, in at most 2,000 characters. Empty if no
+   * function has thrown an error, or if the secret is limited.
+   */
+  readonly stacktrace: readonly string[];
   /** The attempts that have ended. */
   readonly attemptsMade: number;
   readonly createdAt: number;
@@ -148,8 +153,9 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
   const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
   const [progress] = readData(`progress of job "${id}"`, job.progress);
   const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? dataProblem };
+  const stacktrace = job.stack === undefined ? [] : [job.stack];
   const times = { createdAt, dueAt, processedAt, finishedAt };
-  return { id, name, data, state, priority, progress, result, ...errors, attemptsMade, ...times };
+  return { id, name, data, state, priority, progress, result, ...errors, stacktrace, attemptsMade, ...times };
 }
 
 const formatCursor = ({ priority, position }: Cursor): string => `${priority}_${position}`;

@@ -109,6 +109,8 @@ interface JobRecord {
   progress?: Uint8Array | undefined;
   /** Why the last attempt has failed. */
   reason?: string | undefined;
+  /** The error of that attempt, see `formatStack`. */
+  stack?: string | undefined;
 }
 
 /** A job that has not finished. Most waiting ones have four fields, which V8 stores in the object itself. */

@@ -10,6 +10,7 @@ import { addByPriority, newPriorities, type Priorities, removeByPriority } from 
 import {
   type Backoff,
   byteLengthOf,
+  type FinishedJob,
   type JobData,
   type JobState,
   jobIdOf,
@@ -360,6 +361,7 @@ export interface Failure {
   /** The delay before the next attempt. */
   readonly delayMs: number;
   readonly reason?: string | undefined;
+  readonly stack?: string | undefined;
   /** There is no next attempt. */
   readonly isUnrecoverable?: boolean | undefined;
   /** The taker has not answered, so the job may not even have started. */
@@ -370,7 +372,7 @@ export interface Failure {
 export function failAttempt(
   state: State,
   { id, ...taken }: OfTakenJob,
-  { delayMs, reason, isUnrecoverable, isStalled }: Failure,
+  { delayMs, reason, stack, isUnrecoverable, isStalled }: Failure,
   context: Context,
 ): JobState | null {
   const found = findTaken(state, { id, ...taken });
@@ -379,6 +381,7 @@ export function failAttempt(
   const hasAttempt =
     isUnrecoverable !== true && job.hasSuccessor !== true && !isLastAttempt(queue, job, isStalled === true);
   job.reason = reason;
+  if (job.stack !== stack) job.stack = stack;
   const isUnstarted = isScheduleWaiting(queue, id, job, context);
   if (!hasAttempt && !isUnstarted) {
     finish(state, queue, id, { state: "failed", token: taken.token }, context);
@@ -393,12 +396,13 @@ export function failAttempt(
 /** Moves an active job to the history. */
 export function finish(state: State, queue: QueueState, id: string, outcome: Outcome, context: Context): void {
   const job = queue.jobs.get(id) as OpenJob;
-  const { serial, createdAt, position, attempts, processedAt, progress, reason, data } = job;
+  const { serial, createdAt, position, attempts, processedAt, progress, reason, stack, data } = job;
   const policy = policyOf(queue, job);
   // `retry` may add it again when the queue has another policy.
   const options = outcome.state === "failed" ? { policy: queue.policy, ...job.options } : job.options;
   const times = { createdAt, processedAt, finishedAt: context.loggedAt, sinceMs: context.elapsedMs };
-  const finished = { serial, options, position, attempts, progress, reason, data, ...times, ...outcome };
+  const finished: FinishedJob = { serial, options, position, attempts, progress, reason, data, ...times, ...outcome };
+  if (stack !== undefined) finished.stack = stack;
   deleteJob(queue, id, job, context);
   context.skipQuota(); // If active jobs have used up the reserve, only their end makes room.
   remember(state.history, queue.name, id, finished, policy, context);

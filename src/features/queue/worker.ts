@@ -9,14 +9,14 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import { bindCallbacks, bindContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
-import { warn } from "../../platform/runtime/warning.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
 import { Turns } from "../shared/turns.ts";
 import type { Completions } from "./completions.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
 import { MAX_EVENT_RESULT_BYTES } from "./events.ts";
-import { type Job, type TakenJob, toReason } from "./job.ts";
+import { type Job, type TakenJob, toReason, warnOfQueue } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
+import { formatStack } from "./stack.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { Thrown } from "./threads/protocol.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
@@ -33,6 +33,8 @@ export interface WorkOptions<T> {
    * Called with each error of the function, and if a result can't be stored. If it throws or rejects, the process gets a warning,
    * and the worker goes on. If the worker has to stop, for example because its secret has expired, it is called with that error and
    * `null`; without this option, or if it fails then, the error is an unhandled rejection.
+   *
+   * Default: a process warning for each job that has no attempt left, or that this worker has lost.
    */
   onError?(error: unknown, job: Job<T> | null): void;
 }
@@ -59,6 +61,7 @@ const EXTENSION_AT_REMAINING = 2 / 3;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
+  readonly queue: string;
   readonly visibilityTimeoutMs: number;
   readonly completions: Completions;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
@@ -73,11 +76,10 @@ function isUnrecoverable(error: unknown): boolean {
   }
 }
 
-/** Returns the result of a function in a thread, or throws its error. */
-function unwrap(end: EncodedResult | Thrown): EncodedResult {
-  if (!("error" in end)) return end;
+/** Returns a copy of the error of a function in a thread. */
+function toError(end: Thrown): Error {
   const error = decodeError(end.error);
-  throw end.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
+  return end.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
 }
 
 /** The worker that `queue.work` returns. */
@@ -161,20 +163,24 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Runs a job, and returns the next one. */
   async #runJob(job: TakenJob<T>): Promise<TakenJob<T> | null> {
     let next: Promise<TakenJob<T> | null> | undefined;
+    let threadStack: string | undefined;
     try {
       for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
       if (job.signal.aborted) await job.releaseUnstarted();
       else {
         const run = this.#run;
-        const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
+        const returned = typeof run === "function" ? encodeResult(await run(job)) : await run.run(job);
+        if ("error" in returned) {
+          threadStack = returned.stack;
+          throw toError(returned);
+        }
         const completed = hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);
         next = this.#take(); // In the same turn as the acknowledgement, so that they share a commit.
         await completed;
       }
     } catch (error) {
-      if (!job.signal.aborted) await this.#fail(job, error);
-      else if (this.#options.onError === undefined)
-        warnOfLateError(this.#source.environment, "A job of a queue", error, job.signal);
+      if (!job.signal.aborted) await this.#fail(job, error, threadStack ?? formatStack(error));
+      else if (this.#options.onError === undefined) this.#warnOfAbort(job, error);
       void this.#report(error, job);
     }
     this.#running.delete(job);
@@ -203,15 +209,25 @@ export class FunctionWorker<T> implements QueueWorker {
     void this.#report(resultNotStored(id, outcome.resultError), job);
   }
 
-  async #fail(job: TakenJob<T>, error: unknown): Promise<void> {
+  async #fail(job: TakenJob<T>, error: unknown, stack: string): Promise<void> {
     const { id, attempt } = job;
     const reason = toReason(messageOf(error));
     const delayMs = job.backoffMs(this.#options.backoffMs ?? 1_000);
-    const failure = { delayMs, reason, isUnrecoverable: isUnrecoverable(error) };
+    const failure = { delayMs, reason, stack, isUnrecoverable: isUnrecoverable(error) };
     // If the cluster does not answer, others get the job when its time has passed.
     const state = await job.fail(failure, { timeoutMs: this.#source.visibilityTimeoutMs }).catch(() => null);
     if (state !== null)
       job.publish({ type: "failed", id, attempt, failedReason: reason, willRetry: state !== "failed" });
+    // Without an answer, the error may not be stored, and the attempt may have been the last.
+    if (this.#options.onError === undefined && (state === "failed" || state === null))
+      this.#warn("job-failed", `Job "${id}" has failed in attempt ${attempt}: ${reason}`, stack);
+  }
+
+  #warnOfAbort({ id, attempt, signal }: Job<T>, error: unknown): void {
+    warnOfLateError(this.#source.environment, "A job of a queue", error, signal);
+    if (!hasCode(signal.reason, "LOST")) return;
+    const remedy = "If it blocks the event loop, run it in a thread, or raise `visibilityTimeoutMs`.";
+    this.#warn("job-lost", `Job "${id}" was not acknowledged in time in attempt ${attempt}. ${remedy}`);
   }
 
   /** Calls `onError`. Returns false if there is none, or it has failed. Never rejects. */
@@ -230,7 +246,7 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   #warn(kind: string, text: string, detail = ""): void {
-    (this.#source.environment.warn ?? warn)(kind, text, detail);
+    warnOfQueue(this.#source.environment, kind, this.#source.queue, text, detail);
   }
 
   /** Keeps a job until it is acknowledged or returned. */

@@ -1,12 +1,14 @@
 /** A job fails only for its own faults, and its failure leaves a trace. */
 
 import * as assert from "uvu/assert";
+import { queues } from "../../../src/features/queue/machine.ts";
+import { formatStack, MAX_STACK_LENGTH } from "../../../src/features/queue/stack.ts";
 import { type Client, type Job, type Queue, realEnvironment } from "../../../src/index.ts";
 import { delayAnswers } from "../../../src/tools/simulation/workloads/features/slow-worker.ts";
 import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
-import { TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
+import { LIMITS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = virtualSuite("queue: attempts");
 
@@ -56,7 +58,7 @@ test("a worker with slow answers uses up no attempt, and warns", (host) =>
   }));
 
 test("a job that expires while another one blocks the event loop keeps its attempt", (host) =>
-  withQueue(host, async ({ queue, connectAs }) => {
+  withQueue(host, async ({ queue, warnings, connectAs }) => {
     await pushAll(queue, "blocks", "waits");
     const run = ({ id, attempt }: Job<unknown>): number => {
       if (id === "blocks" && attempt === 1) host.block(2_000);
@@ -64,6 +66,7 @@ test("a job that expires while another one blocks the event loop keeps its attem
     };
     (await connectAs("worker")).queue("q", OPTIONS).work(run, { concurrency: 2 });
     assert.is(await queue.result("waits"), 1);
+    assert.match(warnings.join(), 'Job "blocks" was not acknowledged in time');
   }));
 
 test("a job that ends its process fails with a warning, and the jobs that ran beside it do not", (host) =>
@@ -91,6 +94,47 @@ test("takers that never receive a job cost it one attempt, until the first of th
   }
   assert.is(machine.job("a")?.attemptsMade, 1);
   assert.is(machine.takeReady("1").attempt, 1);
+});
+
+test("a failed job stores its stack and cause, and its last attempt warns unless there is an `onError`", (host) =>
+  withQueue(host, async ({ queue, warnings, connectAs }) => {
+    const client = await connectAs("worker");
+    const deliver = () => Promise.reject(new TypeError("fetch failed", { cause: new Error("expired") }));
+    const expected = /TypeError: fetch failed\n.*attempts\.test.*Caused by: Error: expired/s;
+    for (const options of [{}, { onError() {} }]) {
+      await using _worker = client.queue("q").work(deliver, options);
+      const id = await queue.push("a", { attempts: 2 });
+      await queue.result(id).catch(() => {});
+      assert.match((await queue.getJob(id))?.stacktrace[0] ?? "", expected);
+    }
+    assert.equal(
+      warnings.map((text) => expected.test(text)),
+      [true],
+    );
+  }));
+
+test("a job with invalid data fails alone, with a warning", (host) =>
+  withQueue(host, async ({ queue, warnings, connectAs }) => {
+    const client = await connectAs("worker");
+    await client.machine(queues).push({ queue: "q", id: "invalid", data: "{", delayMs: 0, ...LIMITS });
+    await pushAll(queue, "valid");
+    client.queue("q").work(({ attempt }) => attempt, { concurrency: 2 });
+    assert.is(await queue.result("valid"), 1);
+    assert.match(await queue.result<string>("invalid").catch(String), "has failed: The data");
+    assert.match(warnings.join(), `Job "invalid" can't start`);
+  }));
+
+test("the stack of any thrown value is bounded, and has its causes but no other properties", () => {
+  const long = new Error("x".repeat(10_000), { cause: { message: "refused", code: "E_NO", password: "secret" } });
+  assert.match(formatStack(long), /attempts\.test.*Caused by: refused \(E_NO\)$/s);
+  assert.match(formatStack(new AggregateError([new Error("one"), "two"])), /Error: one.*Caused by: two/s);
+  const endless: object = new Proxy({}, { get: (_, key) => (key === "cause" ? Object.create(endless) : long.message) });
+  const { proxy, revoke } = Proxy.revocable({}, {});
+  revoke();
+  for (const thrown of [long, endless, proxy, { errors: proxy }, null, undefined, Symbol("a"), "\ud800"]) {
+    const stack = formatStack(thrown);
+    assert.ok(stack.length > 0 && stack.length <= MAX_STACK_LENGTH && stack.isWellFormed());
+  }
 });
 
 test.run();

@@ -29,6 +29,13 @@ test("a producer learns that its job has failed, and not the error of the worker
     const messages = await Promise.all([eve, server].map((client) => client.queue("mail").result("a").catch(String)));
     assert.match(String(messages[0]), /has failed\.$/);
     assert.match(String(messages[1]), /has failed: password/);
+    const manager = await connect({ secret: tokenFor("manager", { queues: { manage: ["mail"] } }) });
+    const jobs = await Promise.all([server, eve, manager].map((client) => client.queue("mail").getJob("a")));
+    jobs.push(...(await manager.queue("mail").getJobs({ state: "failed" })));
+    assert.equal(
+      jobs.map((job) => job?.stacktrace.length),
+      [1, 0, 0, 0],
+    );
   }));
 
 test("a user follows the jobs that it owns, and reads neither those of others nor the texts of errors", () =>

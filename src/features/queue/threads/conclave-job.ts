@@ -10,6 +10,7 @@ import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts"
 import { decodeData, encodeData, encodeResult } from "../data.ts";
 import type { AckOptions, Job } from "../job.ts";
 import { MAX_PROGRESS_BYTES } from "../records.ts";
+import { formatStack } from "../stack.ts";
 import { ABORTED, type JobMethod, type SentJob, type ThreadFunctions, type WorkerFunctions } from "./protocol.ts";
 
 /** Beyond this number of reports of progress in an interval, only the last one is sent, after the interval. */
@@ -99,7 +100,7 @@ const functions: ThreadFunctions = {
       if (signal.aborted && signal.reason.code === "LOST") throw signal.reason;
       return encodeResult(returned);
     } catch (error) {
-      return { error: encodeError(error), isUnrecoverable: isUnrecoverable(error) };
+      return { error: encodeError(error), stack: formatStack(error), isUnrecoverable: isUnrecoverable(error) };
     } finally {
       progress.flush();
     }

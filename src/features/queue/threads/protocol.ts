@@ -21,6 +21,8 @@ export interface SentJob {
 
 export interface Thrown {
   readonly error: SentError;
+  /** See `formatStack`. */
+  readonly stack: string;
   readonly isUnrecoverable: boolean;
 }
 

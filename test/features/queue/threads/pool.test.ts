@@ -47,6 +47,7 @@ test("a job has the same data, progress, result and errors in a thread, and one 
     assert.match(String(errors.pop()), "cycle");
     const failed = await run(queue, "throw");
     assert.equal([failed?.failedReason, failed?.attemptsMade], ["no paper", 2]);
+    assert.match(failed?.stacktrace[0] ?? "", /RangeError: no paper \(E_PAPER\)\n.*job\.ts/);
     const { name, code, stack } = errors[0] as Error & { code: string };
     assert.equal([name, code, stack?.includes("job.ts")], ["RangeError", "E_PAPER", true]);
     assert.is((await run(queue, "unrecoverable"))?.attemptsMade, 1);

@@ -1,0 +1,46 @@
+/** Formats the error of a job with its causes. Other properties are left out: those of HTTP clients contain passwords. */
+
+import { messageOf, shorten } from "../../platform/errors.ts";
+
+/** In UTF-16 units. Each job that waits for its next attempt stores this much, and a warning shows no more. */
+export const MAX_STACK_LENGTH = 2_000;
+const MAX_ERRORS = 8;
+const SEPARATOR = "\nCaused by: ";
+
+/** Returns the stacks of a thrown value, of its causes, and of the `errors` of an `AggregateError`. Never throws. */
+export function formatStack(thrown: unknown): string {
+  const errors = new Set([thrown]);
+  for (const error of errors) {
+    const aggregated = read(error, "errors");
+    const causes = Array.from({ length: typeof aggregated === "object" ? MAX_ERRORS : 0 }, (_, i) =>
+      read(aggregated, i),
+    );
+    for (const cause of [read(error, "cause"), ...causes]) {
+      if (cause !== undefined && errors.size < MAX_ERRORS) errors.add(cause);
+    }
+  }
+  // Equal shares, because the last cause often says the most. `shorten` adds one character.
+  const maxLength = Math.floor(MAX_STACK_LENGTH / errors.size) - SEPARATOR.length - 1;
+  return [...errors].map((error) => formatError(error, maxLength)).join(SEPARATOR);
+}
+
+function formatError(error: unknown, maxLength: number): string {
+  const [name, code, message = messageOf(error), stack = ""] = ["name", "code", "message", "stack"].map((key) => {
+    const value = read(error, key);
+    return typeof value === "string" ? value : undefined;
+  });
+  const title = `${name ? `${name}: ` : ""}${message}${code ? ` (${code})` : ""}`;
+  // Most runtimes begin the stack with the message. A long one must leave room for the frames.
+  const start = stack.indexOf("\n    at ");
+  const frames = start === -1 ? stack && `\n${stack}` : stack.slice(start);
+  return shorten(shorten(title, Math.floor(maxLength / 2)) + frames, maxLength);
+}
+
+/** A thrown value may be anything, also one whose getters throw. */
+function read(value: unknown, key: string | number): unknown {
+  try {
+    return (value as Record<string, unknown> | undefined)?.[key];
+  } catch {
+    return undefined;
+  }
+}
