@@ -121,6 +121,8 @@ export class TakenJob<T> implements Job<T> {
   readonly fencingToken: number;
   /** The schedule that waits for this client to compute its next time. */
   readonly schedule: PendingSchedule | undefined;
+  /** False with `maxAttempts: 1`, with which programs ask that a crash does not repeat a job. */
+  readonly canRepeat: boolean;
   readonly #client: QueueClientOptions;
   readonly #taker: OfTaker;
   readonly #serial: number;
@@ -133,7 +135,7 @@ export class TakenJob<T> implements Job<T> {
     client: QueueClientOptions,
     taker: OfTaker,
     { id, serial, name = "", data, backoff, attempt, token, schedule }: AssignedJob,
-    { visibilityTimeoutMs }: TakeOptions,
+    { visibilityTimeoutMs, maxAttempts }: TakeOptions,
     requestedMs: number,
   ) {
     this.id = id;
@@ -142,6 +144,7 @@ export class TakenJob<T> implements Job<T> {
     this.attempt = attempt;
     this.fencingToken = token;
     this.schedule = schedule;
+    this.canRepeat = maxAttempts > 1;
     this.#client = client;
     this.#taker = taker;
     this.#serial = serial;

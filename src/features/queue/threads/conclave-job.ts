@@ -7,11 +7,19 @@ import { exposeSignal, isAborted } from "../../../platform/runtime/abort.ts";
 import { standardClock as clock } from "../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts";
+import { trackExitOwner } from "../../../platform/runtime/thread/exit-owner.ts";
 import { decodeData, encodeData, encodeResult } from "../data.ts";
 import type { AckOptions, Job } from "../job.ts";
 import { MAX_PROGRESS_BYTES } from "../records.ts";
 import { formatStack } from "../stack.ts";
-import { ABORTED, type JobMethod, type SentJob, type ThreadFunctions, type WorkerFunctions } from "./protocol.ts";
+import {
+  ABORTED,
+  type JobMethod,
+  type SentJob,
+  Stage,
+  type ThreadFunctions,
+  type WorkerFunctions,
+} from "./protocol.ts";
 
 /** Beyond this number of reports of progress in an interval, only the last one is sent, after the interval. */
 const MAX_REPORTS = 250;
@@ -21,6 +29,12 @@ const port = parentPort as MessagePort;
 const bridge = new Bridge<WorkerFunctions>(port);
 let run: (job: Job<unknown>) => unknown;
 let checkSignal = (): void => {};
+
+/** The `stage` of the job that has started last. */
+let lastStage: Int32Array;
+const stages = trackExitOwner<Int32Array>((stage) => {
+  if (stage !== lastStage) Atomics.store(lastStage, 0, Stage.interrupted);
+});
 
 function createSignal({ id, expiry }: SentJob): AbortSignal {
   const startMs = clock.nowMs();
@@ -75,7 +89,9 @@ const functions: ThreadFunctions = {
   },
 
   async run(sent) {
-    const { id, name, attempt, fencingToken } = sent;
+    const { id, name, attempt, fencingToken, stage } = sent;
+    lastStage = stage;
+    Atomics.store(stage, 0, Stage.started);
     const signal = createSignal(sent);
     const progress = createProgress(fencingToken);
     const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
@@ -95,7 +111,7 @@ const functions: ThreadFunctions = {
       [Symbol.asyncDispose]: async () => (signal.aborted ? undefined : call("nack")),
     };
     try {
-      const returned = await run(job);
+      const returned = await stages.run(stage, run, job);
       // The function may have stopped early, while the program's thread still has the job.
       if (signal.aborted && signal.reason.code === "LOST") throw signal.reason;
       return encodeResult(returned);

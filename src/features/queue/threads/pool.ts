@@ -11,7 +11,8 @@ import { warn } from "../../../platform/runtime/warning.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeData } from "../data.ts";
 import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
-import { ABORTED, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
+import { formatStack } from "../stack.ts";
+import { ABORTED, Stage, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
 
 /** A function has this long to end after its signal was aborted. */
 const MAX_STOP_MS = 1_000;
@@ -69,7 +70,7 @@ class JobThread {
     await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
   }
 
-  async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
+  async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
     const { id, name, attempt, fencingToken, signal } = job;
     const data = encodeData("data", job.data, Number.POSITIVE_INFINITY);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
@@ -93,7 +94,7 @@ class JobThread {
     [this.#job, this.#hasEndedJob] = [job, false];
     update();
     try {
-      return await this.#untilEnd(this.#bridge.ask("run", { id, name, data, attempt, fencingToken, expiry }));
+      return await this.#untilEnd(this.#bridge.ask("run", { id, name, data, attempt, fencingToken, expiry, stage }));
     } finally {
       this.#job = null;
       timer?.cancel();
@@ -143,9 +144,28 @@ export class ThreadPool {
 
   /** Runs a job in an idle thread, or in a new one. @throws ConclaveError `JOB_FAILED` if the thread ends */
   async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
+    const idle = this.#idle.pop();
+    const stage = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
+    try {
+      return await this.#runIn(idle, job, stage);
+    } catch (error) {
+      const reached = Atomics.load(stage, 0);
+      const canRestart =
+        reached === Stage.sent || (reached === Stage.interrupted && job.canRepeat && !job.signal.aborted);
+      if (idle?.ending.aborted !== true || !canRestart) throw error;
+      warn("job-thread-ended", `An earlier job has ended a thread for ${this.#url}.`, formatStack(error));
+      return this.#runIn(undefined, job, stage); // A new thread has no earlier job.
+    }
+  }
+
+  async #runIn(
+    idle: JobThread | undefined,
+    job: TakenJob<unknown>,
+    stage: Int32Array,
+  ): Promise<EncodedResult | Thrown> {
     let thread: JobThread;
     try {
-      thread = this.#idle.pop() ?? (await this.#start());
+      thread = idle ?? (await this.#start());
     } catch (error) {
       // It is not the fault of this job. `ready` tries once more, without one.
       this.#loaded = null;
@@ -155,7 +175,7 @@ export class ThreadPool {
     // The job may have been lost while the thread started.
     const running = job.signal.aborted
       ? job.releaseUnstarted().then(() => Promise.reject(job.signal.reason))
-      : thread.run(job);
+      : thread.run(job, stage);
     this.#runs.add(running);
     try {
       return await running;

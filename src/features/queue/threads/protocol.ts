@@ -6,6 +6,9 @@ import type { EncodedResult } from "../data.ts";
 /** The values of `SentJob.expiry` after the job's signal was aborted. */
 export const ABORTED = { LOST: -1n, RELEASED: -2n } as const;
 
+/** `interrupted`: work that an earlier job has left behind, such as a timer, has ended the thread. */
+export const Stage = { sent: 0, started: 1, interrupted: 2 } as const;
+
 export interface SentJob {
   readonly id: string;
   readonly name: string;
@@ -17,6 +20,8 @@ export interface SentJob {
    * that computes receives no messages, and a blocked program sends none.
    */
   readonly expiry: BigInt64Array;
+  /** One `Stage` in shared memory, which outlasts a crash of the thread. */
+  readonly stage: Int32Array;
 }
 
 export interface Thrown {

@@ -10,6 +10,8 @@ class BadAddress extends UnrecoverableError {
   override readonly name = "BadAddress";
 }
 
+let triggerCrash: (() => void) | undefined;
+
 const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
   async echo({ id, name, data, attempt, progress }) {
     for (let step = 1; step <= 2_000; step++) void progress(step);
@@ -29,6 +31,13 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
         throw new Error("in a timer");
       });
     }),
+  /** Leaves a promise behind, which is rejected while the next job runs. */
+  leaveCrash() {
+    void new Promise<void>((resolve) => {
+      triggerCrash = resolve;
+    }).then(() => Promise.reject(new Error("left behind")));
+  },
+  meetCrash: () => triggerCrash && new Promise(() => triggerCrash?.()),
   exit: () => process.exit(3),
   /** Computes until the signal is aborted, and leaves its reason as the error. */
   follow({ signal, progress }) {

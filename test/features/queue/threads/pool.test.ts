@@ -96,4 +96,14 @@ test.slow("a job is kept while its thread computes for longer than `visibilityTi
   }),
 );
 
+if (!("Bun" in globalThis || "Deno" in globalThis)) {
+  test("a job keeps its attempt if work that an earlier job has left behind ends its thread", () =>
+    withQueue(async ({ queue, errors, onError }) => {
+      await using _worker = queue.work(MODULE, { onError });
+      await run(queue, "leaveCrash");
+      const job = await run(queue, "meetCrash");
+      assert.equal([job?.state, job?.attemptsMade, errors], ["completed", 1, []]);
+    }));
+}
+
 test.run();
