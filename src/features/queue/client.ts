@@ -41,6 +41,7 @@ import { callOptionsOf, Pusher } from "./push.ts";
 import type { JobCounts, QueueStatus } from "./queries.ts";
 import type { Queue, Schedule } from "./queue.ts";
 import { type JobInfo, JobReader, type ListedJob } from "./reader.ts";
+import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS } from "./records.ts";
 import type { Repetition } from "./state.ts";
 import { takeJob } from "./taker.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
@@ -57,7 +58,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const { visibilityTimeoutMs = 30_000, maxAttempts = 5, maxItems = 100_000, maxBytes = 64 * 1024 * 1024 } = options;
+    const {
+      visibilityTimeoutMs = 30_000,
+      maxAttempts = 5,
+      maxItems = DEFAULT_MAX_ITEMS,
+      maxBytes = DEFAULT_MAX_BYTES,
+    } = options;
     const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.#name = name;

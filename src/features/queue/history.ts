@@ -14,7 +14,7 @@ import { shallowSizeOf, sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { joinNames, nameOf } from "../shared/checks.ts";
 import { append, firstOf, newOrderedSet, type OrderedSet, remove } from "../shared/ordered-set.ts";
-import type { FinishedJob, OfSerial, Policy } from "./records.ts";
+import type { FinishedJob, KeepJobs, OfSerial, Policy } from "./records.ts";
 
 type Context = CommandContext<never>;
 export type ListKind = FinishedJob["state"] | "removed";
@@ -27,9 +27,10 @@ interface Limits {
 interface List {
   /** The keys of its jobs, the oldest first. */
   readonly order: OrderedSet;
-  /** The limits of the job that has finished last, with its account if they were its own. */
+  /** The limits of the job that has finished last, of those that may set them. */
   count: number;
   ageMs: number;
+  /** The account that has added all of its jobs, if there is one. */
   account: string | null;
   /** The elapsed time at which its timer fires; infinite if none is set. */
   dueMs: number;
@@ -95,18 +96,27 @@ export function remember(
   policy: Policy,
   context: Context,
 ): void {
-  const { state: kind, options } = job;
+  const { state: kind } = job;
   const own = kind === "completed" ? policy.removeOnComplete : policy.removeOnFail;
   if (own?.count === 0) keepOutcome(history, joinNames(queue, id), job, context);
   else {
-    const list = add(history, joinNames(queue, id), job);
-    // A job without limits of its own does not shorten a history that others have asked for.
-    const { count = NO_LIMIT, ageMs = NO_LIMIT } = own ?? atLeastDefaults(list, kind);
-    Object.assign(list, { count, ageMs, account: own === undefined ? null : (options?.account ?? null) });
+    setLimits(add(history, joinNames(queue, id), job), job, own);
     trim(history, queue, kind, context);
   }
   // Enough steps to remove as many bytes as were added, also from small jobs.
   makeRoom(history, context, MAX_STEPS + (2 * sizeOfJob(id, job)) / JOB_BYTES);
+}
+
+/** A limited secret can only lower the defaults, and only while the list has no jobs of others. */
+function setLimits(list: List, { state: kind, options }: FinishedJob, own: KeepJobs | undefined): void {
+  const account = options?.account ?? null;
+  if (list.order.at.size === 1) list.account = account;
+  else if (list.account !== null && list.account !== account) Object.assign(list, DEFAULTS[kind], { account: null });
+  if (list.account !== account) return;
+  // A job without limits of its own does not shorten a history that others have asked for.
+  const { count = NO_LIMIT, ageMs = NO_LIMIT } = own ?? atLeastDefaults(list, kind);
+  list.count = account === null ? count : Math.min(count, DEFAULTS[kind].count);
+  list.ageMs = account === null ? ageMs : Math.min(ageMs, DEFAULTS[kind].ageMs);
 }
 
 /** Removes the finished job with an id, because another job takes that. */
@@ -165,10 +175,8 @@ function trim(history: History, queue: string, kind: ListKind, context: Context)
   const list = history.lists.get(listKey);
   const nowMs = context.elapsedMs;
   for (let steps = 0; list !== undefined && list.order.at.size > 0; steps++) {
-    const { sinceMs, options } = history.jobs.get(firstOf(list.order) as string) as FinishedJob;
-    // A user must not be able to remove the jobs of others.
-    const isOwn = list.account === null || list.account === options?.account;
-    const { count, ageMs } = isOwn ? list : atLeastDefaults(list, kind);
+    const { sinceMs } = history.jobs.get(firstOf(list.order) as string) as FinishedJob;
+    const { count, ageMs } = list;
     const leftMs = list.order.at.size > count ? 0 : ageMs - (nowMs - sinceMs);
     if (leftMs <= 0 && steps < MAX_STEPS) {
       removeOldest(history, list, context);

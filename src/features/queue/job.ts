@@ -127,6 +127,7 @@ export class TakenJob<T> implements Job<T> {
   readonly #taker: OfTaker;
   readonly #serial: number;
   readonly #backoff: Backoff | undefined;
+  readonly #isLimited: boolean;
   readonly #visibilityTimeoutMs: number;
   readonly #expiringSignal: ExpiringSignal;
   #progress: ProgressSender | null = null;
@@ -134,7 +135,7 @@ export class TakenJob<T> implements Job<T> {
   constructor(
     client: QueueClientOptions,
     taker: OfTaker,
-    { id, serial, name = "", data, backoff, attempt, token, schedule }: AssignedJob,
+    { id, serial, name = "", data, backoff, isLimited, attempt, token, schedule }: AssignedJob,
     { visibilityTimeoutMs, maxAttempts }: TakeOptions,
     requestedMs: number,
   ) {
@@ -149,6 +150,7 @@ export class TakenJob<T> implements Job<T> {
     this.#taker = taker;
     this.#serial = serial;
     this.#backoff = backoff;
+    this.#isLimited = isLimited;
     this.#visibilityTimeoutMs = visibilityTimeoutMs;
     const { clock } = client.environment;
     this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibilityTimeoutMs), () =>
@@ -221,7 +223,12 @@ export class TakenJob<T> implements Job<T> {
 
   /** Returns the delay after this attempt. @param firstMs the first of the doubling delays of a job without `backoff` */
   backoffMs(firstMs: number): number {
-    const { type, delayMs, jitter = 0 }: Backoff = this.#backoff ?? { type: "exponential", delayMs: firstMs };
+    const defaultMs = this.#delayOf({ type: "exponential", delayMs: firstMs });
+    if (this.#backoff === undefined) return defaultMs;
+    return Math.max(this.#delayOf(this.#backoff), this.#isLimited ? defaultMs : 0);
+  }
+
+  #delayOf({ type, delayMs, jitter = 0 }: Backoff): number {
     const doubledMs = Math.min(delayMs * 2 ** Math.min(this.attempt - 1, 64), MAX_DOUBLED_MS);
     const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
     return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#client.environment.random.next());

@@ -6,7 +6,10 @@ import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./producers.ts";
 import type { Backoff, JobState, KeepJobs, SentOptions } from "./records.ts";
 
-/** The options of a job that can also be defaults of a queue, and options of a schedule. */
+/**
+ * The options of a job that can also be defaults of a queue, and options of a schedule. With a limited secret, they can't
+ * ask for more attempts or shorter delays than the worker has, or keep more jobs than by default.
+ */
 export interface JobOptions {
   /** Says which kind of job this is, for a worker that does several. */
   readonly name?: string;
@@ -48,7 +51,10 @@ export interface QueueOptions {
    * default 30,000 ms.
    */
   readonly visibilityTimeoutMs?: number;
-  /** The attempts of the jobs that this client takes, if they were added without `attempts`. Default 5. */
+  /**
+   * The attempts of the jobs that this client takes, if they were added without `attempts`. Also the most attempts of a
+   * job that a limited secret has added. Default 5.
+   */
   readonly maxAttempts?: number;
   /** The most jobs in the queue that have not finished. More are rejected with `BUSY`. Default 100,000. */
   readonly maxItems?: number;

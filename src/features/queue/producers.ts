@@ -3,6 +3,8 @@
 import { full, joinNames } from "../shared/checks.ts";
 import { findFinished, forget, makeRoom } from "./history.ts";
 import {
+  DEFAULT_MAX_BYTES,
+  DEFAULT_MAX_ITEMS,
   type JobData,
   type OfJob,
   type OpenJob,
@@ -125,7 +127,9 @@ function pushAll(
   const queue = getOrCreateQueue(state, name);
   const [items, bytes] = [queue.jobs.size, queue.bytes];
   const pushed = jobs.map((job) => pushOne(state, queue, job, context));
-  if (queue.jobs.size > Math.max(items, maxItems) || queue.bytes > Math.max(bytes, maxBytes)) {
+  const exceeds = (itemLimit: number, byteLimit: number): boolean =>
+    queue.jobs.size > Math.max(items, itemLimit) || queue.bytes > Math.max(bytes, byteLimit);
+  if (exceeds(maxItems, maxBytes) || (context.account !== null && exceeds(DEFAULT_MAX_ITEMS, DEFAULT_MAX_BYTES))) {
     throw full("jobs", { items, bytes });
   }
   makeRoom(state.history, context);
@@ -141,8 +145,10 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
   const options = toStoredOptions(request);
   if (account !== null) options.account = account;
   if (deduplication !== undefined) {
-    options.deduplicationId = deduplication.id;
-    const { id: key, ttlMs = 0, extend = false, replace = false } = deduplication;
+    // Each account has its own ids, so that a user can neither prevent nor change the jobs of others.
+    const key = account === null ? deduplication.id : joinNames(deduplication.id, account);
+    options.deduplicationId = key;
+    const { ttlMs = 0, extend = false, replace = false } = deduplication;
     const present = queue.deduplications.get(key);
     const restartsTtl = present === undefined || (extend && ttlMs > 0);
     const hasTtl = restartsTtl ? ttlMs > 0 : present.hasTtl;
@@ -150,7 +156,7 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
       context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: queue.name, id: key });
     }
     const other = present === undefined ? undefined : queue.jobs.get(present.job);
-    const isOutdated = replace && other !== undefined && canReplace(other, key, account);
+    const isOutdated = replace && other !== undefined && other.options?.deduplicationId === key;
     // A worker that has the job would not see the new data.
     const isReplaced = isOutdated && other.state !== "active";
     if (isOutdated && !isReplaced) other.hasSuccessor = true;
@@ -163,10 +169,6 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
   addJob(state, queue, request, options, context);
   return { id, isDuplicate: false };
 }
-
-/** A user must not change the job of another. */
-const canReplace = ({ options }: OpenJob, key: string, account: string | null): boolean =>
-  options?.deduplicationId === key && (account === null || options.account === account);
 
 const NOT_STARTED = { attempts: 0, processedAt: undefined, progress: undefined, reason: undefined, stack: undefined };
 

@@ -49,6 +49,7 @@ export interface StoredOptions {
   account?: string;
   /** The id of the schedule that has added it. */
   readonly schedule?: string;
+  /** Its key in `deduplications`. */
   deduplicationId?: string;
 }
 
@@ -194,6 +195,9 @@ export const SCHEDULED = "schedule:";
 /** Returns the id of the job that a schedule adds for a time. */
 export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
 
+/** The default bounds of a queue. A limited secret can't raise them. */
+export const DEFAULT_MAX_ITEMS = 100_000;
+export const DEFAULT_MAX_BYTES = 64 * 1024 * 1024;
 /** The largest size of data, and of a result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;

@@ -44,6 +44,8 @@ export interface AssignedJob extends StallRisk {
   readonly name: string | undefined;
   readonly data: JobData;
   readonly backoff: Backoff | undefined;
+  /** A limited secret has added it. So its options can reduce the work that its taker allows, but not increase it. */
+  readonly isLimited: boolean;
   /** 1 for the first taker. */
   readonly attempt: number;
   /** Larger than that of every earlier assignment. */
@@ -138,12 +140,16 @@ export function ownOptions(queue: QueueState, options: StoredOptions): StoredOpt
 
 const policyOf = (queue: QueueState, { options }: OpenJob): Policy => JSON.parse(options?.policy ?? queue.policy);
 
+const isLimited = ({ options }: OpenJob): boolean => options?.account !== undefined;
+
 /** Returns true if an active job has no attempt left after this one. */
 function isLastAttempt(queue: QueueState, job: OpenJob, isStalled: boolean): boolean {
   const own = policyOf(queue, job).attempts;
+  const attempts = job.attempts ?? 1;
+  const isLastOfTaker = attempts >= (job.taken?.maxAttempts ?? 1);
+  if (own === undefined || (isLastOfTaker && isLimited(job))) return isLastOfTaker;
   // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
-  const maxAttempts = own === undefined ? (job.taken?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
-  return (job.attempts ?? 1) >= maxAttempts;
+  return attempts >= own + (isStalled ? 1 : 0);
 }
 
 const stallRiskOf = (queue: QueueState, job: OpenJob): StallRisk => ({
@@ -274,7 +280,17 @@ export function restartDeadline(queue: QueueState, id: string, job: OpenJob, con
   const { serial, data, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
   const { backoff } = policyOf(queue, job);
-  const assigned = { id, serial, name: options?.name, data, backoff, attempt, token, ...stallRiskOf(queue, job) };
+  const assigned = {
+    id,
+    serial,
+    name: options?.name,
+    data,
+    backoff,
+    isLimited: isLimited(job),
+    attempt,
+    token,
+    ...stallRiskOf(queue, job),
+  };
   return schedule === null ? assigned : { ...assigned, schedule };
 }
 

@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("queues: users with tokens");
 
@@ -24,7 +25,7 @@ test("a producer learns that its job has failed, and not the error of the worker
   withSecureCluster(1, async ({ start, connect }) => {
     const { client: server } = await start("n1");
     const eve = await connect({ secret: PRODUCER });
-    server.queue("mail", { maxAttempts: 1 }).work(() => Promise.reject(new Error("password")));
+    server.queue("mail", { maxAttempts: 1 }).work(() => Promise.reject(new Error("password")), { onError() {} });
     await eve.queue("mail").push("hello", { id: "a" });
     const messages = await Promise.all([eve, server].map((client) => client.queue("mail").result("a").catch(String)));
     assert.match(String(messages[0]), /has failed\.$/);
@@ -82,5 +83,41 @@ test("a producer can neither replace the job of another, nor make the queue forg
     for (let i = 0; i < 2; i++) await (await mail.take()).ack();
     assert.is((await mail.getJobs({ state: "completed" })).at(-1)?.data, "real");
   }));
+
+test("a producer gets neither more attempts nor shorter delays than the worker allows, unlike a trusted program", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail", { maxAttempts: 3 });
+    const eve = (await connect({ secret: PRODUCER })).queue("mail");
+    mail.work(() => Promise.reject(new Error("no")), { onError() {} });
+    const greedy = { attempts: 9, backoff: 0 };
+    const ids = await Promise.all([mail.push(0, greedy), eve.push(0, greedy), eve.push(0, { attempts: 2 })]);
+    const getAttempts = () => Promise.all(ids.map(async (id) => (await mail.getJob(id))?.attemptsMade));
+    await sleep(500);
+    assert.equal(await getAttempts(), [9, 1, 1]);
+    await sleep(10_000);
+    assert.equal(await getAttempts(), [9, 3, 2]);
+  }));
+
+test("a producer can neither prevent the jobs of others by deduplication, nor make the queue keep more jobs", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail");
+    const eve = (await connect({ secret: PRODUCER })).queue("mail");
+    const deduplication = { id: "d", ttlMs: Number.MAX_SAFE_INTEGER };
+    const id = await eve.push(1, { deduplication });
+    assert.is(await eve.push(1, { deduplication }), id);
+    assert.is.not(await mail.push(2, { deduplication, removeOnComplete: 1 }), id);
+    await eve.push(3, { removeOnComplete: false });
+    for (let i = 0; i < 3; i++) await (await mail.take()).ack();
+    assert.is((await mail.getJobCounts()).completed, 1);
+  }));
+
+test.slow("a producer can't raise the bounds of a queue", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const [options, data] = [{ maxBytes: 2 ** 30 }, new Uint8Array(1_000_000)];
+    const mail = (await start("n1")).client.queue("mail", options);
+    for (let i = 0; i < 68; i++) await mail.push(data);
+    assert.is(await outcomeOf((await connect({ secret: PRODUCER })).queue("mail", options).push(1)), "BUSY");
+  }),
+);
 
 test.run();
