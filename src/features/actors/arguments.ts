@@ -18,7 +18,7 @@ import {
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
 import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
-import { type ActorTimer, KEPT_SLOTS, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
+import { type ActorTimer, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;
 /** The most scheduled calls of one actor. */
@@ -36,10 +36,10 @@ const ACTOR = matching<string>(
 );
 const VERSION = integer(1, 2 ** 31);
 const SLOT = integer(0, SLOTS - 1);
-const KEPT_SLOT = integer(SLOTS, SLOTS + KEPT_SLOTS - 1);
+const KEPT_SLOT = text(64);
 const RELEASED_SLOT = fields({
   type: TYPE,
-  slot: integer(0, SLOTS + KEPT_SLOTS - 1),
+  slot: v.union([SLOT, KEPT_SLOT], "must be a slot"),
   token: COUNT,
   kept: v.optional(list(KEPT_SLOT, MAX_KEPT)),
 });

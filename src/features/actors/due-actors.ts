@@ -14,7 +14,7 @@ import {
   type DueNotice,
   findOwner,
   findSentCall,
-  SLOTS,
+  isKeptSlot,
   type State,
   splitName,
   type TakenCall,
@@ -235,7 +235,7 @@ function mostCrashes({ due }: State, taken: ReadonlyMap<string, ReadonlySet<stri
 /** An actor that is kept may still run calls for a long time, if one interleaves. */
 function mayTake(state: State, host: string, name: string): boolean {
   const { slot, owner, isMoving } = findOwner(state, name);
-  return owner === host && (slot >= SLOTS || (!isMoving && state.hosts.get(host)?.types.length !== 0));
+  return owner === host && (isKeptSlot(slot) || (!isMoving && state.hosts.get(host)?.types.length !== 0));
 }
 
 const ownerOf = (state: State, name: string): string | null => findOwner(state, name).owner;

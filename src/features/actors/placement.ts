@@ -6,7 +6,7 @@ import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
 import type { actors } from "./machine.ts";
-import { decodeSlots, keptSlotOf, SLOTS, type SlotOwner, slotOf, splitName } from "./state.ts";
+import { decodeSlots, isKeptSlot, keptSlotOf, SLOTS, type SlotId, type SlotOwner, slotOf, splitName } from "./state.ts";
 
 export interface PlacementOptions {
   readonly environment: ClientEnvironment;
@@ -20,7 +20,7 @@ export interface PlacementOptions {
 export class Placement {
   readonly #options: PlacementOptions;
   /** The owners of the slots, by type. */
-  readonly #types = new Map<string, Map<number, SlotOwner>>();
+  readonly #types = new Map<string, Map<SlotId, SlotOwner>>();
   /** Why the owners of a type cannot be watched, by type. */
   readonly #errors = new Map<string, unknown>();
   readonly #listeners = new Set<(isAfterCrash: boolean) => void>();
@@ -43,10 +43,10 @@ export class Placement {
   }
 
   /** Returns the owners of the slots of a type. */
-  slotsOf(type: string): ReadonlyMap<number, SlotOwner> {
+  slotsOf(type: string): ReadonlyMap<SlotId, SlotOwner> {
     const known = this.#types.get(type);
     if (known !== undefined) return known;
-    const slots = new Map<number, SlotOwner>();
+    const slots = new Map<SlotId, SlotOwner>();
     this.#types.set(type, slots);
     this.#errors.set(type, null);
     void this.#watch(type, slots);
@@ -61,16 +61,16 @@ export class Placement {
     return this.#errors.get(type);
   }
 
-  async #watch(type: string, slots: Map<number, SlotOwner>): Promise<void> {
+  async #watch(type: string, slots: Map<SlotId, SlotOwner>): Promise<void> {
     const { environment, signal } = this.#options;
     const backoff = new Backoff(environment);
     while (!signal.aborted) {
       try {
         for await (const update of this.#updates(type)) {
-          if (update.type === "current") for (const slot of slots.keys()) if (slot >= SLOTS) slots.delete(slot);
+          if (update.type === "current") for (const slot of slots.keys()) if (isKeptSlot(slot)) slots.delete(slot);
           for (const change of update.type === "current" ? update.entries : [update.change]) {
             for (const slot of decodeSlots(change)) {
-              if (slot.slot >= SLOTS && slot.owner === null) slots.delete(slot.slot);
+              if (isKeptSlot(slot.slot) && slot.owner === null) slots.delete(slot.slot);
               else slots.set(slot.slot, slot);
             }
           }

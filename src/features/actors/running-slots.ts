@@ -14,7 +14,7 @@ import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { REPEAT_MS } from "./messages.ts";
 import type { Placement } from "./placement.ts";
-import { keptSlotOf, MAX_KEPT, type OwnedSlot, SLOTS, splitName } from "./state.ts";
+import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "./state.ts";
 
 export interface RunningSlotsOptions {
   readonly environment: ClientEnvironment;
@@ -90,7 +90,7 @@ export class RunningSlots {
     const idle: RunningSlot[] = [];
     for (const { name: type } of definitions) {
       for (const { slot: number, owner, token, isMoving } of placement.slotsOf(type).values()) {
-        if (owner !== host || number >= SLOTS) continue;
+        if (owner !== host || isKeptSlot(number)) continue;
         let slot = this.#slots.get(`${type}/${number}`);
         if (slot === undefined || token > slot.token) slot = this.#add({ type, slot: number, token }, "open");
         if (!isMoving || token !== slot.token || slot.phase !== "open") continue;
@@ -135,8 +135,8 @@ export class RunningSlots {
     while (slot.actors.size > MAX_KEPT);
     const kept = this.#keepActors(slot);
     await this.#waitForReplies([slot]);
-    await this.#release([{ ...slot, kept: kept.map((one) => one.slot) }]);
-    for (const one of kept) void this.#moveKept(one);
+    await this.#release([{ ...slot, kept: [...kept.keys()] }]);
+    for (const one of kept.values()) void this.#moveKept(one);
   }
 
   async #moveKept(slot: RunningSlot): Promise<void> {
@@ -148,18 +148,18 @@ export class RunningSlots {
   }
 
   /** Puts the actors of a slot into slots of their own, and returns these. */
-  #keepActors(slot: RunningSlot): RunningSlot[] {
+  #keepActors(slot: RunningSlot): Map<string, RunningSlot> {
     const { type, token, actors, replies } = slot;
-    const kept = new Map<number, RunningSlot>();
+    const kept = new Map<string, RunningSlot>();
     for (const [id, actor] of actors) {
-      const own = kept.get(keptSlotOf(id)) ?? this.#add({ type, slot: keptSlotOf(id), token }, "moving");
-      kept.set(own.slot, own);
+      const own = this.#add({ type, slot: keptSlotOf(id), token }, "moving");
+      kept.set(keptSlotOf(id), own);
       own.actors.set(id, actor);
     }
     for (const [reply, id] of replies) if (kept.get(keptSlotOf(id))?.replies.set(reply, id)) replies.delete(reply);
     actors.clear();
     slot.phase = "drained";
-    return [...kept.values()];
+    return kept;
   }
 
   #waitForReplies(slots: readonly RunningSlot[]): Promise<void> {

@@ -2,7 +2,7 @@
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { notifyOwners, regroupWaiting } from "./due-actors.ts";
-import { type DueNotice, encodeSlots, type OwnedSlot, SLOTS, type SlotChange, type State } from "./state.ts";
+import { type DueNotice, encodeSlots, isKeptSlot, type OwnedSlot, type SlotChange, type State } from "./state.ts";
 import { selectByVersion } from "./versions.ts";
 
 /** The most slots of a type that move at a time, unless their owner closes or has ended. */
@@ -15,12 +15,13 @@ export function releaseSlot(state: State, host: string, released: OwnedSlot, con
   const { type, slot, token, kept = [] } = released;
   const present = state.types.get(type);
   if (present === undefined) return;
-  if (present.kept.get(slot)?.owner === host && present.kept.get(slot)?.token === token) {
+  if (isKeptSlot(slot)) {
+    if (present.kept.get(slot)?.owner !== host || present.kept.get(slot)?.token !== token) return;
     present.kept.delete(slot);
     context.emit(encodeSlots(present, [slot]), `${type}/`);
   } else if (present.owners.get(slot) === host && present.tokens.get(slot) === token) {
     present.owners.set(slot, null);
-    const added = kept.filter((own) => own % SLOTS === slot && !present.kept.has(own));
+    const added = kept.filter((own) => own.startsWith(`${slot}-`) && !present.kept.has(own));
     if (added.length === 0) return;
     for (const own of added) present.kept.set(own, { owner: host, token });
     // Before the next owner of the slot is reported.

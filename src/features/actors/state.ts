@@ -1,5 +1,8 @@
 /** The state of the machine that places and stores virtual actors. */
 
+import { sha256 } from "../../platform/codec/sha256.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
+
 /** A type of actors that a host can run. */
 export interface HostedType {
   readonly name: string;
@@ -99,7 +102,7 @@ export interface TypeState {
   /** The slots that their owners are asked to release, so that other hosts get them. */
   readonly moving: Set<number>;
   /** The former owners that keep actors of a slot until their calls have ended, by `keptSlotOf`. */
-  readonly kept: Map<number, { readonly owner: string; readonly token: number }>;
+  readonly kept: Map<string, { readonly owner: string; readonly token: number }>;
   /** The oldest version that can read everything that was ever saved; 0 before the first save. */
   neededVersion: number;
   /** The highest version that a host has had. */
@@ -158,8 +161,11 @@ export interface State {
   readonly setAside: Map<string, { readonly call: DueCall; readonly setAsideAt: number }>;
 }
 
+/** A number from `slotOf`, or a text from `keptSlotOf`. */
+export type SlotId = number | string;
+
 export interface SlotOwner {
-  readonly slot: number;
+  readonly slot: SlotId;
   readonly owner: string | null;
   readonly token: number;
   /** The owner stops its actors, and then releases the slot. */
@@ -169,28 +175,26 @@ export interface SlotOwner {
 /** New owners of some slots of a type. It is compact, because each client receives it. */
 export interface SlotChange {
   readonly hosts: readonly string[];
-  /** Four numbers for each slot: the slot, the position of its owner in `hosts` or -1, the token, and 1 if it is moving. */
-  readonly slots: readonly number[];
+  /** Four values for each slot: the slot, the position of its owner in `hosts` or -1, the token, and 1 if it is moving. */
+  readonly slots: readonly (SlotId | number)[];
   /** The lease of their last owner has ended, and it had not closed. */
   readonly isAfterCrash?: true;
 }
 
 export interface OwnedSlot {
   readonly type: string;
-  readonly slot: number;
+  readonly slot: SlotId;
   readonly token: number;
   /** In a release: the actors that the host keeps, by `keptSlotOf`. */
-  readonly kept?: readonly number[] | undefined;
+  readonly kept?: readonly string[] | undefined;
 }
 
 /** The largest encoded state. */
 export const MAX_STATE_BYTES = 1024 * 1024;
 /** The number of slots of each type. */
 export const SLOTS = 256;
-/** The number of slots for actors that are kept. */
-export const KEPT_SLOTS = 2 ** 24;
-/** The most actors that a host keeps when it releases a slot. */
-export const MAX_KEPT = 256;
+/** The most actors that a host keeps when it releases a slot. One account has at most 320 calls and streams there. */
+export const MAX_KEPT = 10_000;
 
 export const newType = (): TypeState => {
   const numbers = Array.from({ length: SLOTS }, (_, i) => i);
@@ -208,28 +212,24 @@ export const newType = (): TypeState => {
 /** Describes the owners of all slots, or of some. The slot of an actor that is no longer kept has none. */
 export function encodeSlots(
   { owners, tokens, moving, kept }: TypeState,
-  slots: Iterable<number> = [...owners.keys(), ...kept.keys()],
+  slots: Iterable<SlotId> = [...owners.keys(), ...kept.keys()],
 ): SlotChange {
   const hosts: string[] = [];
-  const numbers: number[] = [];
+  const values: (SlotId | number)[] = [];
   for (const slot of slots) {
-    const owner = owners.get(slot) ?? kept.get(slot)?.owner ?? null;
+    const found = isKeptSlot(slot) ? kept.get(slot) : { owner: owners.get(slot), token: tokens.get(slot) };
+    const owner = found?.owner ?? null;
     if (owner !== null && !hosts.includes(owner)) hosts.push(owner);
     const position = owner === null ? -1 : hosts.indexOf(owner);
-    numbers.push(
-      slot,
-      position,
-      tokens.get(slot) ?? kept.get(slot)?.token ?? 0,
-      moving.has(slot) || slot >= SLOTS ? 1 : 0,
-    );
+    values.push(slot, position, found?.token ?? 0, isKeptSlot(slot) || moving.has(slot) ? 1 : 0);
   }
-  return { hosts, slots: numbers };
+  return { hosts, slots: values };
 }
 
 export function decodeSlots({ hosts, slots }: SlotChange): SlotOwner[] {
   const decoded: SlotOwner[] = [];
   for (let i = 0; i < slots.length; i += 4) {
-    const [slot = 0, owner = -1, token = 0, isMoving = 0] = slots.slice(i, i + 4);
+    const [slot, owner, token, isMoving] = slots.slice(i, i + 4) as [SlotId, number, number, number];
     decoded.push({ slot, owner: hosts[owner] ?? null, token, isMoving: isMoving === 1 });
   }
   return decoded;
@@ -254,23 +254,26 @@ export const isSentCall = (id: string): boolean => id.includes("/");
 export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | undefined =>
   isSentCall(id) ? sentCalls.get(splitName(id)[0])?.get(id) : undefined;
 
-export const slotOf = (id: string): number => hashOf(id) % SLOTS;
-
-/** Returns the slot that an actor has while a former owner keeps it. It is above all others, and rarely shared. */
-export const keptSlotOf = (id: string): number => SLOTS + hashOf(id);
-
-/** Returns 24 bits of the FNV-1a hash. */
-function hashOf(id: string): number {
+/** Returns the slot of an actor, by the FNV-1a hash. A user can choose ids in any slot. */
+export function slotOf(id: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < id.length; i++) hash = Math.imul(hash ^ id.charCodeAt(i), 0x01000193);
-  return (hash ^ (hash >>> 16)) & (KEPT_SLOTS - 1);
+  return (hash ^ (hash >>> 16)) & (SLOTS - 1);
 }
+
+/**
+ * Returns the slot that an actor has while a former owner keeps it. It does not contain the id, because all callers of
+ * the type receive it. Its hash has 128 bits, so that a user can't find an id that shares it with another user's actor.
+ */
+export const keptSlotOf = (id: string): string => `${slotOf(id)}-${sha256(encodeValue(id)).slice(0, 32)}`;
+
+export const isKeptSlot = (slot: SlotId): slot is string => typeof slot === "string";
 
 /** Returns the slot in which an actor runs now, and its owner. */
 export function findOwner({ types }: State, name: string): SlotOwner {
   const [type, id] = splitName(name);
   const present = types.get(type);
-  const kept = present?.kept.get(keptSlotOf(id));
+  const kept = present?.kept.size ? present.kept.get(keptSlotOf(id)) : undefined;
   if (kept !== undefined) return { slot: keptSlotOf(id), owner: kept.owner, token: kept.token, isMoving: true };
   const slot = slotOf(id);
   const isMoving = present?.moving.has(slot) === true;

@@ -118,4 +118,23 @@ test("the last process runs the calls that its methods make while it closes", as
   assert.is(await asking, "last");
 });
 
+test("an actor moves although hundreds in its slot are in long calls, one of them with the same FNV hash", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const [idle, sameHash] = ["ann/2", "mallory/41254490"];
+  const sameSlot = Array.from({ length: 80_000 }, (_, i) => `${i}`).filter((id) => slotOf(id) === slotOf(idle));
+  assert.ok(sameSlot.length > 256);
+  await cluster.connect({ actors: [createAgent("first")] });
+  let ended = 0;
+  const calls = [sameHash, ...sameSlot].map((id) =>
+    call(cluster.client, id)
+      .watch(900)
+      .then(() => ended++),
+  );
+  await sleep(100);
+  await cluster.connect({ actors: [createAgent("second")] });
+  await sleep(500);
+  assert.equal([await call(cluster.client, idle).where(), ended], ["second", 0]);
+  await Promise.all(calls);
+});
+
 test.run();

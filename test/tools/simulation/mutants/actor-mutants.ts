@@ -232,7 +232,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/running-slots.ts",
-        find: "kept: kept.map((one) => one.slot)",
+        find: "kept: [...kept.keys()]",
         replace: "kept: []",
       },
     ],

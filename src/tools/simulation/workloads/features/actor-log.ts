@@ -81,7 +81,8 @@ export class ActorLog implements GrantLog {
     const slots = decodeSlots(machine.query("placement", { name: NAMES[0] }) as SlotChange);
     for (const name of NAMES) {
       const [, id] = splitName(name);
-      const owner = slots.find(({ slot }) => slot === keptSlotOf(id)) ?? slots[slotOf(id)];
+      const keptSlot = keptSlotOf(id);
+      const owner = slots.find(({ slot }) => slot === keptSlot) ?? slots[slotOf(id)];
       if (owner === undefined) {
         // The machine deletes a type that has no hosts and no saved actors.
         if (this.#owners.delete(name)) this.onEnd(name);
