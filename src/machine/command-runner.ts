@@ -35,6 +35,7 @@ export class CommandRunner {
   #position = 0;
   #deadlines!: Deadlines;
   #leases!: Leases;
+  #revokedSecrets!: ReadonlySet<string>;
 
   constructor(machine: StateMachine, quota: ReplicaQuota, outcomes: Outcomes, onFailure: OnMachineFailure) {
     this.#machine = machine;
@@ -44,11 +45,12 @@ export class CommandRunner {
   }
 
   /** Must precede all other calls for an entry. A snapshot may have replaced the deadlines and leases. */
-  beginEntry(index: number, deadlines: Deadlines, leases: Leases): void {
+  beginEntry(index: number, deadlines: Deadlines, leases: Leases, revokedSecrets: ReadonlySet<string>): void {
     this.#index = index;
     this.#position = 0;
     this.#deadlines = deadlines;
     this.#leases = leases;
+    this.#revokedSecrets = revokedSecrets;
   }
 
   nextContext(quota: Quota = this.#quota, sender: Sender = UNRESTRICTED): ApplyContext {
@@ -68,6 +70,7 @@ export class CommandRunner {
       attachments,
       quota,
       outcomes: this.#outcomes,
+      revokedSecrets: this.#revokedSecrets,
     };
   }
 

@@ -154,6 +154,8 @@ export interface QueryTime {
   readonly nowMs: number;
   /** @internal The memory of the timers that are set. */
   readonly timerSizes?: Pick<DeferredSizes, "bytesOf">;
+  /** @internal The ids of the revoked secrets, oldest first. */
+  readonly revokedSecrets?: ReadonlySet<string> | undefined;
 }
 
 /** The sender of a command or query, as the node has verified it. */
@@ -191,6 +193,8 @@ export interface ApplyContext extends Sender {
   readonly attachments: Attachments;
   /** @internal Receives the outcomes of the commands of users' machines. */
   readonly outcomes?: Outcomes | undefined;
+  /** @internal The ids of the revoked secrets, oldest first. */
+  readonly revokedSecrets?: ReadonlySet<string> | undefined;
 }
 
 /**

@@ -290,9 +290,21 @@ export class Machines implements StateMachine {
       own = namespaceOf(name, context);
       this.#namespaces.set(name, own);
     }
-    const { index, position, loggedAt, elapsedMs, caller, account, quota, outcomes } = context;
+    const { index, position, loggedAt, elapsedMs, caller, account, quota, outcomes, revokedSecrets } = context;
     const { timers, attachments } = own;
-    return { index, position, loggedAt, elapsedMs, caller, account, timers, attachments, quota, outcomes };
+    return {
+      index,
+      position,
+      loggedAt,
+      elapsedMs,
+      caller,
+      account,
+      timers,
+      attachments,
+      quota,
+      outcomes,
+      revokedSecrets,
+    };
   }
 
   #describeAll(time: QueryTime | undefined): Uint8Array {

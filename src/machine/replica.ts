@@ -217,7 +217,7 @@ export class Replica {
     if (decoded.type === "record-outcomes") return this.outcomes.compare(decoded, index);
     this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
-    this.#runner.beginEntry(index, this.#deadlines, this.#leases);
+    this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
     this.#leases.beginEntry(this.#quota.bytes);
     const applied = this.#applyPayload(index, decoded, times.timeMs);
     this.#machine.trim?.(this.#quota.room, () => this.#runner.nextContext());
@@ -300,7 +300,12 @@ export class Replica {
   /** @param ageMs the time since the last applied entry */
   query(query: Uint8Array, ageMs = 0, sender?: Sender): Uint8Array {
     const { elapsedMs } = this.time;
-    const time = { elapsedMs, nowMs: elapsedMs + ageMs, timerSizes: this.#deadlines.sizes };
+    const time = {
+      elapsedMs,
+      nowMs: elapsedMs + ageMs,
+      timerSizes: this.#deadlines.sizes,
+      revokedSecrets: this.#revokedSecrets,
+    };
     return this.#machine.query(callFor(this.#machine, query), time, sender);
   }
 

@@ -11,6 +11,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
+import { textBytes } from "../../platform/codec/bytes.ts";
 import { copyOfPlain } from "../../platform/codec/plain-value.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { checkSize, hasCode } from "../../platform/errors.ts";
@@ -94,6 +95,8 @@ export class ActorStore {
   readonly #receipts: Receipt[] = [];
   readonly #overtaken: OvertakenCall[] = [];
   readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
+  /** The ids that revoke the secrets whose calls have made changes since the last save began. */
+  readonly #secretIds = new Set<string>();
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
   hasLoaded = false;
@@ -143,6 +146,7 @@ export class ActorStore {
     this.#hasChanged = false;
     this.#unsavedBytes = 0;
     this.isRejected = false;
+    this.#secretIds.clear();
     for (const list of [this.#sent, this.#receipts, this.#overtaken, this.#setAside]) list.length = 0;
   }
 
@@ -155,11 +159,11 @@ export class ActorStore {
   }
 
   /** Keeps the changes of a method that has returned. Returns whether its call is saved. @throws `TOO_LARGE` */
-  commit({ result, state, effects }: MethodOutcome, mustSave: boolean, isOvertaken = false): boolean {
+  commit({ result, state, effects }: MethodOutcome, mustSave: boolean, call: ActorCall): boolean {
     const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
     const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
-    if (hasChanged && isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
+    if (hasChanged && call.isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     this.#bytes = bytes;
     this.timers = effects.timers;
@@ -167,8 +171,16 @@ export class ActorStore {
     if (!this.#isDestroyed) this.#state = copyOfPlain(state) as object;
     this.#hasChanged ||= hasChanged;
     if (hasChanged) this.#unsavedBytes += result.byteLength + effects.sentBytes;
-    for (const call of effects.sent) this.#sent.push(call);
+    if (hasChanged) this.#addSecretIds(call);
+    for (const sent of effects.sent) this.#sent.push(sent);
     return hasChanged;
+  }
+
+  #addSecretIds({ secretIds = [] }: ActorCall): void {
+    for (const id of secretIds) {
+      if (!this.#secretIds.has(id)) this.#unsavedBytes += textBytes(id);
+      this.#secretIds.add(id);
+    }
   }
 
   /** Saves the outcome of a one-way call that this actor has run. */
@@ -242,7 +254,9 @@ export class ActorStore {
         } catch (error) {
           const isRepeated = error instanceof Rejection && ["LOST", "REPEATED"].includes(error.code);
           const isLost = this.#owner.isLost() || isRepeated || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
-          for (const { resolve } of ended) resolve(isLost ? MOVED : failed(translateRejection(error)));
+          // Only one of the calls may be at fault. The callers of the others send them again.
+          const canRetry = isLost || (error instanceof Rejection && error.code === "REVOKED");
+          for (const { resolve } of ended) resolve(canRetry ? MOVED : failed(translateRejection(error)));
           this.isRejected = true;
           this.stop();
           if (isLost) this.#owner.stop();
@@ -278,11 +292,13 @@ export class ActorStore {
       results,
       account: this.account,
       timeMs: environment.clock.timeMs(),
+      ...(this.#secretIds.size > 0 && { secretIds: [...this.#secretIds] }),
       ...(this.#overtaken.length > 0 && { overtaken: this.#overtaken.splice(0) }),
       ...(this.#sent.length > 0 && { sent: this.#sent.splice(0) }),
       ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
       ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
     };
+    this.#secretIds.clear();
     const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {
       try {

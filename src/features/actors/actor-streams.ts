@@ -54,7 +54,7 @@ export class ActorStreams {
       this.#checkOwner();
       const effects = context.takeEffects();
       from.call.time?.charge(store.byteLength / HANDLED_BYTES_PER_MS);
-      const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, false);
+      const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, false, from.call);
       const answer = { type: "done", result, isSaved } as const;
       store.answer({ call: null, answer, broadcasts: effects.broadcasts, resolve: stream.add }, accepted);
       return store.isFull ? store.saving : null;

@@ -30,6 +30,7 @@ import {
 } from "./messages.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import { isCrashError } from "./open-call.ts";
+import type { Revocations } from "./revocations.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 import type { Streams } from "./streams.ts";
 
@@ -39,6 +40,7 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly streams: Streams;
   readonly getMachine: GetMachine;
   readonly turns: Turns;
+  readonly revocations: Revocations;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
@@ -298,7 +300,7 @@ export class AwakeActor {
       if (this.#isMovingFor(false)) return this.#rejectWaiting();
       const account = "call" in next ? next.call.account : null;
       const saving = account === this.#store.account ? null : this.#store.saving;
-      const delay = saving ?? this.#options.turns.wait("due" in next ? "due" : "call");
+      const delay = saving ?? ("due" in next ? this.#options.turns.wait("due") : this.#waitToStart(next.call));
       if (delay !== null) {
         await delay;
         continue;
@@ -309,14 +311,24 @@ export class AwakeActor {
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
       else if (clock.nowMs() >= next.deadlineMs) resolve(failed(givenUpError(next.call)));
-      else if (next.accepted.isBroken || !this.#payFor(next.call)) resolve(MOVED);
+      else if (next.accepted.isBroken || !this.#admit(next.call)) resolve(MOVED);
       else await this.#run(next.call, next.deadlineMs, null, resolve, next.accepted);
       if (this.#store.isFull) await this.#store.saving;
     }
   }
 
-  /** Charges the account of a call for encoding the state. Returns false if it has used up its share of the time. */
-  #payFor({ time }: ActorCall): boolean {
+  /** Returns null if a call can start now. Otherwise ask again after the promise. */
+  #waitToStart(call: ActorCall): Promise<void> | null {
+    return this.#options.revocations.wait(call) ?? this.#options.turns.wait("call");
+  }
+
+  /**
+   * Charges the account of a call for encoding the state. Returns false if the account has used up its share of the time,
+   * or the secret is revoked.
+   */
+  #admit(call: ActorCall): boolean {
+    const { time } = call;
+    if (!this.#options.revocations.check(call)) return false;
     if (time !== undefined && time.waitMs > 0) return false;
     time?.charge(this.#store.byteLength / HANDLED_BYTES_PER_MS);
     return true;
@@ -349,7 +361,7 @@ export class AwakeActor {
       answer = {
         type: "done",
         result: outcome.result,
-        isSaved: this.#store.commit(outcome, mustSave, call.isOvertaken),
+        isSaved: this.#store.commit(outcome, mustSave, call),
       };
       broadcasts = outcome.effects.broadcasts;
     } catch (error) {
@@ -403,9 +415,8 @@ export class AwakeActor {
     this.#busy++;
     try {
       await this.#loading;
-      const { turns } = this.#options;
-      for (let turn = turns.wait("call"); turn !== null; turn = turns.wait("call")) await turn;
-      if (!this.#payFor(call)) return MOVED;
+      for (let delay = this.#waitToStart(call); delay !== null; delay = this.#waitToStart(call)) await delay;
+      if (!this.#admit(call)) return MOVED;
       const saved = this.#store.savedBytes;
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
       const produce = (items: AsyncIterable<unknown>) => this.#streams.produceBeside(items, { from, context, resolve });

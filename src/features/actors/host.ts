@@ -35,6 +35,7 @@ import {
 } from "./messages.ts";
 import type { Placement } from "./placement.ts";
 import { RemoteCalls, readCall } from "./remote-calls.ts";
+import { Revocations } from "./revocations.ts";
 import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
 import { splitName } from "./state.ts";
@@ -143,6 +144,7 @@ class Membership {
   readonly #slots: RunningSlots;
   readonly #order: CallOrder;
   readonly #turns: Turns;
+  readonly #revocations: Revocations;
   readonly #attempts: Attempts;
   readonly #remoteCalls: RemoteCalls;
   readonly #dueCalls: DueCalls;
@@ -157,7 +159,8 @@ class Membership {
     const { environment, machine } = options;
     this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
     this.#turns = new Turns(environment.clock);
-    this.streams = new Streams(environment.clock, this.#turns);
+    this.#revocations = new Revocations({ environment, lease: this.#lease, machine });
+    this.streams = new Streams({ clock: environment.clock, turns: this.#turns, revocations: this.#revocations });
     this.#order = new CallOrder(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
@@ -259,7 +262,7 @@ class Membership {
   }
 
   async #receive(forwarded: Forwarded): Promise<void> {
-    const { name, caller, account, replyTo } = forwarded;
+    const { name, caller, account, secretIds, replyTo } = forwarded;
     const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
       this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
     if (name === null) return void send(this.#status).catch(() => {});
@@ -267,7 +270,9 @@ class Membership {
     const request = message === null ? readStreamRequest(forwarded) : null;
     if (request !== null) return this.streams.read(forwarded, request, send);
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
-    const call = { ...message, name, caller, account };
+    const receivedAtMs = this.#options.environment.clock.nowMs();
+    const call = { ...message, name, caller, account, secretIds, receivedAtMs };
+    void this.#revocations.refresh(call); // Starts the query now, beside that for the status of the call.
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
     await this.#slots.keepUntil(name, this.#answer(call, reply));
   }
@@ -311,6 +316,7 @@ class Membership {
       order: this.#order,
       streams: this.streams,
       turns: this.#turns,
+      revocations: this.#revocations,
       getActor,
       getMachine,
       sendProbe,

@@ -78,6 +78,8 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly timeMs: number;
   /** The account of the limited secret whose calls have made the changes, if any. Their growth counts for it. */
   readonly account: string | null;
+  /** The ids that revoke the secrets of these calls. */
+  readonly secretIds?: readonly string[] | undefined;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
   /** Earlier calls of their callers, which must not take effect after them. */
@@ -128,6 +130,7 @@ export const actors = defineMachine({
     closeCall: HOSTING,
     load: HOSTING,
     status: HOSTING,
+    revokedSecrets: HOSTING,
     sentCounts: HOSTING,
     takeCalls: HOSTING,
     returnCalls: HOSTING,
@@ -215,8 +218,8 @@ export const actors = defineMachine({
     },
 
     /**
-     * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, and with `REPEATED` if one
-     * of the calls is not new.
+     * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, with `REPEATED` if one
+     * of the calls is not new, and with `REVOKED` if its secret is revoked.
      */
     save(state, request: SaveRequest, context): number {
       const { name, token, revision, saveId, results, sent, receipts } = request;
@@ -235,6 +238,9 @@ export const actors = defineMachine({
       if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision; // A repeated save.
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
+      }
+      if (request.secretIds?.some((secretId) => context.revokedSecrets?.has(secretId))) {
+        throw new Rejection("REVOKED", undefined, `The secret of a call of "${name}" is revoked.`);
       }
       const actor = request.actor && applyChange(name, before, request.actor);
       for (const call of request.overtaken ?? []) saveOvertaken(state, name, call, context);
@@ -324,6 +330,12 @@ export const actors = defineMachine({
 
     /** Returns whether an attempt of a call may run. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
+
+    /** Returns a page of the ids of the revoked secrets, oldest first. */
+    revokedSecrets(_state, { skip }: { readonly skip: number }, { revokedSecrets = new Set() }) {
+      const ids = skip < revokedSecrets.size ? [...revokedSecrets].slice(skip, skip + MAX_PAGE_SIZE) : [];
+      return { ids, more: skip + ids.length < revokedSecrets.size };
+    },
 
     /** Returns a page of the calls that are set aside. */
     setAside: (state, { skip }: { readonly skip: number }) => listSetAside(state, skip),

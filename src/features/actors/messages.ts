@@ -30,6 +30,9 @@ export interface Sending {
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
+  /** Only for a call from another process: the ids that revoke its secret, and the time of its arrival. */
+  readonly secretIds?: readonly string[];
+  readonly receivedAtMs?: number;
   /** The time that the host has spent on the calls of the account, if there is one. */
   readonly time?: TimeShare;
   /** A later call of its caller has taken effect, so it may only read. */

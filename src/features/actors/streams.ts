@@ -11,11 +11,18 @@ import { encode } from "./call-context.ts";
 import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
 import { withoutInternals } from "./remote-calls.ts";
+import type { Revocations } from "./revocations.ts";
 import { laneOf } from "./saved-calls.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "./stream-messages.ts";
 
 /** Sends items to the caller. */
 export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
+
+export interface StreamsOptions {
+  readonly clock: Clock;
+  readonly turns: Turns;
+  readonly revocations: Revocations;
+}
 
 type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
@@ -30,15 +37,13 @@ const MAX_ITEM_BYTES = 512 * 1024;
 const SILENT_MS = 10 * REPEAT_MS;
 
 export class Streams {
-  readonly #clock: Clock;
-  readonly #turns: Turns;
+  readonly #options: StreamsOptions;
   /** By the id of the call. */
   readonly #open = new Map<string, Stream>();
   readonly #shares = new Shares();
 
-  constructor(clock: Clock, turns: Turns) {
-    this.#clock = clock;
-    this.#turns = turns;
+  constructor(options: StreamsOptions) {
+    this.#options = options;
   }
 
   has(call: ActorCall): boolean {
@@ -54,7 +59,7 @@ export class Streams {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
     const id = idOf(run.call);
-    const stream = new Stream(this.#clock, this.#turns, run, isExclusive, () => {
+    const stream = new Stream(this.#options, run, isExclusive, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
       // The method of a user may run on.
       void stream.produced.then(() => this.#shares.add(account, -weight));
@@ -82,6 +87,7 @@ export class Stream {
   readonly run: MethodRun;
   readonly #clock: Clock;
   readonly #turns: Turns;
+  readonly #revocations: Revocations;
   /** Other calls of the actor wait for it. */
   readonly #isExclusive: boolean;
   readonly #onClose: () => void;
@@ -109,9 +115,15 @@ export class Stream {
   /** Resolves when the method has ended. */
   produced = Promise.resolve();
 
-  constructor(clock: Clock, turns: Turns, run: MethodRun, isExclusive: boolean, onClose: () => void) {
+  constructor(
+    { clock, turns, revocations }: StreamsOptions,
+    run: MethodRun,
+    isExclusive: boolean,
+    onClose: () => void,
+  ) {
     this.#clock = clock;
     this.#turns = turns;
+    this.#revocations = revocations;
     this.run = run;
     this.#isExclusive = isExclusive;
     this.#onClose = onClose;
@@ -139,8 +151,11 @@ export class Stream {
         while (this.#isFull) await this.#waitForReader();
         const waitMs = Math.max(run.call.time?.waitMs ?? 0, this.hasLeft ? 1 : 0);
         if (waitMs > 0) await run.waitFor(sleep(this.#clock, waitMs));
-        for (let turn = this.#turns.wait("item"); turn !== null; turn = this.#turns.wait("item"))
-          await run.waitFor(turn);
+        if (!this.hasLeft) run.suspendDeadline();
+        for (let delay = this.#waitToContinue(); delay !== null; delay = this.#waitToContinue())
+          await run.waitFor(delay);
+        if (!this.#revocations.check(run.call))
+          run.abort(new ConclaveError("SECRET_EXPIRED", "The secret of the caller is revoked."));
         run.throwIfAborted();
         if (!this.hasLeft) run.restartDeadline();
         const next = run.builtIns.runAsync(() => iterator.next());
@@ -159,6 +174,11 @@ export class Stream {
       void (async () => run.builtIns.runAsync(() => iterator.return?.()))().catch(() => {});
       throw error;
     }
+  }
+
+  /** Returns null if the method can continue now. Otherwise ask again after the promise. */
+  #waitToContinue(): Promise<void> | null {
+    return this.#revocations.wait(this.run.call) ?? this.#turns.wait("item");
   }
 
   /** Gets each item in turn, once all that it depends on is saved. */

@@ -64,6 +64,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   useReserve(): void;
   /** @internal The account of the caller, if its secret is limited. */
   readonly account: string | null;
+  /** @internal The ids of the revoked secrets, oldest first. */
+  readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** @internal Counts the growth of this command for another account than that of its caller. */
   chargeTo(account: string | null): void;
   /**
@@ -99,6 +101,8 @@ export interface QueryContext {
   readonly caller: string | null;
   /** @internal The account of the caller, if its secret is limited. */
   readonly account: string | null;
+  /** @internal The ids of the revoked secrets, oldest first. */
+  readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** The revision of the last change. Subscribe from `revision + 1` to receive all later ones. */
   readonly revision: number;
 }

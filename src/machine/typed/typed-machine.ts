@@ -134,7 +134,7 @@ export class TypedMachine implements StateMachine {
     });
   }
 
-  query(bytes: Uint8Array, _time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
+  query(bytes: Uint8Array, time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
     const call = this.#decode(bytes, sender);
     if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
     if (call.type === "changes") return encodeTypedChanges(this.#changesPage(call));
@@ -149,7 +149,8 @@ export class TypedMachine implements StateMachine {
         `Version ${version} of "${name}" has no query "${shorten(call.name, MAX_NAME_SHOWN)}".`,
       );
     }
-    const context = { caller: sender.caller, account: sender.account, revision: changes.lastRevision };
+    const { caller, account } = sender;
+    const context = { caller, account, revision: changes.lastRevision, revokedSecrets: time?.revokedSecrets };
     return this.#answer(call, null, (args) =>
       userState.read((state) =>
         encodeRejection(() =>

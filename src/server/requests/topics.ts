@@ -260,6 +260,7 @@ export class Topics {
       name,
       replyTo,
       caller: identity.caller,
+      secretIds: identity.secretIds,
       account: isLimited ? identity.account : null,
       body,
     };

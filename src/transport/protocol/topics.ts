@@ -92,7 +92,7 @@ export const isSending = (type: TopicRequestType): boolean =>
   type === "publish" || type === "call" || type === "ask-host" || type === "answer" || type === "broadcast";
 
 /** The value of a `call` as its host gets it. The leader has written all but `body`, so the host can rely on them. */
-export interface Forwarded extends Pick<Principal, "caller"> {
+export interface Forwarded extends Pick<Principal, "caller" | "secretIds"> {
   /** The actor, which the sender may call; null for `ask-host`. */
   readonly name: string | null;
   /** The address of the sender's link, for the answer. */

@@ -1,0 +1,106 @@
+/** The calls of actors that wait or run when their secret is revoked. */
+
+import * as assert from "uvu/assert";
+import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
+import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
+import { eventually } from "../../support/network.ts";
+import { outcomeOf, SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: revoked secrets");
+
+/** The methods that have started, and the items of streams. */
+let steps = 0;
+let openStreams = 0;
+
+async function* tick() {
+  openStreams++;
+  try {
+    for (;;) yield await sleep(++steps && 50);
+  } finally {
+    openStreams--;
+  }
+}
+
+const room = defineActor({
+  name: "room",
+  state: () => ({ count: 0 }),
+  interleave: ["follow"],
+  methods: {
+    add: ({ state }) => ++state.count,
+    read: ({ state }) => state.count,
+    /** Stands for an effect outside of the state, which no save can undo. */
+    mail: () => sleep(++steps && 50),
+    async addInThreeWays({ state, schedule, send }: ActorContext<{ count: number }>, delayMs: number): Promise<void> {
+      steps++;
+      await sleep(delayMs);
+      state.count++;
+      schedule(Date.now() + 500, "add");
+      send(room, "1").add();
+    },
+    follow: tick,
+    occupy: tick,
+  },
+});
+
+const ALLOW = { actors: ["room/1"] };
+/** Revoking the id "eve" ends each of them. */
+const SECRETS = {
+  "a token": tokenFor("eve", ALLOW),
+  "a derived token": deriveSecret(parseSecret(tokenFor("eve", ALLOW)), { right: "write", id: "child", allow: ALLOW }),
+  "an unlimited secret": secretFor({ right: "write", id: "eve" }),
+};
+
+/** The actors run in a process that is not a node. `other` has another token of the same user. */
+const withHost = (
+  nodes: number,
+  secret: string,
+  body: (clients: Record<"admin" | "eve" | "other", Client>) => Promise<void>,
+): Promise<void> =>
+  withSecureCluster(nodes, async ({ peers, start, connect }) => {
+    await Promise.all(Object.keys(peers).map((id) => start(id)));
+    await connect({ secret: SECRET, actors: [room] });
+    const other = await connect({ secret: secretFor({ right: "write", subject: "eve", allow: ALLOW }) });
+    steps = 0;
+    await body({ admin: await connect({ secret: SECRET }), eve: await connect({ secret }), other });
+  });
+
+for (const [kind, secret] of Object.entries(SECRETS)) {
+  test(`the waiting calls of ${kind} do not start after its revocation, and those of other secrets do`, () =>
+    withHost(1, secret, async ({ admin, eve, other }) => {
+      for (let i = 0; i < 20; i++) void outcomeOf(eve.actor(room, "1").mail());
+      await eventually("the first calls", () => steps >= 2);
+      const behind = other.actor(room, "1").add();
+      await admin.cluster.revokeSecret("eve");
+      const before = steps;
+      assert.equal([await behind, steps], [1, before]);
+    }));
+}
+
+test("a method that runs when a new leader revokes its secret saves nothing, but calls that were scheduled before run", () =>
+  withHost(3, SECRETS["a token"], async ({ admin, eve, other }) => {
+    await eve.actor(room, "1").addInThreeWays(0);
+    for (let i = 0; i < 5; i++) void outcomeOf(eve.actor(room, "1").addInThreeWays(400));
+    await eventually("the next call", () => steps === 2);
+    const behind = other.actor(room, "1").add();
+    await admin.get("leader");
+    await admin.cluster.transferLeadership(admin.leader?.id === "n1" ? "n2" : "n1");
+    await admin.cluster.revokeSecret("eve");
+    await behind;
+    await sleep(1_500);
+    assert.equal([await admin.actor(room, "1").read(), steps], [4, 2]);
+  }));
+
+test("the streams of a revoked token end before their next item", () =>
+  withHost(1, SECRETS["a token"], async ({ admin, eve }) => {
+    for (const method of ["follow", "occupy"] as const)
+      await eve.actor(room, "1")[method]()[Symbol.asyncIterator]().next();
+    await sleep(25);
+    await admin.cluster.revokeSecret("eve");
+    const before = steps;
+    await sleep(200);
+    assert.equal([steps, openStreams, await admin.actor(room, "1").add()], [before, 0, 1]);
+  }));
+
+test.run();
