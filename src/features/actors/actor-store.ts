@@ -252,10 +252,10 @@ export class ActorStore {
         try {
           await this.#save(ended);
         } catch (error) {
-          const isRepeated = error instanceof Rejection && ["LOST", "REPEATED"].includes(error.code);
-          const isLost = this.#owner.isLost() || isRepeated || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
+          const code = error instanceof Rejection ? error.code : null;
+          const isLost = this.#owner.isLost() || code === "LOST" || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
           // Only one of the calls may be at fault. The callers of the others send them again.
-          const canRetry = isLost || (error instanceof Rejection && error.code === "REVOKED");
+          const canRetry = isLost || code === "REPEATED" || code === "REVOKED";
           for (const { resolve } of ended) resolve(canRetry ? MOVED : failed(translateRejection(error)));
           this.isRejected = true;
           this.stop();

@@ -11,7 +11,7 @@ import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, idOf, MOVED } from "./messages.ts";
 import { givenUpError } from "./method-run.ts";
 import { RecentAnswers } from "./recent-answers.ts";
-import { type CallStatus, GENERATION_MS } from "./saved-calls.ts";
+import { type CallStatus, GENERATION_MS, rootAccountOf } from "./saved-calls.ts";
 
 export interface AttemptsOptions {
   readonly clock: Clock;
@@ -67,7 +67,7 @@ export class Attempts {
   handle(call: ActorCall): Promise<ActorAnswer> {
     if (call.attempt === 1) return this.#answer(call);
     // The calls of scheduled methods and of users are never taken for first attempts.
-    if (call.timer === null && call.account === null) this.#rememberRepeated(call);
+    if (call.timer === null && rootAccountOf(call) === null) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
   }
 
@@ -85,7 +85,8 @@ export class Attempts {
     const present = this.#running.get(id);
     if (present !== undefined) return this.#join(present, call);
     if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
-    const isFirst = call.attempt === 1 && call.account === null; // A user can state any attempt.
+    // A user can state any attempt, and use an id again. Its method then makes calls with the same ids as before.
+    const isFirst = call.attempt === 1 && rootAccountOf(call) === null;
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
     // It must not reach the actor before an earlier call whose status is still being read.
     const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;

@@ -39,7 +39,8 @@ export class CallingMethod {
   constructor(call: ActorCall, sinceMs: number | null, getLostSignal: () => AbortSignal) {
     this.call = call;
     this.chain = [...call.chain, idOf(call)];
-    this.attempt = call.attempt;
+    // A user can state any number, so it only tells whether the method may have run before.
+    this.attempt = call.account === null || call.attempt === 1 ? call.attempt : 2;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
     this.root = call.root;

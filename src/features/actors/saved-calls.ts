@@ -195,6 +195,9 @@ export function accountOf(lane: string): string | null {
   return prefix === undefined ? null : lane.slice(prefix.length, prefix.length + Number(length)) || null;
 }
 
+/** Returns the account whose call this is, or has led to this one through other actors; otherwise null. */
+export const rootAccountOf = ({ root }: CallAttempt): string | null => (root === undefined ? null : accountOf(root));
+
 /** Counts a call for the account of its lane, in place of the last call there. */
 function chargeLane(state: State, type: string, lane: string, saved: SavedCall, context: CommandContext<never>): void {
   const account = accountOf(lane);
