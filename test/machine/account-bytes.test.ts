@@ -231,6 +231,13 @@ function startHost(fixture: Fixture) {
       save(account, "a", { results: [[callOf(account, lane), new Uint8Array(20_000)]] }),
     "closed calls": ({ account }: Principal, lane: string) =>
       fixture.call(host, actors, "closeCall", { name: "room/a", call: callOf(account, lane) }),
+    /** A long call of a user saves a result in another actor, and stays open. */
+    keep({ account }: Principal, lane: string) {
+      const own = { ...callOf(account, "long"), number: 1 };
+      const call = { ...own, root: `${own.lane}.1` };
+      fixture.call(host, actors, "keepCall", { name: "room/a", call });
+      save(null, "b", { results: [[{ ...call, lane }, new Uint8Array(200_000)]] });
+    },
     deletions: ({ account }: Principal, id: string) => save(account, id.padEnd(900), { actor: null }),
     send: ({ account }: Principal) => save(account, "a", { sent: [["room/b", "m", new Uint8Array(20_000)]] }),
     /** Runs the first one-way calls of the receiver. */
@@ -261,6 +268,19 @@ for (const kind of ["results", "closed calls", "deletions"] as const) {
     assert.ok(fillShare((i) => host[kind](EVE, `${i}`)) >= 0.9 * count);
   });
 }
+
+test("a user can't keep ever more results of other actors by keeping the id of one call open", async () => {
+  const fixture = new Fixture();
+  const host = startHost(fixture);
+  const count = fillShare((i) => {
+    host.keep(EVE, `${i}`);
+    fixture.advance(GENERATION_MS);
+  });
+  assert.ok(count > 2 && count < 15, `${count} results`);
+  host.keep(ANN, "ann");
+  for (let i = 0; i < 2; i++) fixture.advance(GENERATION_MS);
+  assert.is(await fixture.bytesOf(EVE), 0);
+});
 
 test("one-way calls count for the account that has caused them until they take effect", async () => {
   const fixture = new Fixture();

@@ -31,6 +31,7 @@ import {
   keepCall,
   newGeneration,
   type OvertakenCall,
+  rootAccountOf,
   saveCall,
   saveDeletion,
   saveOvertaken,
@@ -295,6 +296,7 @@ export const actors = defineMachine({
     /** A long call is still open: the cluster has to know for some more minutes whether it has taken effect. */
     keepCall(state, { name, call }: CallRequest, context): void {
       context.useReserve();
+      context.chargeTo(rootAccountOf(call));
       makeRoomForCalls(state, context);
       keepCall(state, name, call);
     },

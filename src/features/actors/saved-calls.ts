@@ -82,18 +82,20 @@ export function forgetOldCalls(state: State, context: CommandContext<never>): vo
   if (nowMs - state.young.sinceMs < GENERATION_MS) return;
   // The first two generations have the same start, and the older one is empty.
   if (state.old.sinceMs !== state.young.sinceMs) context.clearCharges(groupOf(state.old));
-  for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1));
+  for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1), context);
   state.old = state.young;
   state.young = newGeneration(nowMs);
 }
 
-function moveToYoung({ old, young }: State, root: string): void {
+/** A user could keep one id open for ever, and add calls to it. So the calls that are kept count for its account. */
+function moveToYoung({ old, young }: State, root: string, context: CommandContext<never>): void {
   for (const key of old.byRoot.get(root) ?? []) {
     const [type, lane] = splitName(key);
     const saved = old.calls.get(type)?.get(lane);
     if (saved === undefined) continue;
     setIn(young.calls, type, lane, { ...saved });
     addToRoot(young, root, key);
+    context.charge(groupOf(young), accountOf(root), sizeOfLane(lane, saved));
   }
 }
 
