@@ -54,6 +54,8 @@ export class RunningSlots {
   /** Returns the slot of an actor, unless that is in another process. */
   find(name: string): RunningSlot | undefined {
     const [type, id] = splitName(name);
+    // A caller can name any type, and the placement watches each one for good.
+    if (!this.#options.definitions.some((definition) => definition.name === type)) return undefined;
     const present = this.#options.placement.find(name);
     // This process keeps an actor before the log says so.
     const kept = present?.isMoving === true ? this.#slots.get(`${type}/${keptSlotOf(id)}`) : undefined;
