@@ -9,6 +9,7 @@
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { shorten } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import { Shares } from "../../platform/security/shares.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, idOf, REPEAT_MS, SEQUENCE_WINDOW } from "./messages.ts";
 import type { CallAttempt, OvertakenCall } from "./saved-calls.ts";
 
@@ -22,11 +23,14 @@ interface UnsavedAnswer {
 /** A larger result is not saved. Its method runs again, but can't change anything. */
 const MAX_RESULT_BYTES = 1_024;
 const MAX_MESSAGE_LENGTH = 200;
+/** The most answers that a sweep keeps for one account, which may never acknowledge any. */
+const MAX_ACCOUNT_UNSAVED = 16 * SEQUENCE_WINDOW;
 const NONE: readonly OvertakenCall[] = [];
 
 /** The calls of one caller that one awake actor has accepted, each behind the one before it. */
 export class AcceptedCalls {
   readonly actor: symbol;
+  readonly account: string | null;
   /** The number of its calls that have no answer yet. */
   open = 0;
   /** The actor has dropped one of the calls, so the later ones must not run. */
@@ -37,8 +41,13 @@ export class AcceptedCalls {
   /** The calls up to this position have run. */
   #ranPosition = 0;
 
-  constructor(actor: symbol) {
+  constructor(actor: symbol, account: string | null) {
     this.actor = actor;
+    this.account = account;
+  }
+
+  get unsavedCount(): number {
+    return this.#unsaved.length;
   }
 
   /** Returns the function that answers a call, whether or not it has run. */
@@ -95,7 +104,7 @@ export class CallOrder {
   accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
     this.#sweep();
     const after = call.place?.[2] ?? null;
-    const accepted = after === null ? new AcceptedCalls(actor) : this.#accepted.get(after);
+    const accepted = after === null ? new AcceptedCalls(actor, call.account) : this.#accepted.get(after);
     if (accepted?.actor !== actor || accepted.isBroken) return null;
     if (after !== null) this.#accepted.delete(after);
     this.#accepted.set(idOf(call), accepted);
@@ -107,8 +116,12 @@ export class CallOrder {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#sweptMs < REPEAT_MS) return;
     this.#sweptMs = nowMs;
+    const unsaved = new Shares();
     for (const [id, accepted] of this.#accepted) {
-      if (accepted.isIdle && accepted.open === 0) this.#accepted.delete(id);
+      const { account } = accepted;
+      unsaved.add(account, accepted.unsavedCount);
+      const isOverShare = account !== null && unsaved.usedBy(account) > MAX_ACCOUNT_UNSAVED;
+      if (isOverShare || (accepted.isIdle && accepted.open === 0)) this.#accepted.delete(id);
       accepted.isIdle = true;
     }
   }

@@ -274,11 +274,11 @@ class Membership {
     const call = { ...message, name, caller, account, secretIds, receivedAtMs };
     void this.#revocations.refresh(call); // Starts the query now, beside that for the status of the call.
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
-    await this.#slots.keepUntil(name, this.#answer(call, reply));
+    await this.#slots.keepUntil(name, this.#answer(call, forwarded.body.byteLength, reply));
   }
 
-  async #answer(call: ActorCall, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
-    const answer = await this.#remoteCalls.handle(call);
+  async #answer(call: ActorCall, bytes: number, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
+    const answer = await this.#remoteCalls.handle(call, bytes);
     try {
       if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
     } catch (error) {

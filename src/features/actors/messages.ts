@@ -34,7 +34,7 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "acco
   readonly secretIds?: readonly string[];
   readonly receivedAtMs?: number;
   /** The time that the host has spent on the calls of the account, if there is one. */
-  readonly time?: TimeShare;
+  readonly time?: Pick<TimeShare, "waitMs" | "charge">;
   /** A later call of its caller has taken effect, so it may only read. */
   readonly isOvertaken?: boolean;
 }

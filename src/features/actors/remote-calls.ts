@@ -66,6 +66,8 @@ export class RemoteCalls {
   readonly #clock: Clock;
   readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
   readonly #open = new Map<string, { count: number; bytes: number }>();
+  /** By the id of the call. It keeps its first attempt in memory, even after a later one has taken its place. */
+  readonly #attempts = new Map<string, { count: number; bytes: number }>();
   readonly #kept = new Map<string, Kept>();
   #windowStartMs = 0;
 
@@ -75,9 +77,9 @@ export class RemoteCalls {
     this.#run = run;
   }
 
-  /** Never rejects. */
-  async handle(call: ActorCall): Promise<ActorAnswer> {
-    const { account, name, args } = call;
+  /** Never rejects. @param messageBytes the size of the message with the call */
+  async handle(call: ActorCall, messageBytes: number): Promise<ActorAnswer> {
+    const { account, name } = call;
     if (account === null) return this.#run(call);
     if (call.kind === "abort") return failed(new InvalidCall("FORBIDDEN", "Aborting methods needs the verb `host`."));
     const lane = laneOf(account, call.lane);
@@ -89,17 +91,43 @@ export class RemoteCalls {
     if (used >= share) return MOVED;
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
-    this.#addOpen(account, 1, args.byteLength);
     // Only methods have a chain or a timer. The method of a user may run for longer than the user waits.
     const root = idOf({ lane, number: call.number });
     const place =
       call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(account, call.place[2])] as const);
-    const answer = await this.#run({ ...call, lane, root, place, chain: [], timer: null, time: kept.time });
-    this.#addOpen(account, -1, -args.byteLength);
+    const release = this.#addAttempt(account, root, messageBytes);
+    const answer = await this.#run({ ...call, lane, root, place, chain: [], timer: null, time: this.#timeOf(account) });
+    release();
     const bytes = LANE_BYTES + (answer.type === "done" && answer.isSaved ? answer.result.byteLength : 0);
     kept.bytes += bytes - (kept.lanes.get(lane) ?? 0);
     kept.lanes.set(lane, bytes);
     return withoutInternals(answer, call);
+  }
+
+  /** Counts an attempt until the returned function is called. A call has the size of its largest attempt. */
+  #addAttempt(account: string, id: string, bytes: number): () => void {
+    const attempts = this.#attempts.get(id) ?? { count: 0, bytes: 0 };
+    this.#attempts.set(id, attempts);
+    const growth = Math.max(0, bytes - attempts.bytes);
+    attempts.count++;
+    attempts.bytes += growth;
+    this.#addOpen(account, 1, growth);
+    return () => {
+      const isLast = --attempts.count === 0;
+      if (isLast) this.#attempts.delete(id);
+      this.#addOpen(account, -1, isLast ? -attempts.bytes : 0);
+    };
+  }
+
+  /** Returns the share of whichever window is the present one, because a stream outlasts the window of its call. */
+  #timeOf(account: string): NonNullable<ActorCall["time"]> {
+    const getShare = (): TimeShare => this.#keptBy(account).time;
+    return {
+      charge: (workMs) => getShare().charge(workMs),
+      get waitMs() {
+        return getShare().waitMs;
+      },
+    };
   }
 
   #addOpen(account: string, count: number, bytes: number): void {
