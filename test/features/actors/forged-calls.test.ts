@@ -1,0 +1,197 @@
+/** Users who choose the ids and numbers in their messages to a host. */
+
+import * as assert from "uvu/assert";
+import { CallOrder } from "../../../src/features/actors/call-order.ts";
+import { Actors } from "../../../src/features/actors/client.ts";
+import { actors } from "../../../src/features/actors/machine.ts";
+import type { ActorCall, CallMessage } from "../../../src/features/actors/messages.ts";
+import { RemoteCalls } from "../../../src/features/actors/remote-calls.ts";
+import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
+import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/state.ts";
+import type { StreamRequest } from "../../../src/features/actors/stream-messages.ts";
+import { type Client, defineActor, realEnvironment } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: forged calls");
+
+/** The runs of `add` in the lobby. */
+let lobbyRuns = 0;
+const room = defineActor({
+  name: "room",
+  state: () => ({ count: 0 }),
+  maxCloseMs: 100,
+  interleave: ["visit", "follow"],
+  methods: {
+    async add({ state, id }, delayMs: number) {
+      if (id === "lobby") lobbyRuns++;
+      await sleep(delayMs);
+      return ++state.count;
+    },
+    /** Reaches the lobby through further actors. */
+    visit: ({ actor }, hops: number): Promise<number> =>
+      hops > 0 ? actor(room, "hall").visit(hops - 1) : actor(room, "lobby").add(0),
+    hold: ({ actor }): Promise<number> => actor(room, "hall", { timeoutMs: 1_500 }).add(2_000),
+    async *follow() {
+      for (;;) yield await sleep(200);
+    },
+  },
+});
+
+/** Has every field, so that the compiler reports a new one. */
+const CALL: Required<CallMessage> = {
+  ...{ kind: "call", lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, root: "a.1", place: null, version: 1 },
+  ...{ method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
+};
+const READ: Required<StreamRequest> = { stream: "a.1", action: "repeat", received: 0, consumed: 0 };
+
+interface Scene {
+  readonly server: Client;
+  /** The names of the commands and queries that the host has sent. */
+  readonly requests: string[];
+  /** Sends a message of the user to the host, with the fencing token of the actor. */
+  send(name: string, message: object): Promise<void>;
+}
+
+/** Fails if the user ends another client's stream from the lobby, or makes the lobby run a call that it can't save. */
+const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): Promise<void> =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const { client: server } = await start("n1");
+    const requests: string[] = [];
+    const machine = new Proxy(
+      { ...server.machine(actors) },
+      { get: (all, name: string) => requests.push(name) && Reflect.get(all, name) },
+    );
+    const { messenger, leases } = server;
+    const environment = await createClientEnvironment({});
+    const host = new Actors({
+      environment,
+      messenger,
+      leases,
+      definitions: [room],
+      zone: null,
+      machine: () => machine,
+    });
+    const eve = await connect({ accessToken: tokenFor("eve", { actors: allowed }) });
+    const stream = server.actor(room, "lobby").follow()[Symbol.asyncIterator]();
+    await stream.next();
+    const read = async (): Promise<void> => {
+      while ((await stream.next()).done !== true);
+    };
+    const reading = outcomeOf(read());
+    const slots = decodeSlots(await server.machine(actors).placement({ name: "room/" }));
+    const send: Scene["send"] = async (topic, message) => {
+      const { owner, token } = slots[slotOf(splitName(topic)[1])] ?? {};
+      const forged = "token" in message && message.token === 0 ? { ...message, token } : message;
+      await eve.messenger.send({ type: "call", topic, id: owner ?? "" }, forged);
+      await sleep(10);
+    };
+    lobbyRuns = 0;
+    await body({ server, requests, send });
+    const count = await server.actor(room, "lobby").add(0);
+    await stream.return?.();
+    await host.close();
+    assert.equal([await reading, count], ["done", lobbyRuns]);
+  });
+
+test("a user who repeats a call that was not saved does not make the actors that it calls run again", () =>
+  withForger(["room/eve"], async ({ send }) => {
+    for (const hops of [0, 0, 2, 2]) await send("room/eve", { ...CALL, args: encodeValue([hops]) });
+    assert.is(lobbyRuns, 2);
+  }));
+
+test("a user who overtakes its own call in its lane does not stop an actor that it shares with others", () =>
+  withForger(["room/"], async ({ send }) => {
+    await send("room/lobby", { ...CALL, method: "add", args: encodeValue([100]) });
+    await send("room/eve", { ...CALL, method: "add", number: 2 });
+    await sleep(200);
+    lobbyRuns--; // Its save is rejected.
+  }));
+
+test("no extreme value in a field of a call or of a request for items disturbs an actor outside of the token", () =>
+  withForger(["room/eve"], async ({ send }) => {
+    const numbers = [0, -1, 0.5, 2 ** 31, Number.MAX_SAFE_INTEGER, 1e308, Infinity, -Infinity, Number.NaN];
+    const texts = ["", "__proto__", "3:ann/\0.", "€".repeat(64), "€".repeat(512)];
+    const others: Record<string, readonly unknown[]> = {
+      kind: ["cancel", "abort"],
+      action: ["continue", "close"],
+      timer: [{ name: "room/lobby", id: "room/1", failures: Number.MAX_SAFE_INTEGER }],
+      place: [...numbers.map((number) => [number, number, null]), ...texts.map((text) => [1, 0, text])],
+      args: [new Uint8Array(), encodeValue(Array(1_001).fill(0))],
+      chain: [Array(1_000).fill("a.1")],
+    };
+    let count = 0;
+    for (const [field, valid] of Object.entries({ ...CALL, ...READ })) {
+      for (const value of others[field] ?? (typeof valid === "number" ? numbers : texts)) {
+        const lane = `${++count}`;
+        if (field in READ) await send("room/eve", { ...CALL, lane, method: "follow" });
+        const message = { ...(field in READ ? { ...READ, stream: `${lane}.1` } : { ...CALL, lane }), [field]: value };
+        for (let i = 0; i < 2; i++) await send("room/eve", message);
+      }
+    }
+    assert.ok(lobbyRuns > 30, `${lobbyRuns} calls have reached the lobby`);
+  }));
+
+test("the highest number of an attempt does not make a host repeat the calls of its method without end", () =>
+  withForger(["room/eve"], async ({ requests, send }) => {
+    await send("room/eve", { ...CALL, method: "hold", attempt: Number.MAX_SAFE_INTEGER });
+    await sleep(2_500);
+    requests.length = 0;
+    await sleep(2_000);
+    assert.equal(requests, []);
+  }));
+
+test("a host does not watch the owners of types that a user invents", () =>
+  withForger([""], async ({ requests, send }) => {
+    requests.length = 0;
+    await send("invented/1", CALL);
+    assert.not(requests.includes("placement"));
+  }));
+
+const USER_CALL: ActorCall = { ...CALL, name: "room/eve", caller: "eve", account: "eve" };
+const READ_ANSWER = { type: "done", result: new Uint8Array(), isSaved: false } as const;
+
+test("a large call counts for the share of its user while it waits, even after a small attempt has replaced it", () =>
+  withForger(["room/eve"], async ({ server, send }) => {
+    const padding = new Uint8Array(1_000_000);
+    for (let number = 1; number <= 12; number++) {
+      const call = { ...CALL, number, method: "add", args: encodeValue([3_000]) };
+      await send("room/eve", { ...call, ...(number % 2 ? { padding } : { args: encodeValue([0, padding]) }) });
+      await send("room/eve", call);
+      await sleep(150);
+    }
+    assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 8);
+  }));
+
+test("the streams of a user have one share of the time, whenever they have begun", async () => {
+  const calls: ActorCall[] = [];
+  const remote = new RemoteCalls(realEnvironment.clock, async (call) => {
+    calls.push(call);
+    return READ_ANSWER;
+  });
+  await remote.handle(USER_CALL, 0);
+  await sleep(GENERATION_MS);
+  await remote.handle(USER_CALL, 0);
+  calls[0]?.time?.charge(500);
+  assert.ok((calls[1]?.time?.waitMs ?? 0) > 0);
+});
+
+test("a host forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
+  const order = new CallOrder(realEnvironment.clock);
+  const actor = Symbol();
+  const run = (account: string, lane: string, number: number): boolean => {
+    const place = [number, 0, number === 1 ? null : `${lane}.${number - 1}`] as const;
+    const call = { ...USER_CALL, account, lane, number, place };
+    return order.accept(actor, call)?.end(call, READ_ANSWER) !== undefined;
+  };
+  const lanes = [..."abcdefghijklmnopqrst"];
+  for (const lane of lanes) for (let number = 1; number <= 500; number++) run("eve", lane, number);
+  run("ann", "z", 1);
+  await sleep(1_000);
+  assert.equal([lanes.filter((lane) => run("eve", lane, 501)).length, run("ann", "z", 2)], [8, true]);
+});
+
+test.run();
