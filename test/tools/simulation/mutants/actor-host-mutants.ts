@@ -1,4 +1,4 @@
-/** Mutants of the hosts of actors: their crashes, handovers, versions and patches. */
+/** Mutants of the hosts of actors: their crashes, handovers, versions, patches and users. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -112,6 +112,28 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
         file: "features/actors/actor-store.ts",
         find: "this.#stored = actor;",
         replace: "this.#stored = actor && { ...actor, state: this.#savedBytes ?? actor.state };",
+      },
+    ],
+  },
+  {
+    name: "revoked-call-saved",
+    rule: "A call of an actor is not saved after its secret is revoked.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["access-limited"],
+    edits: [{ file: "features/actors/machine.ts", find: "context.revokedSecrets?.has(secretId)", replace: "false" }],
+  },
+  {
+    name: "user-repeats-call-of-other-actor",
+    rule: "A user who repeats a call does not make other actors run saved calls again.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/attempts.ts",
+        find: "=== 1 && rootAccountOf(call) === null",
+        replace: "=== 1 && call.account === null",
       },
     ],
   },

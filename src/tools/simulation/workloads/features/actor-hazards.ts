@@ -1,13 +1,16 @@
-/** Actors whose methods end their hosts, outlast the move of their slots, or are stuck. */
+/** Actors whose methods end their hosts, outlast the move of their slots, are stuck, or are called again by a user. */
 
 import type { LeaseHandle } from "../../../../client/lease.ts";
-import type { Actors } from "../../../../features/actors/client.ts";
+import { Actors } from "../../../../features/actors/client.ts";
 import { defineActor } from "../../../../features/actors/definition.ts";
 import type { TakenCalls } from "../../../../features/actors/due-actors.ts";
+import { actors as actorsMachine } from "../../../../features/actors/machine.ts";
+import type { Messenger } from "../../../../features/actors/messages.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+import { connectWith, hasSecrets } from "./tokens.ts";
 
 /** The process that runs the methods. */
 export interface HazardHost {
@@ -22,8 +25,13 @@ const POISON_ID = "poison";
 const INNOCENT_IDS = [..."abcd"];
 const SLOW_IDS = [..."wxyz"];
 const STUCK_ID = "stuck";
+/** The only actor that a user may call, and the one that its method calls. */
+const USER_ID = "user";
+const SHARED_ID = "shared";
 const ITEMS = 3;
-export const HAZARD_NAMES = [POISON_ID, STUCK_ID, ...INNOCENT_IDS, ...SLOW_IDS].map((id) => `${TYPE}/${id}`);
+export const HAZARD_NAMES = [POISON_ID, STUCK_ID, USER_ID, SHARED_ID, ...INNOCENT_IDS, ...SLOW_IDS].map(
+  (id) => `${TYPE}/${id}`,
+);
 const TIMEOUT_MS = 3_000;
 const MAX_DURATION_MS = 1_000;
 const MIN_CRASHES = 3;
@@ -40,6 +48,9 @@ export class Hazards {
   readonly #crashedHosts = new Set<string>();
   /** The highest fencing token with which each slow actor has run, by its id. */
   readonly #tokens = new Map<string, number>();
+  #lastVisit = 0;
+  /** The fencing token with which each visit was saved, once its user has the answer. */
+  readonly #savedVisits = new Map<number, number>();
 
   constructor(context: FeatureContext) {
     this.#context = context;
@@ -48,10 +59,10 @@ export class Hazards {
 
   define(worker: Worker, host: HazardHost = { lease: null, isClosing: false }) {
     const { sleep } = worker;
-    return defineActor({
+    const definition = defineActor({
       name: TYPE,
-      state: () => ({ hasPoison: false, isStuck: false }),
-      interleave: ["count"],
+      state: () => ({ hasPoison: false, isStuck: false, visits: 0 }),
+      interleave: ["count", "visit"],
       methods: {
         poison({ state, schedule }): void {
           if (!state.hasPoison) schedule(0, "crash");
@@ -71,6 +82,14 @@ export class Hazards {
         async *count() {
           for (let item = 0; item < ITEMS; item++) yield item;
         },
+        visit: ({ actor }, visit: number): Promise<number> =>
+          actor(definition, SHARED_ID, { timeoutMs: TIMEOUT_MS }).enter(visit),
+        enter: ({ state, fencingToken }, visit: number): number => {
+          if (this.#savedVisits.get(visit) === fencingToken)
+            this.#report("a user makes an actor outside of its token run a saved call again");
+          state.visits++;
+          return fencingToken;
+        },
         plan: ({ schedule }, durationMs: number): void => void schedule(0, "work", durationMs),
         work: (_context, durationMs: number) => sleep(durationMs),
         think: async ({ id, fencingToken, signal }, durationMs: number): Promise<void> => {
@@ -86,11 +105,13 @@ export class Hazards {
         },
       },
     });
+    return definition;
   }
 
   async operate(worker: Worker, actors: Actors): Promise<void> {
     const { prng } = worker;
     const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
     if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
     const durationMs = prng.between(0, MAX_DURATION_MS);
     // The slots move when the poison has ended a host, and when that has joined again.
@@ -101,6 +122,37 @@ export class Hazards {
     }
     const calls = prng.chance(0.5) ? INNOCENT_IDS.map((id) => get(id).plan(durationMs)) : [];
     await Promise.all([...calls, get(POISON_ID).poison()]);
+  }
+
+  /** A user sends a call again after its answer. The call was not saved, but the call that its method made was. */
+  async #repeatVisit(worker: Worker): Promise<void> {
+    const client = connectWith(worker, { id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
+    const sent: Parameters<Messenger["send"]>[] = [];
+    const user = new Actors({
+      environment: worker.process.environment,
+      messenger: {
+        listen: (...args) => client.messenger.listen(...args),
+        send: (route, message, options) => {
+          sent.push([route, message]);
+          return client.messenger.send(route, message, options);
+        },
+      },
+      definitions: [],
+      zone: null,
+      leases: client.leases,
+      machine: () => client.machine(actorsMachine),
+    });
+    try {
+      const visit = ++this.#lastVisit;
+      this.#savedVisits.set(
+        visit,
+        await user.get(this.define(worker), USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit),
+      );
+      for (const args of sent) await client.messenger.send(...args);
+    } finally {
+      await user.close();
+      await client.close();
+    }
   }
 
   /** A stream that interleaves passes the stuck method, which an operator then aborts. */

@@ -121,6 +121,8 @@ class ActorWorkload implements FeatureWorkload {
   readonly #runs = new Map<string, number>();
   /** Calls that must never take effect. */
   readonly #failed = new Set<string>();
+  /** Calls that were not saved when their token was revoked. */
+  readonly #revoked = new Set<string>();
   /** Calls that an actor makes. */
   readonly #forwarded = new Set<string>();
   /** Calls that have to take effect later. */
@@ -135,7 +137,10 @@ class ActorWorkload implements FeatureWorkload {
     this.#grants = new GrantChecker(context, this.#log);
     this.#wallets = context.prng.chance(WALLETS_SHARE) ? new Wallets(context) : null;
     this.#order = new OrderChecker(context);
-    this.#log.onAdd = (name, call) => this.#order.tookEffect(name, call);
+    this.#log.onAdd = (name, call) => {
+      this.#order.tookEffect(name, call);
+      if (this.#revoked.has(call)) context.report("access-limited", `the call ${call} is saved after its revocation`);
+    };
     this.#hasVersions = context.prng.chance(VERSIONS_CHANCE);
     this.#hasDowngrade = context.prng.chance(DOWNGRADE_CHANCE);
     this.#hazards = context.prng.chance(HAZARDS_SHARE) ? new Hazards(context) : null;
@@ -217,6 +222,7 @@ class ActorWorkload implements FeatureWorkload {
     if (choice < 0.03) await this.#checkStatus(worker);
     else if (choice < 0.06) await this.#hang(worker, member);
     else if (choice < 0.12) await this.#subscribe(worker, member);
+    else if (choice < 0.16 && hasSecrets(worker)) await this.#revoke(worker, member, count);
     else if (choice < 0.3) await this.#addInOrder(worker, member, count);
     else if (choice < 0.5) await Promise.all(Array.from({ length: count }, () => this.#call(worker, member)));
     else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
@@ -358,6 +364,22 @@ class ActorWorkload implements FeatureWorkload {
     const hanging = member.actors.get(member.journal, id, options).hang(call);
     const aborting = sleep(prng.between(0, HANG_MS / 2)).then(() => client.actors.abort(member.journal, id, options));
     await Promise.allSettled([hanging, aborting]);
+  }
+
+  /** A token is revoked while its calls wait. None of them is saved afterwards. */
+  async #revoke(worker: Worker, { journal }: Member, count: number): Promise<void> {
+    const { prng, client } = worker;
+    const id = `revoked caller ${++this.#created}`;
+    const user = connectWith(worker, { id, subject: prng.pick(SUBJECTS), allow: { actors: NAMES } });
+    try {
+      const actor = user.actor(journal, prng.pick(this.#ids), { timeoutMs: Math.max(...TIMEOUTS_MS) });
+      const calls = Array.from({ length: count }, () => `${++this.#created}`);
+      await Promise.race(calls.map((call) => actor.add(call, prng.pick(ITEM_DELAYS_MS)).catch(() => {})));
+      await client.cluster.revokeSecret(id);
+      for (const call of calls) if (this.#log.findCall(call) === null) this.#revoked.add(call);
+    } finally {
+      await user.close();
+    }
   }
 
   #checkEntry(call: string, entry: Entry): void {
