@@ -87,7 +87,7 @@ export function forgetOldCalls(state: State, context: CommandContext<never>): vo
   state.young = newGeneration(nowMs);
 }
 
-/** A user could keep one id open for ever, and add calls to it. So the calls that are kept count for its account. */
+/** A user could keep one id open forever, and add calls to it. So the calls that are kept count for its account. */
 function moveToYoung({ old, young }: State, root: string, context: CommandContext<never>): void {
   for (const key of old.byRoot.get(root) ?? []) {
     const [type, lane] = splitName(key);
