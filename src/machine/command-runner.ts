@@ -54,7 +54,7 @@ export class CommandRunner {
   }
 
   nextContext(quota: Quota = this.#quota, sender: Sender = UNRESTRICTED): ApplyContext {
-    const { caller, account } = sender;
+    const { caller, account, secretIds } = sender;
     const { time, timers } = this.#deadlines;
     const { timeMs, elapsedMs } = time;
     const { attachments } = this.#leases;
@@ -66,6 +66,7 @@ export class CommandRunner {
       elapsedMs,
       caller,
       account,
+      secretIds,
       timers,
       attachments,
       quota,

@@ -167,6 +167,8 @@ export interface Sender {
   readonly caller: string | null;
   /** @internal See `Principal.account`. For the command of a timer or an attachment, the account that has set it. */
   readonly account: Principal["account"];
+  /** @internal See `Principal.secretIds`. The commands of timers and attachments have none. */
+  readonly secretIds?: readonly string[] | undefined;
 }
 
 /** Passed to `apply` with each command. It is the same on every replica. */

@@ -290,7 +290,8 @@ export class Machines implements StateMachine {
       own = namespaceOf(name, context);
       this.#namespaces.set(name, own);
     }
-    const { index, position, loggedAt, elapsedMs, caller, account, quota, outcomes, revokedSecrets } = context;
+    const { index, position, loggedAt, elapsedMs, caller, account, secretIds, quota, outcomes, revokedSecrets } =
+      context;
     const { timers, attachments } = own;
     return {
       index,
@@ -299,6 +300,7 @@ export class Machines implements StateMachine {
       elapsedMs,
       caller,
       account,
+      secretIds,
       timers,
       attachments,
       quota,

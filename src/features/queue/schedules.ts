@@ -25,6 +25,8 @@ const MAX_SCHEDULES = 1_000;
 const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
+/** A schedule of a limited secret waits this long between jobs for each schedule of its queue, so all add two a second. */
+const LIMITED_INTERVAL_MS = 500;
 
 export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "data" | "timeMs"> {
   readonly cron?: string | undefined;
@@ -57,7 +59,9 @@ export const scheduleCommands = {
       throw full("schedules", { schedules: MAX_SCHEDULES });
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
-    queue.schedules.set(id, { repetition, missed, data, options, ...time });
+    const { account, secretIds = [] } = context;
+    const creator = account === null ? null : { account, secretIds: [...secretIds] };
+    queue.schedules.set(id, { repetition, missed, data, options, creator, ...time });
     addJobWhenDue(state, queue, id, context);
     return null;
   },
@@ -81,7 +85,8 @@ export const scheduleCommands = {
       const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
       const skipped = isSkipped ? queue.jobs.get(job) : undefined;
       if (skipped !== undefined) deleteJob(queue, job, skipped, context);
-      addJobWhenDue(state, queue, id, context);
+      const minDelayMs = schedule.creator === null ? 0 : LIMITED_INTERVAL_MS * queue.schedules.size;
+      addJobWhenDue(state, queue, id, context, minDelayMs);
     }
     return queue?.jobs.has(job) === true;
   },
@@ -111,19 +116,24 @@ function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof R
 const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 
 /** Adds the next job of a schedule if its time has come by the clock of the leader, or sets a deadline for it. */
-function addJobWhenDue(state: State, queue: QueueState, id: string, context: Context): void {
+function addJobWhenDue(state: State, queue: QueueState, id: string, context: Context, minDelayMs = 0): void {
   const schedule = queue.schedules.get(id);
   if (schedule === undefined || schedule.isAdded) return;
-  const { data, options, timeMs } = schedule;
+  const { data, options, creator, timeMs } = schedule;
   const { name } = queue;
+  if (creator?.secretIds.some((secretId) => context.revokedSecrets?.has(secretId))) {
+    scheduleCommands.unschedule(state, { queue: name, id }, context);
+    return;
+  }
   const leftMs = timeMs - context.loggedAt;
-  if (leftMs > 0) {
-    context.setTimer(timerOf(name, id), leftMs, "scheduleDue", { queue: name, id });
+  if (leftMs > 0 || minDelayMs > 0) {
+    context.setTimer(timerOf(name, id), Math.max(leftMs, minDelayMs), "scheduleDue", { queue: name, id });
     return;
   }
   queue.schedules.set(id, { ...schedule, isAdded: true });
   recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
   if (queue.jobs.has(job)) return;
-  addJob(state, queue, { id: job, data, delayMs: 0 }, { ...toStoredOptions(options), schedule: id }, context);
+  const stored = { ...toStoredOptions(options), schedule: id, ...(creator && { account: creator.account }) };
+  addJob(state, queue, { id: job, data, delayMs: 0 }, stored, context);
 }

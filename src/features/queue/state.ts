@@ -74,6 +74,8 @@ export interface ScheduleState {
   readonly missed: MissedRuns;
   readonly data: JobData;
   readonly options: SentOptions;
+  /** The limited secret that has set it last; null for other secrets. */
+  readonly creator: { readonly account: string; readonly secretIds: readonly string[] } | null;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
   /** That job was added, and no client has computed the following time yet. */
@@ -398,7 +400,8 @@ export function failAttempt(
     isUnrecoverable !== true && job.hasSuccessor !== true && !isLastAttempt(queue, job, isStalled === true);
   job.reason = reason;
   if (job.stack !== stack) job.stack = stack;
-  const isUnstarted = isScheduleWaiting(queue, id, job, context);
+  // A user may have sent a cron expression that no taker can compute.
+  const isUnstarted = !isLimited(job) && isScheduleWaiting(queue, id, job, context);
   if (!hasAttempt && !isUnstarted) {
     finish(state, queue, id, { state: "failed", token: taken.token }, context);
     return "failed";

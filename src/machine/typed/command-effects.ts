@@ -32,6 +32,7 @@ export class CommandEffects implements CommandContext {
   readonly caller: string | null;
   /** The account for which the growth of the state counts. */
   account: string | null;
+  readonly secretIds: readonly string[] | undefined;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
   readonly index: number;
   readonly loggedAt: number;
@@ -66,6 +67,7 @@ export class CommandEffects implements CommandContext {
     this.#hasLease = context.attachments.hasLease();
     this.caller = context.caller;
     this.account = context.account;
+    this.secretIds = context.secretIds;
     this.revokedSecrets = context.revokedSecrets;
     this.index = context.index;
     this.loggedAt = context.loggedAt;

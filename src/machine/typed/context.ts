@@ -64,6 +64,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   useReserve(): void;
   /** @internal The account of the caller, if its secret is limited. */
   readonly account: string | null;
+  /** @internal See `Principal.secretIds`. The commands of timers and attachments have none. */
+  readonly secretIds?: readonly string[] | undefined;
   /** @internal The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** @internal Counts the growth of this command for another account than that of its caller. */

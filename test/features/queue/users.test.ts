@@ -1,6 +1,7 @@
 /** Queues that users with tokens add jobs to. */
 
 import * as assert from "uvu/assert";
+import { queues } from "../../../src/features/queue/machine.ts";
 import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -119,5 +120,22 @@ test.slow("a producer can't raise the bounds of a queue", () =>
     assert.is(await outcomeOf((await connect({ secret: PRODUCER })).queue("mail", options).push(1)), "BUSY");
   }),
 );
+
+test("the schedules of a user add two jobs a second, with bounded attempts, until its token is revoked", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const { client: server } = await start("n1");
+    const mail = server.queue("mail", { maxAttempts: 1 });
+    const eve = await connect({ secret: tokenFor("eve", { queues: { manage: ["mail"] } }) });
+    const schedule = { queue: "mail", data: "1", missed: "all", timeMs: 0, attempts: 99 } as const;
+    for (const id of ["a", "b", "c"]) await eve.machine(queues).schedule({ ...schedule, id, everyMs: 1 });
+    await eve.machine(queues).schedule({ ...schedule, id: "invalid", cron: "?", timeZone: "UTC" });
+    let runs = 0;
+    mail.work(() => sleep(10).then(() => Promise.reject(++runs)), { onError() {} });
+    await sleep(5_000);
+    assert.is(runs, 9);
+    await server.cluster.revokeSecret("eve");
+    await sleep(5_000);
+    assert.equal(await mail.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 0, failed: 10 });
+  }));
 
 test.run();

@@ -75,6 +75,7 @@ const ARGS: Readonly<Record<string, object>> = {
       wait: false,
       visibilityTimeoutMs: TTL_MS,
       maxAttempts: 1,
+      stack: VALUE,
       lastMs: 1,
       nextMs: 2,
     },
