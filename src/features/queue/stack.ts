@@ -2,7 +2,7 @@
 
 import { messageOf, shorten } from "../../platform/errors.ts";
 
-/** In UTF-16 units. Each job that waits for its next attempt stores this much, and a warning shows no more. */
+/** In UTF-16 units. Small, because each job that waits for its next attempt stores a stack. */
 export const MAX_STACK_LENGTH = 2_000;
 const MAX_ERRORS = 8;
 const SEPARATOR = "\nCaused by: ";

@@ -27,8 +27,8 @@ const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether it ends or blocks its process.";
 
 /**
- * Jobs that run beside one that ends their process stall with it again and again. So their taker lets the last attempt
- * of each end before it asks for the next job. A single crash, with `attempts: 1`, is no reason to slow down.
+ * A job that ends its process makes all other jobs there stall too. So a taker requests no further job while the last
+ * attempt of a stalled job runs. A single crash, with `attempts: 1`, is no reason to slow down.
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 

@@ -16,7 +16,7 @@ const OPTIONS = { visibilityTimeoutMs: 1_000 };
 
 interface Tools {
   readonly queue: Queue<string>;
-  /** Those of all clients from `connectAs`, each with its detail. */
+  /** The warnings of all clients from `connectAs`, each with its detail. */
   readonly warnings: string[];
   connectAs(process: string, getDelayMs?: () => number): Promise<Client>;
 }
