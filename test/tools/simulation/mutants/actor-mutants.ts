@@ -246,7 +246,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/client.ts",
-        find: "const { onGap, signal } = options;",
+        find: "const { onGap, signal } = bindCallbacks(options);",
         replace: "const { signal } = options;\n    const onGap = () => {};",
       },
     ],
