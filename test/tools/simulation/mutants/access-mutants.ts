@@ -128,8 +128,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "features/actors/host.ts",
-        find: "{ ...message, name, caller, account }",
-        replace: "{ caller, ...message, name, account }",
+        find: "{ ...message, name, caller, account, secretIds, receivedAtMs }",
+        replace: "{ caller, ...message, name, account, secretIds, receivedAtMs }",
       },
     ],
   },
