@@ -98,19 +98,18 @@ const withoutSlash = (path: string): string => path.replace(/(?<!\/)\/+$/, "");
 interface SharedRouter {
   readonly router: Router;
   readonly onClose: Set<() => void>;
-  /** The server's listener for upgrade requests, which it has only while there are routes. */
-  readonly onUpgrade: UpgradeListener;
-  readonly onRequest: (request: IncomingMessage, response: ServerResponse) => void;
+  /** Give the server its own methods and listeners back. */
+  readonly undoSteps: readonly (() => void)[];
 }
 
 /** The same key in every copy of this module: bundlers and dev servers load a module more than once. */
 const ROUTER: unique symbol = Symbol.for("conclave.router");
 
 /**
- * Adds routes to a program's server. All other requests remain the program's, whatever listeners it has or adds later.
+ * Adds routes to a program's server. The server handles all other requests as it does without the routes.
  *
  * @param onClose called when the program closes the server, which then waits until all of its connections have ended
- * @returns removes the routes
+ * @returns removes the routes. Without any routes, the server is as it was
  * @throws ConclaveError `ADDRESS_IN_USE`
  */
 export function shareServer(
@@ -118,101 +117,117 @@ export function shareServer(
   routes: Routes,
   onClose: () => void,
 ): () => void {
-  server[ROUTER] ??= prepare(server);
+  server[ROUTER] ??= intercept(server);
   const shared = server[ROUTER];
-  const isFirst = shared.router.isEmpty;
   const remove = shared.router.add(routes);
   shared.onClose.add(onClose);
-  if (isFirst) server.prependListener("upgrade", shared.onUpgrade).prependListener("request", shared.onRequest);
   return () => {
+    if (!shared.onClose.delete(onClose)) return;
     remove();
-    shared.onClose.delete(onClose);
-    if (shared.router.isEmpty) server.off("upgrade", shared.onUpgrade).off("request", shared.onRequest);
+    if (!shared.router.isEmpty) return;
+    for (const undo of shared.undoSteps) undo();
+    delete server[ROUTER];
   };
 }
 
-/** Runs once for each server. Has no effect while there are no routes. */
-function prepare(server: Server): SharedRouter {
+/** Takes the requests for the routes, and hides them from the program: frameworks answer every request that they see. */
+function intercept(server: Server): SharedRouter {
   const router = new Router();
-  /** Several listeners may pass on the same request. */
-  const answered = new WeakSet<IncomingMessage>();
+  const onClose = new Set<() => void>();
+  const findAcceptor = (request: IncomingMessage) => {
+    const accept = router.webSocketAt(request);
+    return accept !== null && asksForWebSocket(request) ? accept : null;
+  };
+  /** True between the server's decision to upgrade a request for a route, and the event "upgrade". */
+  let isUpgrading = false;
 
-  const answerUpgrade = (request: IncomingMessage, socket: Duplex, head: Buffer): boolean => {
-    const listener = router.webSocketAt(request);
-    if (listener !== null && !answered.has(request)) {
-      answered.add(request);
-      listener(request, socket, head);
-    }
-    return listener !== null;
+  const onUpgrade: UpgradeListener = (request, socket, head) => {
+    isUpgrading = false;
+    findAcceptor(request)?.(request, socket, head);
   };
-  const answerRequest = (request: IncomingMessage, response: ServerResponse): boolean => {
-    const isOurs = router.hasPage(request);
-    if (isOurs && !answered.has(request)) {
-      answered.add(request);
-      void router.answer(request, response);
-    }
-    return isOurs;
+  const takeRequest = (request: IncomingMessage, response: ServerResponse): boolean => {
+    // Node 20 has no `shouldUpgradeCallback`. It reads this property after the event, and then emits "upgrade".
+    const canUpgrade = findAcceptor(request) !== null && server.listeners("upgrade").includes(onUpgrade);
+    if (canUpgrade) Object.assign(request, { upgrade: true });
+    else if (router.hasPage(request)) void router.answer(request, response);
+    else return false;
+    return true;
   };
-  const shared: SharedRouter = {
-    router,
-    onClose: new Set(),
-    onUpgrade: (request, socket, head) => {
-      if (answerUpgrade(request, socket, head) || server.listenerCount("upgrade") > 1) return;
-      ignoreUpgrade(server, request, socket, head);
-    },
-    onRequest: answerRequest,
-  };
-  const answers = { upgrade: answerUpgrade, request: answerRequest };
-  const wrapped = new WeakSet<object>([shared.onUpgrade, shared.onRequest]);
-
-  /**
-   * Hides our requests from all other listeners. Frameworks answer every request, and a `WebSocketServer` of `ws` throws if another
-   * listener has accepted an upgrade.
-   */
-  const hide = (event: keyof typeof answers): void => {
-    const answer = answers[event] as (...args: unknown[]) => boolean;
-    for (const listener of server.rawListeners(event).filter(isListener)) {
-      if (wrapped.has(listener)) continue;
-      const filtered: EventListener = (...args) => {
-        if (!answer(...args)) listener.apply(server, args);
-      };
-      wrapped.add(filtered);
-      server.off(event, listener);
-      // `off` finds a listener by this property, too, as it does for those that `once` wraps.
-      server.on(event, Object.assign(filtered, { listener }));
-    }
-  };
-  hide("upgrade");
-  hide("request");
-  server.on("newListener", (event) => {
-    if (event === "upgrade" || event === "request") queueMicrotask(() => hide(event)); // It is added after this event.
-  });
-
-  const { close } = server;
-  server.close = (callback) => {
-    for (const onClose of shared.onClose) onClose();
-    return close.call(server, callback);
-  };
-  return shared;
+  const undoSteps = [
+    addUpgradeListener(server, onUpgrade, (request) => findAcceptor(request) !== null),
+    // A server that counts this listener stops parsing at every request that offers an upgrade, such as to HTTP/2.
+    wrapMethod(server, "listenerCount", (callOriginal, event: string, listener?: unknown) =>
+      event === "upgrade" && listener === undefined && !isUpgrading
+        ? server.listeners(event).filter((other) => other !== onUpgrade).length
+        : callOriginal(),
+    ),
+    wrapMethod(server, "shouldUpgradeCallback", (callOriginal, request: IncomingMessage) => {
+      isUpgrading = findAcceptor(request) !== null;
+      return isUpgrading || callOriginal();
+    }),
+    wrapMethod(server, "emit", (callOriginal, event: string, request: IncomingMessage, response: ServerResponse) =>
+      event === "request" && takeRequest(request, response) ? true : callOriginal(),
+    ),
+    wrapMethod(server, "close", (callOriginal) => {
+      for (const notify of onClose) notify();
+      return callOriginal();
+    }),
+  ];
+  return { router, onClose, undoSteps };
 }
 
-type EventListener = (...args: unknown[]) => void;
-
-/** `rawListeners` has no types. */
-const isListener = (listener: unknown): listener is EventListener => typeof listener === "function";
+/** An emitter also finds a listener by the property `listener`, which the wrappers of `once` have. */
+type RawListener = UpgradeListener & { readonly listener?: UpgradeListener; readonly unfiltered?: RawListener };
 
 /**
- * Returns the connection to the server, which answers the request as one without an upgrade. So does any server without
- * "upgrade" listeners, and clients rely on it: some ask for HTTP/2 with their first request (`Upgrade: h2c`).
+ * Adds a listener, and hides its requests from all other listeners. Returns a function that undoes this. A wrapper of `emit`
+ * would miss upgrades: Fastify forwards those of the second address of "localhost" to the `emit` that it has bound earlier.
  */
-function ignoreUpgrade(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-  const { method, url, httpVersion, rawHeaders } = request;
-  const lines = [`${method} ${url} HTTP/${httpVersion}`];
-  for (let i = 0; i < rawHeaders.length; i += 2) {
-    if (rawHeaders[i]?.toLowerCase() !== "upgrade") lines.push(`${rawHeaders[i]}: ${rawHeaders[i + 1]}`);
-  }
-  socket.unshift(Buffer.concat([Buffer.from(`${lines.join("\r\n")}\r\n\r\n`, "latin1"), head]));
-  const isSecure = "encrypted" in socket && socket.encrypted === true;
-  // Bun accepts both kinds of connections by the second event, and has no listeners for the first.
-  if (!isSecure || !server.emit("secureConnection", socket)) server.emit("connection", socket);
+function addUpgradeListener(server: Server, own: UpgradeListener, isOwn: (request: IncomingMessage) => boolean) {
+  let isRemoved = false;
+  const filter = (raw: RawListener): RawListener => {
+    const filtered: UpgradeListener = (request, socket, head) => {
+      if (isOwn(request)) return;
+      if (raw.listener !== undefined) server.off("upgrade", filtered);
+      return raw.call(server, request, socket, head);
+    };
+    return Object.assign(filtered, { listener: raw.listener ?? raw, unfiltered: raw });
+  };
+  const update = (): void => {
+    const others = (server.rawListeners("upgrade") as RawListener[]).filter((raw) => raw !== own);
+    const originals = others.map((raw) => raw.unfiltered ?? raw);
+    server.off("newListener", onNewListener).removeAllListeners("upgrade");
+    for (const listener of isRemoved ? originals : [own, ...originals.map(filter)]) server.on("upgrade", listener);
+    if (!isRemoved) server.on("newListener", onNewListener);
+  };
+  const onNewListener = (event: string): void => {
+    if (event === "upgrade") queueMicrotask(() => isRemoved || update()); // The listener is added after this event.
+  };
+  update();
+  return (): void => {
+    isRemoved = true;
+    update();
+  };
+}
+
+/** RFC 6455, section 4.2.1. */
+const asksForWebSocket = ({ headers }: IncomingMessage): boolean =>
+  headers.upgrade?.toLowerCase() === "websocket" && /(^|,) *upgrade *(,|$)/i.test(headers.connection ?? "");
+
+/** Replaces a method of one object, if it has the method. Returns a function that undoes this. */
+function wrapMethod<Args extends unknown[]>(
+  target: object,
+  name: string,
+  wrapper: (callOriginal: () => unknown, ...args: Args) => unknown,
+): () => void {
+  const own = Object.hasOwn(target, name) ? Reflect.get(target, name) : undefined;
+  // The prototype is read at each call, because tracing packages may change it later.
+  const wrapped = (...args: Args): unknown =>
+    wrapper(() => (own ?? Object.getPrototypeOf(target)[name]).apply(target, args), ...args);
+  if (name in target) Reflect.set(target, name, wrapped);
+  return () => {
+    if (Reflect.get(target, name) !== wrapped) return; // The program has wrapped it, too, and keeps its wrapper.
+    if (own === undefined) Reflect.deleteProperty(target, name);
+    else Reflect.set(target, name, own);
+  };
 }

@@ -2,13 +2,17 @@
 
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
+import * as https from "node:https";
 import * as net from "node:net";
+import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import type { Listener, ListenOptions } from "../../../src/platform/runtime/environment.ts";
 import { Loopback } from "../../../src/platform/runtime/loopback.ts";
 import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { createServerCertificate } from "../../../src/platform/security/certificate.ts";
+import { createSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import {
   closed,
   codeOf,
@@ -17,7 +21,6 @@ import {
   Events,
   handlersFor,
   LISTEN,
-  runtime,
   type SocketEvent,
   uncaught,
 } from "../../support/network.ts";
@@ -76,16 +79,16 @@ async function answerTo(port: number, request: readonly string[], body = ""): Pr
 
 const UPGRADE_TO_HTTP_2 = ["Connection: close, Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"];
 
+test("a node without a path of its own leaves the home page to the program", async () => {
+  const server = createServer((_request, response) => response.end("home page"));
+  const port = await listening(server);
+  await attach(server, "/");
+  assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "home page");
+});
+
 for (const path of [undefined, "/chat"]) {
   for (const isFirst of [true, false]) {
     const which = `a WebSocketServer ${path === undefined ? "without a path" : "with a path"}`;
-    test("a node without a path of its own leaves the home page to the program", async () => {
-      const server = createServer((_request, response) => response.end("home page"));
-      const port = await listening(server);
-      await attach(server, "/");
-      assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "home page");
-    });
-
     test(`${which} and a node work on one server, attached ${isFirst ? "before" : "after"} the node`, async () => {
       const server = createServer();
       const port = await listening(server);
@@ -141,30 +144,101 @@ test("a listener that the program removes is no longer called", async () => {
   assert.is(server.listenerCount("upgrade"), 0);
 });
 
-test("the program answers a request that offers an upgrade in the same way as without a node", async () => {
-  const server = createServer((request, response) => {
-    let body = "";
-    request.on("data", (bytes) => {
-      body += String(bytes);
-    });
-    request.on("end", () => response.end(`${request.method} ${request.url} ${body}`));
+const H2C = "Connection: Upgrade\r\nUpgrade: h2c\r\n";
+const WEB_SOCKET = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
+const requestOf = (start: string, headers = "", body = ""): string =>
+  `${start} HTTP/1.1\r\nHost: localhost\r\n${headers}${body && `Content-Length: ${body.length}\r\n`}\r\n${body}`;
+
+const FOREIGN_REQUESTS = [
+  requestOf("GET /chat", WEB_SOCKET),
+  requestOf("GET /", H2C),
+  requestOf("GET /", "Upgrade: websocket\r\n"),
+  requestOf("POST /a?b", H2C, "body"),
+  requestOf("POST /a", H2C + "a: b\r\n".repeat(1_100), requestOf("GET /smuggled")),
+  `${requestOf("POST /a", `${H2C}Transfer-Encoding: chunked\r\n`)}4\r\nbody\r\n0\r\n\r\n`,
+  requestOf("POST /a", `${H2C}Expect: 100-continue\r\n`, "body"),
+  requestOf("GET /first") + requestOf("GET /second", H2C) + requestOf("GET /third"),
+  requestOf("CONNECT localhost:80"),
+  "not HTTP\r\n\r\n",
+];
+
+const PROGRAMS: Readonly<Record<string, (server: Server, log: unknown[]) => void>> = {
+  "no upgrade listener": () => {},
+  "a listener for one upgrade": (server) => server.once("upgrade", (_request, socket) => socket.end("once").resume()),
+  "several listeners": (server, log) => {
+    server.on("upgrade", (_request, socket) => socket.end(`${server.listenerCount("upgrade")} listeners`).resume());
+    server.on("connect", (_request, socket) => socket.end("tunnel").resume());
+    server.prependListener("upgrade", ({ url }) => log.push(`upgrade ${url}`));
+    server.prependOnceListener("request", () => log.push("before the first request"));
+  },
+};
+
+/** Sends each request, and after the first answer another one on its connection. Returns what both sides have seen. */
+async function recordTraffic(isSecure: boolean, prepare: (server: Server, log: unknown[]) => Promise<void>) {
+  const log: unknown[] = [];
+  const bodies: string[] = [];
+  const certificate = createServerCertificate([parseSecret(createSecret()).authority]);
+  const server = isSecure ? https.createServer({ ...certificate }) : createServer();
+  for (const event of ["connection", "secureConnection"]) server.on(event, () => log.push(event));
+  server.on("request", (request, response) => {
+    log.push([request.method, request.url, ...request.rawHeaders].join());
+    response.sendDate = false;
+    request.on("data", (bytes) => bodies.push(String(bytes))).on("end", () => response.end(request.url));
   });
-  const port = await listening(server);
-  const ask = async (): Promise<string[]> => [
-    await answerTo(port, ["GET /a?b HTTP/1.1", ...UPGRADE_TO_HTTP_2]),
-    // Deno and Bun have read the body of a request when they report its upgrade.
-    runtime === "node"
-      ? await answerTo(port, ["POST / HTTP/1.1", "Content-Length: 4", ...UPGRADE_TO_HTTP_2], "body")
-      : "",
+  const address = { port: await listening(server), host: "127.0.0.1" };
+  await prepare(server, log);
+  for (const request of FOREIGN_REQUESTS) {
+    const socket = isSecure ? tls.connect({ ...address, rejectUnauthorized: false }) : net.connect(address);
+    let answer = "";
+    socket.on("error", () => {}).on("data", (bytes) => (answer += String(bytes)));
+    socket.once("data", () => socket.write(requestOf("GET /last", "Connection: close\r\n"))).write(request);
+    await new Promise((resolve) => socket.once("close", resolve));
+    log.push(answer, bodies.splice(0).join(""));
+  }
+  return log;
+}
+
+for (const [name, addListeners] of Object.entries(PROGRAMS)) {
+  for (const isSecure of [false, true]) {
+    test(`an ${isSecure ? "HTTPS" : "HTTP"} server with ${name} handles its requests as without a node`, async () => {
+      const expected = await recordTraffic(isSecure, async (server, log) => addListeners(server, log));
+      const actual = await recordTraffic(isSecure, async (server, log) => {
+        await attach(server, "/");
+        addListeners(server, log);
+        if (!isSecure) (await open(`ws://127.0.0.1:${(server.address() as net.AddressInfo).port}`)).socket.terminate();
+        log.length = 0;
+      });
+      assert.equal(actual, expected);
+    });
+  }
+}
+
+test("a server has its own properties and listeners again when its last node has closed", async () => {
+  const server = createServer(() => {}).once("upgrade", () => {});
+  await listening(server);
+  const describe = (): unknown[] => [
+    ...Reflect.ownKeys(server).flatMap((key) => [key, Reflect.get(server, key)]),
+    ...server
+      .eventNames()
+      .map(String)
+      .sort()
+      .flatMap((event) => server.rawListeners(event)),
   ];
-  const withoutDate = (answers: readonly string[]): string[] =>
-    answers.map((text) => text.replace(/^Date: .*\r\n/m, ""));
-  const expected = withoutDate(await ask());
-  assert.match(expected[0] ?? "", /GET \/a\?b/);
+  const before = describe();
+  for (const { listener } of [await attach(server, "/a"), await attach(server, "/b")]) await listener.close();
+  assert.is(describe().length, before.length);
+  for (const [i, value] of describe().entries()) assert.is(value, before[i]);
+});
+
+test("a wrapper that the program puts around a method of its server outlasts the node", async () => {
+  const server = createServer((_request, response) => response.end("program"));
+  const port = await listening(server);
   const node = await attach(server);
-  assert.equal(withoutDate(await ask()), expected);
+  const emit = server.emit.bind(server);
+  server.emit = emit;
   await node.listener.close();
-  assert.equal(withoutDate(await ask()), expected);
+  assert.is(server.emit, emit);
+  assert.match(await answerTo(port, ["GET /conclave HTTP/1.1", "Connection: close"]), /program/);
 });
 
 test("a server can close while its node has connections, and answers the requests in flight", async () => {
