@@ -306,6 +306,18 @@ test("closing the client closes the node, and the next join returns a new one", 
   assert.is(third.client, second.client);
 });
 
+test("globalThis has no symbol of Conclave after the last close, or after a join that fails", async () => {
+  const dataDir = createFolder();
+  const listSymbols = () => Reflect.ownKeys(globalThis).filter((key) => String(key).includes("conclave"));
+  await (await load(dataDir)).close();
+  assert.equal(listSymbols(), []);
+  const actor = defineActor({ name: "twice", state: () => ({}), methods: {} });
+  for (const options of [{ restore: "no such file" }, { actors: [actor, { ...actor }] }]) {
+    await errorOf(load(createFolder(), options));
+    assert.equal(listSymbols(), []);
+  }
+});
+
 test("options of other shapes are errors, and production needs oneHost", async () => {
   const dataDir = createFolder();
   const reject = (options: object): Promise<string> => errorOf(join({ dataDir, ...options }));

@@ -1,6 +1,7 @@
 /** `join` on one host: processes with the same data directory share a node, and the calls of one process a client. */
 
 import { machineOf } from "../../features/machines.ts";
+import { GlobalMap } from "../../platform/runtime/global-map.ts";
 import { parseSecret } from "../../platform/security/secret.ts";
 import { VERSION } from "../../server/version.ts";
 import type { ClusterNode } from "../cluster-node.ts";
@@ -12,7 +13,7 @@ import { DEFAULT_DATA_DIR, HostFolder } from "./folder.ts";
 import { nodeStarter } from "./node.ts";
 import { checkOneHostOptions, type OneHostOptions } from "./options.ts";
 
-const PARTICIPANTS: unique symbol = Symbol.for("conclave.oneHost");
+const participants = new GlobalMap<string, Participant<OneHostOptions>>("oneHost");
 
 /** @throws ConclaveError as `join` */
 export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
@@ -22,10 +23,6 @@ export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
   machineOf(options);
   if (options.thread) await requireThread(options);
   const folder = await HostFolder.create(options.dataDir ?? DEFAULT_DATA_DIR);
-  // The same map in every copy of this module: dev servers load the package again, too.
-  const global = globalThis as { [PARTICIPANTS]?: Map<string, Participant<OneHostOptions>> };
-  global[PARTICIPANTS] ??= new Map();
-  const participants = global[PARTICIPANTS];
   const name = `${VERSION} ${folder.path} ${parseSecret(folder.secret).authority.id}`;
   const starterOf = (merged: OneHostOptions) => nodeStarter(folder, merged);
   const participant =

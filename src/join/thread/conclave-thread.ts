@@ -7,7 +7,7 @@ import { standardClock } from "../../platform/runtime/clock.ts";
 import { directDisk } from "../../platform/runtime/direct-disk.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { Loopback } from "../../platform/runtime/loopback.ts";
-import { thisProcess } from "../../platform/runtime/network.ts";
+import { ownPorts, thisProcess } from "../../platform/runtime/network.ts";
 import { Bridge, encodeError } from "../../platform/runtime/thread/bridge.ts";
 import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
 import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
@@ -55,7 +55,7 @@ async function start(): Promise<string> {
 
 // A thread has its own state of the process, its own warnings, and its own tracing channels.
 thisProcess.isWorker = data.thisProcess.isWorker;
-for (const port of data.thisProcess.ownPorts) thisProcess.ownPorts.add(port);
+for (const port of data.ownPorts) ownPorts.set(port, true);
 process.emitWarning = (warning: string | Error, details?: unknown): void =>
   void askProgram("warn", String(warning), typeof details === "string" ? { type: details } : Object(details));
 let startedMs = 0;

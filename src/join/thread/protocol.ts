@@ -20,6 +20,7 @@ export interface ThreadData {
   readonly secrets: ReadonlyMap<string, string | undefined>;
   readonly memoryBytes: number | undefined;
   readonly thisProcess: typeof thisProcess;
+  readonly ownPorts: readonly number[];
   /** The `SharedJson` with the status of the node. */
   readonly status: SharedArrayBuffer;
 }

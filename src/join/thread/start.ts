@@ -8,7 +8,7 @@ import { portOf } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import type { FolderLock, Network } from "../../platform/runtime/environment.ts";
 import { addressOf } from "../../platform/runtime/loopback.ts";
-import { thisProcess } from "../../platform/runtime/network.ts";
+import { ownPorts, thisProcess } from "../../platform/runtime/network.ts";
 import { Bridge, decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
 import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
@@ -65,6 +65,7 @@ export async function startInThread(given: EmbeddedNodeOptions): Promise<Embedde
       secrets: new Map(listSecurityFiles(options).map((path) => [path, readSecret?.(path, "the options")])),
       memoryBytes: environment.memoryBytes,
       thisProcess,
+      ownPorts: ownPorts.keys(),
       status: status.memory,
     } satisfies ThreadData);
     return startNodeIn(worker, given, status); // Not awaited: its errors are not obstacles.
@@ -127,9 +128,9 @@ async function startNodeIn(
 
   let isClosed = false;
   let failure: NodeStatus["failure"] = null;
-  thisProcess.ownPorts.add(portOf(url));
+  ownPorts.set(portOf(url), true);
   void ended.then(() => {
-    thisProcess.ownPorts.delete(portOf(url));
+    ownPorts.delete(portOf(url));
     if (isClosed) return;
     const crash = getCrash();
     failure = { code: crash.code, message: crash.message };

@@ -12,6 +12,7 @@ import { admit } from "../security/admission.ts";
 import { connect } from "./connect.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network, SocketHandlers } from "./environment.ts";
 import { channelOf, findExposure, usesTls } from "./exposure.ts";
+import { GlobalMap } from "./global-map.ts";
 import { findHostDenial } from "./host-header.ts";
 import { guardPages, REJECTION_STATUS } from "./pages.ts";
 import { Router, shareServer, type UpgradeListener } from "./router.ts";
@@ -24,8 +25,6 @@ import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
 const UPGRADE_TIMEOUT_MS = 10_000;
 /** The most connections that have not finished their handshake, HTTP requests included. */
 const MAX_STRANGERS = 1_000;
-
-const PORTS: unique symbol = Symbol.for("conclave.ports");
 
 /** RFC 6455, section 7.4.1. */
 const GOING_AWAY = 1001;
@@ -180,7 +179,7 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
     server.listen({ port: options.port, host, exclusive: true });
   });
   const port = addressOf(server).port ?? options.port;
-  ownPorts.add(port);
+  ownPorts.set(port, true);
   server.on("error", () => {}); // A server that listens has no errors of its own, and those of connections are handled there.
   return {
     port,
@@ -195,13 +194,11 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
   };
 }
 
-/** The ports on which this process listens: the same set in every copy of this module, as after a hot reload. */
-const shared = globalThis as { [PORTS]?: Set<number> };
-shared[PORTS] ??= new Set();
-const ownPorts = shared[PORTS];
+/** The ports on which this process listens. A worker thread has to copy them from the thread that starts it. */
+export const ownPorts = new GlobalMap<number, true>("ports");
 
-/** A worker thread has to copy these from the thread that starts it. `isWorker`: of `node:cluster`. */
-export const thisProcess = { ownPorts, isWorker: cluster.isWorker };
+/** `isWorker`: of `node:cluster`. A worker thread has to copy it from the thread that starts it. */
+export const thisProcess = { isWorker: cluster.isWorker };
 
 const addressOf = (server: NetServer): Partial<AddressInfo> => {
   const address = server.address();
@@ -278,7 +275,7 @@ function listenError(error: Error, { host, port }: ListenOptions): ConclaveError
   const failed = (message: string): ConclaveError => new ConclaveError("LISTEN_FAILED", message, { cause: error });
   switch (code) {
     case "EADDRINUSE": {
-      const remedy = ownPorts.has(port)
+      const remedy = ownPorts.get(port)
         ? "This process uses it itself: close that node before you start another one, also when your program reloads its modules."
         : thisProcess.isWorker
           ? "Only one worker of a cluster (node:cluster, pm2 in cluster mode) can use it: give each its own id and URL."
