@@ -19,8 +19,10 @@ import {
   realEnvironment,
   saveBackup,
 } from "../../src/index.ts";
+import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
 import { Takeover } from "../../src/join/takeover/takeover.ts";
 import { findOwner, lockFolder } from "../../src/platform/runtime/data-lock.ts";
+import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/cluster.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
@@ -196,24 +198,54 @@ test("a process whose folder was replaced does not run a node in the new one", a
   await (await joinSeparately(other)).close();
   const first = await joinSeparately(dataDir);
   await using second = await joinSeparately(dataDir);
-  fs.copyFileSync(path.join(other, "one-host", "secret"), path.join(dataDir, "one-host", "secret"));
+  fs.copyFileSync(path.join(other, "one-host", "id"), path.join(dataDir, "one-host", "id"));
   await first.close();
   assert.match((await second.stopped)?.message ?? "", /was deleted or replaced/);
 });
 
-test("only the owner can read the secret, without which the node accepts no client", async () => {
+test("only the owner can open the folder, and no file has the secret that the node requires", async () => {
   const dataDir = createFolder();
   const folder = path.join(dataDir, "one-host");
   fs.mkdirSync(folder);
   fs.chmodSync(folder, 0o777);
   await using _node = await joinSeparately(dataDir);
-  const modes = [folder, path.join(folder, "secret")].map((file) => fs.statSync(file).mode & 0o777);
-  if (!IS_WINDOWS) assert.equal(modes, [0o700, 0o600]);
+  if (!IS_WINDOWS) assert.is(fs.statSync(folder).mode & 0o777, 0o700);
+  for (const name of fs.readdirSync(folder, { recursive: true })) {
+    const file = path.join(folder, String(name));
+    if (fs.statSync(file).isFile()) assert.not(hasSecretPrefix(fs.readFileSync(file, "latin1")), file);
+  }
   assert.is(fs.readFileSync(path.join(folder, ".gitignore"), "utf8"), "*\n");
   const { url } = JSON.parse(fs.readFileSync(path.join(folder, "address"), "utf8"));
   await using stranger = await connect({ nodes: [url], secret: "none" });
   const { reason } = await new Promise<{ reason: string }>((resolve) => stranger.on("link-failed", resolve));
   assert.match(reason, /requires TLS|426|101/);
+});
+
+test("a process gets the secret only with a proof in the holder's own folder, made for that holder", async () => {
+  const [folder, copy, secret] = [createFolder(), createFolder(), createSecret()];
+  const { signal } = new AbortController();
+  fs.writeFileSync(path.join(folder, "proof.of-a-killed-process"), "");
+  const [holder, next] = [await offerSecret(folder, secret), await offerSecret(folder, secret)];
+  const answers = [
+    await requestSecret(folder, holder.offer, signal),
+    await requestSecret(copy, holder.offer, signal),
+    await requestSecret(folder, { ...holder.offer, url: next.offer.url }, signal),
+    await requestSecret(folder, { ...holder.offer, secretHash: "of another secret" }, signal),
+  ];
+  await Promise.all([holder.close(), next.close()]);
+  assert.equal(answers, [secret, null, null, null]);
+  assert.equal(fs.readdirSync(folder), []);
+});
+
+test("the node accepts an access token from a process that does not run it", async () => {
+  const dataDir = createFolder();
+  await using _holder = await joinSeparately(dataDir);
+  await using follower = await joinSeparately(dataDir);
+  await follower.client.put("a", "1", LONG_TIMEOUT);
+  const accessToken = follower.client.accessToken({ allow: { keys: ["a"] }, expiresInMs: 600_000 });
+  const { url } = JSON.parse(fs.readFileSync(path.join(dataDir, "one-host", "address"), "utf8"));
+  await using user = await connect({ nodes: [url], accessToken });
+  assert.is((await user.get("a", LONG_TIMEOUT))?.value, "1");
 });
 
 test.skipIf(process.geteuid?.() === 0 ? null : "only root can give a folder away")(
@@ -311,9 +343,14 @@ test("globalThis has no symbol of Conclave after the last close, or after a join
   const listSymbols = () => Reflect.ownKeys(globalThis).filter((key) => String(key).includes("conclave"));
   await (await load(dataDir)).close();
   assert.equal(listSymbols(), []);
-  const actor = defineActor({ name: "twice", state: () => ({}), methods: {} });
-  for (const options of [{ restore: "no such file" }, { actors: [actor, { ...actor }] }]) {
-    await errorOf(load(createFolder(), options));
+  for (const options of [{ restore: "no such file" }, { actors: [{} as never] }]) {
+    assert.is(
+      await load(createFolder(), options).then(
+        (node) => node.close(),
+        () => "rejected",
+      ),
+      "rejected",
+    );
     assert.equal(listSymbols(), []);
   }
 });

@@ -2,12 +2,10 @@
 
 import type { Client } from "../../features/client.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { environmentOf } from "../environment.ts";
 import { followNode } from "../takeover/client.ts";
-import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import { HostFolder } from "./folder.ts";
 
-/** @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, `DATA_LOCKED`, `SECRET_INVALID`, `DISK_FAILED` */
+/** @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, `DATA_LOCKED`, `DISK_FAILED` */
 export async function connectToOneHost(dataDir: string): Promise<Client> {
   const folder = await HostFolder.find(dataDir);
   if (folder === null) throw invalidArgument(`No program has called join on one host with the dataDir ${dataDir}.`);
@@ -15,5 +13,5 @@ export async function connectToOneHost(dataDir: string): Promise<Client> {
     const remedy = "Start your program first. For another cluster, pass --url or --postgres.";
     throw new ConclaveError("NO_LEADER", `The node in ${folder.path} does not run. ${remedy}`);
   }
-  return followNode(folder, environmentOf({ id: NODE_ID, secret: folder.secret }, sharedConfigOf({})));
+  return followNode(folder, folder.environment);
 }

@@ -2,9 +2,10 @@
  * The folder that the processes of one host share, in their data directory. Only its owner can enter it. It has:
  *
  *     .gitignore     keeps the folder out of git
- *     secret            the secret of the cluster, created by the first process
+ *     id             a random id, by which a process notices that the folder was replaced
  *     lock, lock.*   the lock of the process that runs the node
  *     address        the URL of that node, and the owner of the lock for which it is valid
+ *     proof.*        the requests for the secret, which is in no file (`secret-exchange.ts`)
  *     local/         the data of the node, with a lock of its own
  */
 
@@ -14,14 +15,19 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { linkAbort, sleep } from "../../platform/runtime/abort.ts";
 import { describeOwner, findOwner, lockFolder } from "../../platform/runtime/data-lock.ts";
 import { type Owner, requireLockPermissions, waitForOwner } from "../../platform/runtime/data-lock-owner.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
 import { retryWhileInUse } from "../../platform/runtime/folders.ts";
 import { getNetworkNamespace, getUserId } from "../../platform/runtime/host.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import { createSecret, parseSecret } from "../../platform/security/secret.ts";
+import { createSecurity } from "../../platform/security/create-security.ts";
+import { createSecret } from "../../platform/security/secret.ts";
 import { isNotFoundError, toDiskError } from "../../storage/index.ts";
 import { resolveDataDir } from "../data-dir.ts";
+import { environmentOf } from "../environment.ts";
+import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
+import { isOffered, offerSecret, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 
 export const DEFAULT_DATA_DIR = ".conclave";
 const FOLDER = "one-host";
@@ -32,19 +38,28 @@ const OTHER_USERS = 0o077;
 interface Address {
   readonly url: string;
   readonly owner: string;
+  readonly offer: SecretOffer;
   readonly networkNamespace?: string | undefined;
 }
 
-export class HostFolder implements NodeLock {
-  readonly path: string;
+export interface HeldFolder extends HeldNodeLock {
+  /** The secret that this process offers, and that its node has to use. */
   readonly secret: string;
+}
 
-  private constructor(folder: string, secret: string) {
+export class HostFolder implements NodeLock<HeldFolder> {
+  readonly path: string;
+  readonly id: string;
+  /** A process that takes over keeps the secret of the last holder, so the other processes need not ask again. */
+  #secret = createSecret();
+  #environment: Environment | null = null;
+
+  private constructor(folder: string, id: string) {
     this.path = folder;
-    this.secret = secret;
+    this.id = id;
   }
 
-  /** @throws ConclaveError `DATA_FOREIGN`, `SECRET_INVALID`, `DISK_FULL`, `DISK_FAILED` */
+  /** @throws ConclaveError `DATA_FOREIGN`, `DISK_FULL`, `DISK_FAILED` */
   static create(dataDir: string): Promise<HostFolder> {
     const given = resolveDataDir(dataDir, FOLDER);
     return onDisk(given, async () => {
@@ -52,17 +67,23 @@ export class HostFolder implements NodeLock {
       await realEnvironment.disk.makeFolder(given);
       await makePrivate(given);
       const folder = await fsp.realpath(given);
-      const secret = (await readSecret(folder)) ?? (await createFiles(folder));
-      await checkOwner(path.join(folder, "secret"));
-      return new HostFolder(folder, secret);
+      const id = (await readId(folder)) ?? (await createFiles(folder));
+      await checkOwner(path.join(folder, "id"));
+      return new HostFolder(folder, id);
     });
   }
 
-  /** Returns null if no process has used the data directory. @throws ConclaveError `SECRET_INVALID`, `DISK_FAILED` */
+  /** Returns null if no process has used the data directory. @throws ConclaveError `DISK_FAILED` */
   static async find(dataDir: string): Promise<HostFolder | null> {
     const folder = path.resolve(dataDir, FOLDER);
-    const secret = await onDisk(folder, () => readSecret(folder));
-    return secret === null ? null : new HostFolder(folder, secret);
+    const id = await onDisk(folder, () => readId(folder));
+    return id === null ? null : new HostFolder(folder, id);
+  }
+
+  /** The environment for a client. Its secret changes to that of each holder. */
+  get environment(): Environment {
+    this.#environment ??= environmentOf({ id: NODE_ID, secret: this.#secret }, sharedConfigOf({}));
+    return this.#environment;
   }
 
   get place(): string {
@@ -71,8 +92,8 @@ export class HostFolder implements NodeLock {
 
   findHolder(): Promise<Holder | null> {
     return onDisk(this.path, async () => {
-      // With another secret, this process could not connect, and no other one could connect to its node.
-      if ((await readText(path.join(this.path, "secret"))) !== this.secret) {
+      // The client of this process would silently go on with the data of another cluster.
+      if ((await readId(this.path)) !== this.id) {
         const message = `The folder ${this.path} was deleted or replaced while this process used it. Start it again.`;
         throw new ConclaveError("DATA_FOREIGN", message);
       }
@@ -80,29 +101,43 @@ export class HostFolder implements NodeLock {
       if (owner === null) return null;
       const name = describeOwner(owner);
       const address = await this.#readAddress(owner);
-      if (address !== null) await this.#checkReachable(name, address);
-      const waitForChange = (signal: AbortSignal): Promise<void> =>
-        address === null ? this.#waitForAddress(owner, signal) : waitForOwner(this.path, owner, signal);
-      return { name, url: address?.url ?? null, waitForChange };
+      if (address === null) return { name, url: null, waitForChange: (signal) => this.#waitForAddress(owner, signal) };
+      await this.#checkReachable(name, address);
+      return isOffered(this.#secret, address.offer)
+        ? { name, url: address.url, waitForChange: (signal) => waitForOwner(this.path, owner, signal) }
+        : { name, url: null, waitForChange: (signal) => this.#adoptSecret(address.offer, signal) };
     });
   }
 
-  tryAcquire(): Promise<HeldNodeLock | null> {
+  tryAcquire(): Promise<HeldFolder | null> {
     return onDisk(this.path, async () => {
       const lock = await lockFolder(this.path).catch((error: unknown) => {
         if (hasCode(error, "DATA_LOCKED")) return null;
         throw error;
       });
       if (lock === null) return null;
+      const secret = this.#secret;
+      let endOffer = async (): Promise<void> => {};
       const publish = async (url: string): Promise<void> => {
-        const address: Address = { url, owner: idOf(lock.owner), networkNamespace: await getNetworkNamespace() };
+        const { offer, close } = await offerSecret(this.path, secret);
+        endOffer = close;
+        const address: Address = { url, offer, owner: idOf(lock.owner), networkNamespace: await getNetworkNamespace() };
         await fsp.writeFile(path.join(this.path, "address"), JSON.stringify(address), { mode: 0o600 });
       };
       return {
+        secret,
         publish: (url) => onDisk(this.path, () => publish(url)),
-        release: () => onDisk(this.path, lock.release),
+        release: () => onDisk(this.path, () => endOffer().finally(lock.release)),
       };
     });
+  }
+
+  async #adoptSecret(offer: SecretOffer, signal: AbortSignal): Promise<void> {
+    const secret = await onDisk(this.path, () => requestSecret(this.path, offer, signal));
+    if (secret === null) return;
+    this.#secret = secret;
+    // A client keeps this object, and reads it for each connection.
+    Object.assign(this.environment.security ?? {}, createSecurity({ secret }));
   }
 
   /** Returns null while the file is missing, incomplete, or that of an earlier owner. */
@@ -143,36 +178,22 @@ const onDisk = <T>(folder: string, use: () => Promise<T>): Promise<T> =>
     throw toDiskError(error, `The folder ${folder} can't be used`);
   });
 
-const readText = (file: string): Promise<string | null> =>
-  fsp.readFile(file, "utf8").then(
-    (text) => text.trim(),
-    (error: unknown) => (isNotFoundError(error) ? null : Promise.reject(error)),
-  );
+const readId = (folder: string): Promise<string | null> =>
+  fsp
+    .readFile(path.join(folder, "id"), "utf8")
+    .catch((error) => (isNotFoundError(error) ? null : Promise.reject(error)));
 
-async function readSecret(folder: string): Promise<string | null> {
-  const file = path.join(folder, "secret");
-  const secret = await readText(file);
-  if (secret !== null) parseSecret(secret, `The content of ${file}`);
-  return secret;
-}
-
-/** Returns the secret. Of several processes, only one can link its file, and none reads a part of it. */
+/** Returns the id. Of several processes, only one can link its file, and none reads a part of it. */
 async function createFiles(folder: string): Promise<string> {
   await fsp.writeFile(path.join(folder, ".gitignore"), "*\n");
-  const secret = createSecret();
-  const draft = path.join(folder, `secret.${realEnvironment.random.id()}`);
+  const id = realEnvironment.random.id();
+  const draft = path.join(folder, `id.${id}`);
   try {
-    const file = await realEnvironment.disk.open(draft, "create");
-    try {
-      await file.write(0, [new TextEncoder().encode(`${secret}\n`)]);
-      await file.sync();
-    } finally {
-      await file.close();
-    }
-    await fsp.link(draft, path.join(folder, "secret"));
-    return secret;
+    await fsp.writeFile(draft, id);
+    await fsp.link(draft, path.join(folder, "id"));
+    return id;
   } catch (error) {
-    return (await readSecret(folder)) ?? Promise.reject(error);
+    return (await readId(folder)) ?? Promise.reject(error);
   } finally {
     await retryWhileInUse(() => fsp.rm(draft, { force: true }));
   }
@@ -187,11 +208,11 @@ async function makePrivate(folder: string): Promise<void> {
   if (!(await isOpen())) return;
   warn(
     "folder-readable",
-    `Other users can read the secret in ${folder}: its file system has no permissions. Choose another dataDir.`,
+    `Other users can use the data in ${folder}: its file system has no permissions. Choose another dataDir.`,
   );
 }
 
-/** Another user could have created the file in advance, to know the secret. */
+/** Another user could have created the file in advance, to pose as the holder. */
 async function checkOwner(file: string): Promise<void> {
   const own = getUserId();
   const { uid } = await fsp.lstat(file);

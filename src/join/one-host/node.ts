@@ -8,7 +8,7 @@ import { environmentOf } from "../environment.ts";
 import { NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
-import type { HostFolder } from "./folder.ts";
+import type { HeldFolder, HostFolder } from "./folder.ts";
 import type { OneHostOptions } from "./options.ts";
 
 /** A process or thread that ends does not release its two locks in the same instant. */
@@ -16,8 +16,8 @@ const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
 
 export const nodeStarter =
-  (folder: HostFolder, given: OneHostOptions): StartNode =>
-  async (report) => {
+  (folder: HostFolder, given: OneHostOptions): StartNode<HeldFolder> =>
+  async (report, { secret }) => {
     const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
     // All processes would wait for the start of a thread, at each takeover.
@@ -28,7 +28,7 @@ export const nodeStarter =
       if (event.type === "listening") onListening(event.url);
       log(event);
     };
-    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret: folder.secret, onEvent, thread };
+    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onEvent, thread };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options, config);
     for (let attempt = 1; ; attempt++) {

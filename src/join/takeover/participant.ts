@@ -70,9 +70,18 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   }
 
   /** @param starterOf from the caller's copy of the package, whose classes its machines use */
-  async join(options: Options, starterOf = this.#starterOf): Promise<ClusterNode> {
+  async join(options: Options, starterOf: StarterOf<Options, Held> = this.#starterOf): Promise<ClusterNode> {
     this.#joinCount++;
     this.#openCount++;
+    try {
+      return await this.#join(options, starterOf);
+    } catch (error) {
+      await this.#leave();
+      throw error;
+    }
+  }
+
+  async #join(options: Options, starterOf: StarterOf<Options, Held>): Promise<ClusterNode> {
     const before = this.#options;
     const machines = mergeByName(before.machines, options.machines);
     const actors = mergeByName(before.actors, options.actors);
@@ -88,10 +97,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     }
     const failed = this.#failed.promise;
     const error = await this.#waitForNode();
-    if (error !== null) {
-      await this.#leave();
-      throw error;
-    }
+    if (error !== null) throw error;
     this.#hasJoined = true;
     return this.#createNode(failed);
   }

@@ -27,7 +27,7 @@ export interface NodeLock<Held extends HeldNodeLock = HeldNodeLock> {
 export interface Holder {
   /** For messages, such as "process 12". */
   readonly name: string;
-  /** Null until it has published the address of its node. */
+  /** Null until it has published the address of its node, and this process can connect to it. */
   readonly url: string | null;
   /** Resolves when the holder or its URL may have changed, or the signal is aborted. */
   waitForChange(signal: AbortSignal): Promise<void>;
@@ -99,8 +99,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     if (obstacle !== null) return obstacle.message;
     const subject = `The node in ${this.#options.lock.place}`;
     if (holder !== null) {
-      const state = holder.url === null ? "is being started by" : "runs in";
-      return `${subject} ${state} ${holder.name}. If that process is paused or blocked, resume it or end it.`;
+      return `${subject} runs in ${holder.name}. If that process is paused or blocked, resume it or end it.`;
     }
     if (failure !== null) return `${subject} can't run in this process: ${failure.message}`;
     if (node?.status().isDiskFull) return `${subject} can't write, because the disk is full. Free some space.`;

@@ -1,0 +1,100 @@
+/**
+ * Passes the secret from the process that runs the node to the other processes of its user. No file has the secret, because
+ * dev servers serve the folder of a project, and processes of one user need not share any other folder.
+ *
+ * A process proves that it can write to the shared folder: it creates an empty file that is named after the hash of a
+ * random nonce, and sends the nonce. A reader of the folder sees only the hash.
+ */
+
+import { createHash, randomBytes } from "node:crypto";
+import * as fsp from "node:fs/promises";
+import * as path from "node:path";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import { retryWhileInUse } from "../../platform/runtime/folders.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+
+const HOST = "127.0.0.1";
+const PROOF_PREFIX = "proof.";
+const NONCE_BYTES = 32;
+const MAX_BYTES = 256;
+const TIMEOUT_MS = 5_000;
+
+/** The holder publishes this in the folder. Nothing in it is confidential. */
+export interface SecretOffer {
+  readonly url: string;
+  /** Part of each hash. A program that has got the port of an ended holder can't pass a nonce on to the next holder. */
+  readonly salt: string;
+  /** Such a program can't hand out a secret of its own either. */
+  readonly secretHash: string;
+}
+
+const hashOf = (salt: string, value: string | Uint8Array): string =>
+  createHash("sha256").update(salt).update(value).digest("hex");
+
+const proofFileOf = (folder: string, salt: string, nonce: Uint8Array): string =>
+  path.join(folder, PROOF_PREFIX + hashOf(salt, nonce));
+
+const remove = (file: string): Promise<void> => retryWhileInUse(() => fsp.rm(file, { force: true }));
+
+export const isOffered = (secret: string, offer: SecretOffer): boolean =>
+  hashOf(offer.salt, secret) === offer.secretHash;
+
+/** Listens for requests until `close` is called. */
+export async function offerSecret(
+  folder: string,
+  secret: string,
+): Promise<{ readonly offer: SecretOffer; close(): Promise<void> }> {
+  // A process that is killed during its request leaves its file behind.
+  for (const name of await fsp.readdir(folder))
+    if (name.startsWith(PROOF_PREFIX)) await remove(path.join(folder, name));
+  const { network, clock, random } = realEnvironment;
+  const salt = random.id();
+  // No connection ends its handshake, so the limits for unknown peers apply, and `maxConnections` is never reached.
+  const limits = { maxMessageBytes: MAX_BYTES, maxHandshakeBytes: MAX_BYTES, maxConnections: 1 };
+  const { port, close } = await network.listen({ host: HOST, port: 0, allowedOrigins: [], ...limits }, (socket) => {
+    const end = (): void => socket.terminate();
+    const answer = (): void => socket.send(new TextEncoder().encode(secret));
+    const timer = clock.setTimer(TIMEOUT_MS, end);
+    socket.handle({
+      onMessage: (nonce) => void fsp.stat(proofFileOf(folder, salt, nonce)).then(answer, end),
+      onText: end,
+      onClose: () => timer.cancel(),
+    });
+  });
+  return { offer: { url: `ws://${HOST}:${port}`, salt, secretHash: hashOf(salt, secret) }, close };
+}
+
+/** Returns null if the holder has ended or does not answer, or if the signal is aborted. */
+export async function requestSecret(folder: string, offer: SecretOffer, signal: AbortSignal): Promise<string | null> {
+  const nonce = randomBytes(NONCE_BYTES);
+  const file = proofFileOf(folder, offer.salt, nonce);
+  await fsp.writeFile(file, "");
+  try {
+    const answer = signal.aborted ? "" : await ask(offer.url, nonce, signal);
+    return isOffered(answer, offer) ? answer : null;
+  } finally {
+    await remove(file);
+  }
+}
+
+/** Returns "" if no answer arrives. */
+function ask(url: string, nonce: Uint8Array, signal: AbortSignal): Promise<string> {
+  const { network, clock } = realEnvironment;
+  const options = { maxMessageBytes: MAX_BYTES };
+  return new Promise((resolve) => {
+    const end = (answer = ""): void => {
+      resolve(answer);
+      timer.cancel();
+      removeListener();
+      socket.terminate();
+    };
+    const socket = network.connect(url, options, {
+      onOpen: () => socket.send(nonce),
+      onMessage: (answer) => end(new TextDecoder().decode(answer)),
+      onText: () => end(),
+      onClose: () => end(),
+    });
+    const timer = clock.setTimer(TIMEOUT_MS, () => end());
+    const removeListener = onAbort(signal, () => end());
+  });
+}
