@@ -13,6 +13,7 @@ import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import type { SecurityOptions } from "../platform/security/create-security.ts";
 import { TLS_OPTIONS } from "../platform/security/encryption.ts";
+import { redact } from "../platform/security/redact.ts";
 import type { NodeEvent, NodeOptions } from "../server/index.ts";
 import { isUrl } from "../transport/mailbox/index.ts";
 
@@ -144,7 +145,9 @@ export function checkJoinOptions(options: JoinOptions): void {
   for (const [name, urls] of Object.entries({ url: url === undefined ? [] : [url], joinUrls })) {
     const invalid = urls.find((one) => !isUrl(one));
     if (invalid === undefined) continue;
-    throw invalidArgument(`"${invalid}" in the option "${name}" of join is not a URL such as ws://10.0.0.5:7101.`);
+    throw invalidArgument(
+      `"${redact(invalid)}" in the option "${name}" of join is not a URL such as ws://10.0.0.5:7101.`,
+    );
   }
   if (server !== undefined && options.host !== undefined) {
     throw invalidArgument('The option "host" of join has no effect beside "server". Pass it to `server.listen`.');
@@ -164,7 +167,9 @@ export function checkReplayOptions({ acceptReplay = 0, skipCommands = [] }: Repl
   }
   const invalid = skipCommands.find((id) => !isIdOfRun(id));
   if (invalid === undefined) return;
-  throw invalidArgument(`"${invalid}" in the option "skipCommands" of join is not a name such as "bank.pay@1234.0".`);
+  throw invalidArgument(
+    `"${redact(invalid)}" in the option "skipCommands" of join is not a name such as "bank.pay@1234.0".`,
+  );
 }
 
 /** @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` */

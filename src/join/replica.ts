@@ -8,6 +8,7 @@ import type { Environment, Random, Resolver } from "../platform/runtime/environm
 import { requirePermissions } from "../platform/runtime/permissions.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { resolver as realResolver } from "../platform/runtime/resolver.ts";
+import { redact } from "../platform/security/redact.ts";
 import {
   hostIn,
   ipVersionOf,
@@ -117,7 +118,9 @@ async function findOwnAddress(
   if (host !== undefined && !isWildcard(host)) {
     const bare = host.replace(/^\[|\]$/g, "");
     if (isUrl(`ws://${ipVersionOf(bare) === 6 ? `[${bare}]` : bare}:1`)) return bare;
-    throw invalidArgument(`"${host}" in the option "host" of join is not an address such as 10.0.0.5, without a port.`);
+    throw invalidArgument(
+      `"${redact(host)}" in the option "host" of join is not an address such as 10.0.0.5, without a port.`,
+    );
   }
   const endMs = clock.nowMs() + MAX_LISTED_MS;
   for (;;) {

@@ -1,6 +1,7 @@
 /** Checks the options of public functions: programs in JavaScript have no compiler that finds a misspelt name. */
 
 import { invalidArgument } from "./errors.ts";
+import { redact } from "./security/redact.ts";
 
 interface TypesByName {
   string: string;
@@ -98,7 +99,9 @@ function checkTable(owner: string, prefix: string, options: unknown, types: Tabl
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {
     if (Object.hasOwn(types, name)) continue;
-    throw invalidArgument(`Unknown option "${prefix}${name}" of ${owner}. ${suggestName(name, Object.keys(types))}`);
+    throw invalidArgument(
+      `Unknown option "${prefix}${redact(name)}" of ${owner}. ${suggestName(name, Object.keys(types))}`,
+    );
   }
   for (const name in types) checkValue(owner, prefix + name, values[name], types[name] ?? "");
 }
@@ -117,7 +120,7 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
     checkValue(owner, name, value, "string");
     if (type.includes(value as string)) return;
     throw invalidArgument(
-      `The option "${name}" of ${owner} can't be "${value}". ${suggestName(value as string, type)}`,
+      `The option "${name}" of ${owner} can't be "${redact(value as string)}". ${suggestName(value as string, type)}`,
     );
   } else if ("[]" in type) {
     checkValue(owner, name, value, "object[]");

@@ -12,6 +12,7 @@ import type { OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { HttpClient } from "../../platform/runtime/http.ts";
 import { network } from "../../platform/runtime/network.ts";
+import { mayHaveSecret } from "../../platform/security/redact.ts";
 import { SharedLeases } from "./expiry.ts";
 import { Gateway } from "./gateway.ts";
 import { EtcdKeyValue } from "./key-value.ts";
@@ -177,9 +178,9 @@ for (const [name, feature] of Object.entries(UNSUPPORTED)) {
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 function parseUrls(nodes: readonly string[]): URL[] {
   if (nodes.length === 0) throw invalidArgument("Set `nodes` to the URLs of etcd.");
+  if (nodes.some(mayHaveSecret)) throw invalidArgument("A user in a URL has no effect. Pass it as `user`.");
   return nodes.map((node) => {
     const url = URL.canParse(node) ? new URL(node) : null;
-    if (String(node).includes("@")) throw invalidArgument("A user in a URL has no effect. Pass it as `user`.");
     if (url?.protocol === "http:" || url?.protocol === "https:") return url;
     throw invalidArgument(`"${node}" is not a URL like http://10.0.0.1:2379.`);
   });

@@ -112,7 +112,8 @@ export class Connection {
       this.#disconnect();
       if (error instanceof ConclaveError) throw error;
       if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
-      this.failure = toDatabaseError(error, { name: this.name, schema: this.#schema, user });
+      const { name, isUrlAmbiguous } = this.#pool;
+      this.failure = toDatabaseError(error, { name, isUrlAmbiguous, schema: this.#schema, user });
       this.failedMs = clock.nowMs();
       throw this.failure;
     } finally {

@@ -1,6 +1,6 @@
 /** Turns the errors of `pg` into errors with a code and a remedy. */
 
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 
 /** Error codes of PostgreSQL (SQLSTATE); see appendix A of its manual. */
 const READ_ONLY = "25006";
@@ -10,11 +10,23 @@ const MISSING_TABLE = ["42P01", "3F000"];
 export interface Session {
   /** Of the database, see `OpenPool`. */
   readonly name: string;
+  /** See `OpenPool`. */
+  readonly isUrlAmbiguous: boolean;
   /** Quoted. */
   readonly schema: string;
   /** Undefined until the connection is open. */
   readonly user: string | undefined;
 }
+
+export const invalidUrl = (): ConclaveError =>
+  invalidArgument(
+    "The URL for `postgres` has to look like postgres://user:password@host:5432/database. In the password, encode " +
+      "characters such as / ? # % with `encodeURIComponent`.",
+  );
+
+const HIDDEN_REASON =
+  "The reason is not shown, because it may quote a part of the password. To see it, write the user and the password " +
+  "before the host in the URL, and encode them and all parameters with `encodeURIComponent`";
 
 const TLS =
   "Put sslmode=verify-full into the URL, and for a private authority also sslrootcert=FILE. sslmode=no-verify " +
@@ -53,13 +65,18 @@ const codeOf = (error: unknown): string => (error instanceof Error && "code" in 
 /** Whether the server has sent this error, and not the network or the driver. */
 const isFromServer = (error: unknown): boolean => error instanceof Error && "severity" in error;
 
-/** Returns `DATABASE_UNREACHABLE` or `DATABASE_REJECTED`. `details.sqlState` is the code of PostgreSQL, if any. */
+/** Returns `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` or `INVALID_ARGUMENT`. `details.sqlState` is the code of PostgreSQL, if any. */
 export function toDatabaseError(cause: unknown, session: Session): ConclaveError {
   const code = codeOf(cause);
+  // Such an error may quote the whole URL. On Deno it has no code.
+  if (code === "ERR_INVALID_URL" || cause instanceof URIError || messageOf(cause).startsWith("Invalid URL"))
+    return invalidUrl();
   // An `AggregateError`, of several addresses, has a code and no message.
-  const reason = (messageOf(cause) || code).replace(/\.$/, "");
-  const options = { cause, details: isFromServer(cause) ? { sqlState: code } : {} };
-  const [, found] = REMEDIES.find(([pattern]) => pattern.test(`${code} ${reason}`)) ?? [];
+  const text = (messageOf(cause) || code).replace(/\.$/, "");
+  const reason = session.isUrlAmbiguous ? `${code || "the connection has failed"}. ${HIDDEN_REASON}` : text;
+  const details = isFromServer(cause) ? { sqlState: code } : {};
+  const options = session.isUrlAmbiguous ? { details } : { cause, details };
+  const [, found] = REMEDIES.find(([pattern]) => pattern.test(`${code} ${text}`)) ?? [];
   if (found !== undefined || (isFromServer(cause) && !IS_TRANSIENT.test(code))) {
     const remedy = typeof found === "function" ? found(session) : (found ?? "");
     return new ConclaveError(

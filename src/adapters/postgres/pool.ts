@@ -1,6 +1,8 @@
 /** The pool of connections: that of the program, or a new one for a URL. */
 
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { mayMisreadPassword } from "../../platform/security/redact.ts";
+import { invalidUrl } from "./errors.ts";
 
 export type Row = Readonly<Record<string, unknown>>;
 
@@ -20,13 +22,15 @@ export interface PoolClient {
 export interface PostgresPool {
   connect(callback: (error: Error | undefined, client: PoolClient | undefined) => void): void;
   readonly totalCount: number;
-  readonly options?: { readonly max?: number | undefined };
+  readonly options?: { readonly max?: number | undefined; readonly connectionString?: string | undefined };
 }
 
 export interface OpenPool {
   readonly pool: PostgresPool;
   /** For messages, such as "PostgreSQL at db:5432/shop". It has no password. */
   readonly name: string;
+  /** True if the errors of the driver may quote a part of the password. */
+  readonly isUrlAmbiguous: boolean;
   close(): void;
 }
 
@@ -36,14 +40,18 @@ const MAX_CONNECT_MS = 15_000;
 /** @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
 export async function openPool(database: unknown): Promise<OpenPool> {
   if (typeof database !== "string" || database === "") {
-    return { pool: checkPool(database), name: "PostgreSQL", close: () => {} };
+    const pool = checkPool(database);
+    const isUrlAmbiguous = mayMisreadPassword(pool.options?.connectionString ?? "");
+    return { pool, name: "PostgreSQL", isUrlAmbiguous, close: () => {} };
   }
-  const name = nameOf(database);
+  const place = placeOf(database);
+  const isUrlAmbiguous = mayMisreadPassword(database);
+  const name = place === "" || isUrlAmbiguous ? "PostgreSQL" : `PostgreSQL at ${place}`;
   const { Pool } = await loadPg();
   const settings = { connectionString: database, fallback_application_name: "conclave" };
   const pool = new Pool({ ...settings, connectionTimeoutMillis: MAX_CONNECT_MS });
   pool.on("error", () => {}); // Of a connection that is no longer in use.
-  return { pool, name, close: () => void pool.end() };
+  return { pool, name, isUrlAmbiguous, close: () => void pool.end() };
 }
 
 function checkPool(database: unknown): PostgresPool {
@@ -62,14 +70,14 @@ function checkPool(database: unknown): PostgresPool {
   return pool;
 }
 
-function nameOf(url: string): string {
-  // Not `URL`, which rejects a user without a host, as for a Unix socket.
-  const [, place] = /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?([^?#@]*)(?:\?[^#@=]*(?:=[^#]*)?)?$/.exec(url) ?? [];
-  if (place !== undefined) return place === "" ? "PostgreSQL" : `PostgreSQL at ${place}`;
-  throw invalidArgument(
-    "The URL for `postgres` has to look like postgres://user:password@host:5432/database. In the password, encode " +
-      "characters such as / ? # with `encodeURIComponent`.",
-  );
+/** Not `URL`, which rejects a user without a host, as for a Unix socket. The group has the host, port and database. */
+const DATABASE_URL =
+  /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?((?:\[[^\]@]*\]|[^:/?#@]*)(?::\d*)?(?:\/[^?#@]*)?)(?:\?[^#@=]*(?:=[^#]*)?)?$/;
+
+function placeOf(url: string): string {
+  const [, place] = DATABASE_URL.exec(url) ?? [];
+  if (place === undefined) throw invalidUrl();
+  return place;
 }
 
 async function loadPg(): Promise<Pick<typeof import("pg"), "Pool">> {

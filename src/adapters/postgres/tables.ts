@@ -11,6 +11,7 @@
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
+import { redact } from "../../platform/security/redact.ts";
 import { Connection } from "./connection.ts";
 import { isMissingTable, standbyError } from "./errors.ts";
 import type { OpenPool } from "./pool.ts";
@@ -84,7 +85,7 @@ export class Tables {
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   constructor(pool: OpenPool, schema: string, environment: Pick<Environment, "clock" | "random">) {
     if (!/^[\w-]{1,63}$/.test(schema)) {
-      throw invalidArgument(`A schema has 1 to 63 letters, digits, dashes or underscores, unlike "${schema}".`);
+      throw invalidArgument(`A schema has 1 to 63 letters, digits, dashes or underscores, unlike "${redact(schema)}".`);
     }
     this.schema = `"${schema}"`;
     this.connection = new Connection(pool, this.schema, environment);

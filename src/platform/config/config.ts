@@ -5,6 +5,7 @@ import * as path from "node:path";
 import * as v from "valibot";
 import { decodeTextFile } from "../codec/text-file.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
+import { mayHaveSecret, REDACTED, redact } from "../security/redact.ts";
 import { type Config, configSchema, findProblem } from "./schema.ts";
 
 /**
@@ -17,13 +18,16 @@ export async function readConfig(file: string): Promise<Config> {
   try {
     text = decodeTextFile(await readFile(file));
   } catch (error) {
+    if (mayHaveSecret(file)) throw invalid(REDACTED, "can't read the file: pass the path of a configuration");
     throw invalid(path.resolve(file), describeReadError(error));
   }
   let json: unknown;
   try {
     json = JSON.parse(text);
   } catch (error) {
-    throw invalid(file, `this is not valid JSON: ${messageOf(error)}`);
+    // The parser quotes a part of the file, which may be one with secrets, by mistake.
+    const reason = messageOf(error).replace(/(?<=Unexpected token|Unrecognized token) .*|[ ,.]*".*/s, "");
+    throw invalid(file, `this is not valid JSON: ${reason}`);
   }
   return parseConfig(json, file);
 }
@@ -60,16 +64,17 @@ function fieldOf(issue: Issue): string {
   const keys = (issue.path ?? []).map(({ key }) => key);
   const text = keys.reduce<string>((path, key) => {
     if (typeof key === "number") return `${path}[${key}]`;
-    return path === "" ? String(key) : `${path}.${String(key)}`;
+    return path === "" ? redact(String(key)) : `${path}.${redact(String(key))}`;
   }, "");
   return text === "" ? "the top level" : text;
 }
 
 function describeIssue(issue: Issue): string {
-  if (issue.kind === "validation") return `${issue.message}, not ${issue.received}`;
+  const received = typeof issue.input === "string" && mayHaveSecret(issue.input) ? REDACTED : issue.received;
+  if (issue.kind === "validation") return `${issue.message}, not ${received}`;
   if (issue.expected === "never") return `unknown key: remove it, or check its spelling. ${issue.message}`;
   if (issue.received === "undefined") return "this is missing: add it";
-  return `must be of type ${issue.expected ?? "unknown"}, not ${issue.received}`;
+  return `must be of type ${issue.expected ?? "unknown"}, not ${received}`;
 }
 
 const invalid = (source: string, problem: string): ConclaveError =>

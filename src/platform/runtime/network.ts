@@ -9,6 +9,7 @@ import { TLSSocket } from "node:tls";
 import { type WebSocket, WebSocketServer } from "ws";
 import { ConclaveError } from "../errors.ts";
 import { admit } from "../security/admission.ts";
+import { mayHaveSecret, REDACTED } from "../security/redact.ts";
 import { connect } from "./connect.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network, SocketHandlers } from "./environment.ts";
 import { channelOf, findExposure, usesTls } from "./exposure.ts";
@@ -136,6 +137,7 @@ function fingerprintOf(stream: TLSSocket): string | undefined {
 
 /** Listens on a port of its own. Accepts WebSockets at every path, because a proxy may change it. */
 async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
+  if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `"${REDACTED}" is no host. ${OTHER_HOST}`);
   const encryption = options.security?.encryption;
   const exposure = findExposure(options.host, Boolean(encryption?.certificate), options.security);
   if (exposure !== null) throw exposure;

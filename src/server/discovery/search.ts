@@ -2,6 +2,7 @@
 
 import { invalidArgument, messageOf } from "../../platform/errors.ts";
 import { type Clock, NOTHING_LISTENS, type Resolver } from "../../platform/runtime/environment.ts";
+import { redact } from "../../platform/security/redact.ts";
 import { isUrl, normalUrl } from "../../transport/mailbox/index.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import type { SingleRequests } from "../membership/single-requests.ts";
@@ -25,7 +26,7 @@ export function parseDiscover(discover: string | readonly string[]): [string, ..
   const [first, ...others] = [discover].flat().map((text) => {
     const url = text.includes("://") ? text : `ws://${text}`;
     if (/:[1-9]\d*(\/|$)/.test(url) && isUrl(url)) return normalUrl(url);
-    throw invalidArgument(`"${text}" in "discover" is not a host name with a port, such as app.internal:7101.`);
+    throw invalidArgument(`"${redact(text)}" in "discover" is not a host name with a port, such as app.internal:7101.`);
   });
   if (first === undefined) throw invalidArgument('"discover" is empty. Pass a name such as app.internal:7101.');
   return [first, ...others];

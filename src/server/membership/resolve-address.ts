@@ -3,6 +3,7 @@
 import { isNodeId } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
+import { redact } from "../../platform/security/redact.ts";
 import { findIdentity } from "../../storage/index.ts";
 import type { NodeOptions } from "../options.ts";
 
@@ -27,14 +28,19 @@ export async function resolveAddress(options: AddressOptions): Promise<ResolvedA
   const configured = members.find((member) => member.id === id);
   if (!isNodeId(id)) {
     const rule = "An id has 1 to 64 letters, digits, dots, dashes or underscores";
-    throw invalidArgument(`${rule}, no dot at either end, and is not a device of Windows, such as "aux": not "${id}".`);
+    throw invalidArgument(
+      `${rule}, no dot at either end, and is not a device of Windows, such as "aux": not "${redact(id)}".`,
+    );
   }
   if (configured !== undefined) return { url: url ?? configured.url, joinUrls };
   const identity = await findIdentity(disk, folder);
   const own = url ?? identity?.url ?? null;
   if (own === null) {
     const known = members.map((member) => member.id).join(", ");
-    throw new ConclaveError("CONFIG_INVALID", `No node "${id}" is configured, only ${known}. Give a new node its url.`);
+    throw new ConclaveError(
+      "CONFIG_INVALID",
+      `No node "${redact(id)}" is configured, only ${known}. Give a new node its url.`,
+    );
   }
   if (identity === null && joinUrls.length === 0) {
     const message = `"${id}" is new. Name a member of the cluster with --join, or in a program with the option joinUrls.`;

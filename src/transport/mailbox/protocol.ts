@@ -5,6 +5,7 @@ import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
 import { decodeFromUser, decodeUntrusted, encodeValue, writeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { mayHaveSecret, redact } from "../../platform/security/redact.ts";
 import type { Right, Rights, Scope } from "../../platform/security/rights.ts";
 import type { TrafficClass } from "../link/index.ts";
 
@@ -115,7 +116,7 @@ export interface Address {
 export function normalUrl(text: string): string {
   const url = urlOf(text);
   if (url !== null) return url;
-  throw invalidArgument(`"${text}" is not a WebSocket URL such as ws://127.0.0.1:7101`);
+  throw invalidArgument(`"${redact(text)}" is not a WebSocket URL such as ws://127.0.0.1:7101`);
 }
 
 export const isUrl = (text: string): boolean => urlOf(text) !== null;
@@ -141,7 +142,8 @@ const TRAILING_SLASHES = /(?<!\/)\/+$/;
 function urlOf(text: string): string | null {
   const known = knownUrls.get(text);
   if (known !== undefined) return known;
-  const parsed = URL.canParse(text) ? new URL(text) : null;
+  // A password would have no effect, and URLs appear in errors and events.
+  const parsed = URL.canParse(text) && !mayHaveSecret(text) ? new URL(text) : null;
   const isWebSocket = parsed?.protocol === "ws:" || parsed?.protocol === "wss:";
   const path = parsed?.pathname.replace(TRAILING_SLASHES, "");
   const url = isWebSocket ? `${parsed.protocol}//${parsed.host}${path}` : null;

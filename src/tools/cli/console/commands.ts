@@ -1,9 +1,11 @@
 /** All commands of the prompt and of `conclave client`, and how one is found and run. */
 
+import * as path from "node:path";
 import { translateRejections } from "../../../features/shared/rejections.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
+import { mayHaveSecret, REDACTED } from "../../../platform/security/redact.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
 import { type ConsoleCommand, type ConsoleContext, findCommand, parseArguments } from "./command.ts";
@@ -79,5 +81,14 @@ export function helpText(commands: readonly ConsoleCommand[]): string {
 /** An error on one line, with its code. */
 export function errorText(error: unknown): string {
   const code = error instanceof Error && "code" in error ? String(error.code) : "INTERNAL";
-  return `${errorColours.red(code)} ${onOneLine(messageOf(error).replace(`${code}: `, ""))}`;
+  return `${errorColours.red(code)} ${onOneLine(redactArguments(messageOf(error)).replace(`${code}: `, ""))}`;
 }
+
+/** Errors of commander and of the system quote arguments, also as a part of a path. */
+const redactArguments = (text: string): string =>
+  process.argv
+    .slice(2)
+    .flatMap((argument) => [argument, argument.replace(/^--[\w-]+=|^-\w/, "")])
+    .filter(mayHaveSecret)
+    .flatMap((value) => [value, path.join(value, ".")])
+    .reduce((rest, value) => rest.replaceAll(value, REDACTED), text);

@@ -10,6 +10,8 @@ import { DEFAULT_DATA_DIR, HostFolder } from "../../../join/one-host/folder.ts";
 import { sharedConfigOf } from "../../../join/takeover/node.ts";
 import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
+import { redact } from "../../../platform/security/redact.ts";
+import { isUrl } from "../../../transport/mailbox/index.ts";
 import { integer, repeated } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */
@@ -140,8 +142,9 @@ async function chooseDataDir({ dataDir, url = [], config }: ClusterValues): Prom
  * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`
  */
 export async function chooseConfig({ url = [], config }: ClusterValues): Promise<Config | null> {
-  const invalid = url.find((text) => !/^wss?:\/\/./.test(text) || !URL.canParse(text));
-  if (invalid !== undefined) throw invalidArgument(`--url has to look like ws://10.0.0.1:7101, not "${invalid}".`);
+  const invalid = url.find((text) => !/^wss?:\/\/./.test(text) || !isUrl(text));
+  if (invalid !== undefined)
+    throw invalidArgument(`--url has to look like ws://10.0.0.1:7101, not "${redact(invalid)}".`);
   if (url.length > 0) return null;
   if (config === undefined && !existsSync(CONFIG_FILE) && configOfInvitation() === null) {
     throw invalidArgument(
