@@ -68,7 +68,7 @@ const isFromServer = (error: unknown): boolean => error instanceof Error && "sev
 /** Returns `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` or `INVALID_ARGUMENT`. `details.sqlState` is the code of PostgreSQL, if any. */
 export function toDatabaseError(cause: unknown, session: Session): ConclaveError {
   const code = codeOf(cause);
-  // Such an error may quote the whole URL. On Deno it has no code.
+  // The error of the URL parser may quote the whole URL. On Deno it has no code.
   if (code === "ERR_INVALID_URL" || cause instanceof URIError || messageOf(cause).startsWith("Invalid URL"))
     return invalidUrl();
   // An `AggregateError`, of several addresses, has a code and no message.

@@ -24,7 +24,7 @@ export interface SecretOffer {
   readonly url: string;
   /** Part of each hash. A program that has got the port of an ended holder can't pass a nonce on to the next holder. */
   readonly salt: string;
-  /** Such a program can't hand out a secret of its own either. */
+  /** Identifies the secret, so that another program at this URL can't hand out its own. */
   readonly secretHash: string;
 }
 

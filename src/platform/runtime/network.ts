@@ -137,7 +137,7 @@ function fingerprintOf(stream: TLSSocket): string | undefined {
 
 /** Listens on a port of its own. Accepts WebSockets at every path, because a proxy may change it. */
 async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
-  if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `"${REDACTED}" is no host. ${OTHER_HOST}`);
+  if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `Invalid host ${REDACTED}. ${OTHER_HOST}`);
   const encryption = options.security?.encryption;
   const exposure = findExposure(options.host, Boolean(encryption?.certificate), options.security);
   if (exposure !== null) throw exposure;
