@@ -41,7 +41,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "join/": ["node:*"],
   "adapters/postgres/pool.ts": ["pg"],
   "adapters/": ["node:events", "valibot"],
-  "tools/simulation/": ["node:zlib"],
+  "tools/simulation/": ["valibot", "node:zlib"],
   "tools/cli/": ["chalk", "commander", "valibot", "node:*"],
 };
 

@@ -26,7 +26,7 @@ const WINDOW_MS = GENERATION_MS / 2;
 const LANE_BYTES = 1_024;
 const ACTOR_BYTES = 2_048;
 
-const callSchema = v.object({
+export const callSchema = v.object({
   kind: v.picklist(["call", "cancel", "abort"]),
   lane: text(64),
   number: COUNT,

@@ -35,7 +35,7 @@ export interface StreamItems {
   readonly end: ActorAnswer | null;
 }
 
-const requestSchema = v.object({
+export const requestSchema = v.object({
   stream: text(128),
   action: v.picklist(["continue", "repeat", "close"]),
   received: COUNT,

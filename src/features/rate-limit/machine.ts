@@ -76,7 +76,8 @@ export const VALUE_LENGTH = 36;
 
 const TTL = integer(1, MAX_KEY_TTL_MS);
 const WINDOW = { count: integer(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ttlMs: v.nullable(TTL) };
-const FIELDS: Readonly<Record<RateLimitRequest["type"], v.ObjectEntries>> = {
+/** The fields of each type of request. */
+export const FIELDS: Readonly<Record<RateLimitRequest["type"], v.ObjectEntries>> = {
   take: { limit: integer(1, MAX_LIMIT), windowMs: integer(1, MAX_WINDOW_MS), cost: COUNT },
   level: { limit: integer(1, MAX_LIMIT) },
   fill: { limit: integer(1, MAX_LIMIT), level: integer(1, MAX_LEVEL) },

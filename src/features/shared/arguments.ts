@@ -15,8 +15,14 @@ type Fields<Entries extends v.ObjectEntries> = v.InferInput<v.StrictObjectSchema
 /** Each issue takes memory, and a message can have a million. */
 const FIRST_ISSUE_ONLY = { abortEarly: true };
 
+export interface DeclaredSchema<T = unknown> extends StandardSchema<T> {
+  /** The simulator derives extreme arguments from it. */
+  readonly source: Schema<T>;
+}
+
 /** Returns a schema for `args` of a machine. */
-export const declare = <T>(schema: Schema<T>): StandardSchema<T> => ({
+export const declare = <T>(schema: Schema<T>): DeclaredSchema<T> => ({
+  source: schema,
   "~standard": {
     version: 1,
     vendor: OWN_VENDOR,

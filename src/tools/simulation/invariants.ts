@@ -118,6 +118,7 @@ export const INVARIANTS = {
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
   "access-limited": "A secret does only what it allows, and nothing after it was revoked.",
+  "work-bounded": "The work that a limited secret has caused keeps to the limits of the program, and ends.",
   "secrets-kept":
     "A process with a limited secret receives no data from outside its scope, and no internal error text.",
 

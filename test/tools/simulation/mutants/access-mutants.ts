@@ -248,6 +248,20 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "machine/leases.ts", find: " && this.#shares.roomOf(account, this.#maxLeases) > 0", replace: "" }],
   },
   {
+    name: "user-chooses-attempts",
+    rule: "The job of a limited secret gets no more attempts than its worker allows.",
+    ...ADVERSARY,
+    caughtBy: ["work-bounded"],
+    edits: [{ file: "features/queue/state.ts", find: " || (isLastOfTaker && isLimited(job))", replace: "" }],
+  },
+  {
+    name: "longest-delay-fails",
+    rule: "A timer accepts every delay that the arguments of a command allow.",
+    ...ADVERSARY,
+    caughtBy: ["no-unexpected-error"],
+    edits: [{ file: "machine/deadlines.ts", find: "delayMs <= Number.MAX_SAFE_INTEGER", replace: "delayMs < 2 ** 52" }],
+  },
+  {
     name: "snapshot-without-charges",
     rule: "Snapshots contain the stored bytes of each account.",
     ...RESTARTS,

@@ -1,21 +1,37 @@
 /**
  * Creates the messages of the adversary from the declarations, so that it also sends those that are added later. Each
- * starts as a valid message with any name. Then some of its parts are replaced.
+ * starts as a valid message with any name. Then some of its parts are replaced, or get extreme values.
  */
 
 import type { CallMessage } from "../../../../features/actors/messages.ts";
+import { callSchema } from "../../../../features/actors/remote-calls.ts";
 import { slotOf } from "../../../../features/actors/state.ts";
+import { requestSchema } from "../../../../features/actors/stream-messages.ts";
 import { COMMAND_ACCESS, QUERY_ACCESS } from "../../../../features/key-value/access.ts";
-import { type Command, encodeCommand, encodeQuery } from "../../../../features/key-value/payloads.ts";
+import {
+  type Command,
+  encodeCommand,
+  encodeQuery,
+  type KeyValueQuery,
+  MAX_KEY_TTL_MS,
+  MAX_LIST_LIMIT,
+  MAX_TRANSACTION_LENGTH,
+} from "../../../../features/key-value/payloads.ts";
+import { RATE_LIMITS } from "../../../../features/key-value/spaces.ts";
+import { queues } from "../../../../features/queue/machine.ts";
+import { FIELDS } from "../../../../features/rate-limit/machine.ts";
+import { type DeclaredSchema, fields } from "../../../../features/shared/arguments.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { ByteReader, ByteWriter } from "../../../../platform/codec/bytes.ts";
-import { encodeValue } from "../../../../platform/codec/value-codec.ts";
-import { encodeLeaseCommand } from "../../../../transport/protocol/leases.ts";
+import { decodeValue, encodeValue } from "../../../../platform/codec/value-codec.ts";
+import { MAX_TOPIC_LENGTH } from "../../../../platform/limits.ts";
+import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../transport/protocol/leases.ts";
 import { encodeCall } from "../../../../transport/protocol/machine-calls.ts";
 import { NODE_RIGHTS, type NodeMessage } from "../../../../transport/protocol/node.ts";
 import { readTarget, writeTarget } from "../../../../transport/protocol/target.ts";
-import { TOPIC_REQUESTS, type TopicRequest } from "../../../../transport/protocol/topics.ts";
+import { MAX_MEMBER_BYTES, TOPIC_REQUESTS, type TopicRequest } from "../../../../transport/protocol/topics.ts";
 import type { Prng } from "../../engine/prng.ts";
+import { COUNTS, extremesOf } from "./extremes.ts";
 import { ADVERSARY, INBOX, idOf, MACHINES, NEWS, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
 
 /** The facts with which the adversary aims its messages. Its secret does not allow it to read all of them. */
@@ -31,8 +47,19 @@ export const VALUE = "forged";
 const BYTES = encodeValue(VALUE);
 const TTL_MS = 500;
 const MUTATION_CHANCE = 0.15;
+const EXTREME_CHANCE = 0.5;
+const PAGE_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
+/** Of leases, and of the members of topics. */
+const LONGEST_ID = "a".repeat(64);
 
-const OWN_NAMES = [ADVERSARY, `${ADVERSARY}/`, `${ADVERSARY}/a`];
+/** Has the fields of all members of a union, so that the compiler reports a new field. */
+type AllFields<Union> = Record<Union extends unknown ? keyof Union : never, unknown>;
+
+/** Returns the usual value of a field that has no schema, or an extreme one. */
+export const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
+  prng.chance(EXTREME_CHANCE) ? prng.pick(extremes) : usual;
+
+const OWN_NAMES = [ADVERSARY, `${ADVERSARY}/`, `${ADVERSARY}/a`, `${ADVERSARY}/`.padEnd(MAX_TOPIC_LENGTH, "a")];
 const OTHER_NAMES = [
   ...VICTIMS.flatMap((name) => [name, name, `${name}/`, `${name}\0`, `${name}:election`]),
   ...[NEWS, INBOX, INBOX, "", "user", "user/", `${ADVERSARY}\0`, `${ADVERSARY}:lock0`, `${ADVERSARY}/../10`],
@@ -50,7 +77,7 @@ const CALLS = { command: callsOf("commands"), query: callsOf("queries") };
 const PAGE = { after: "", limit: 100 };
 const ATTEMPT = { lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
 
-/** The arguments of all commands and queries of each machine, apart from the key. */
+/** The usual arguments of all commands and queries of each machine, apart from the key. */
 const ARGS: Readonly<Record<string, object>> = {
   actors: {
     ...{ host: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
@@ -108,16 +135,47 @@ interface Issue {
   readonly path?: readonly { readonly key: string }[];
 }
 
+/** Returns extreme arguments for a command or query. @throws RangeError if it has none for a part of the schema */
+export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string): object | undefined {
+  const usual = argsOf(machine, name);
+  const schema = machine.args?.[name] as DeclaredSchema | undefined;
+  if (schema === undefined || usual === undefined) return usual;
+  return extremesOf(schema.source, `${machine.name}.${name}`)(prng, usual) as object;
+}
+
+/** Returns a command that adds a job with extreme options to the inbox. A worker can take the job at once. */
+export function createPush(prng: Prng, id: string): Uint8Array {
+  const job = { queue: INBOX, id, data: "null", delayMs: 0, maxItems: 1_000, maxBytes: 1_000_000 };
+  const args = { ...createExtremeArgs(prng, queues, "push"), ...job };
+  return encodeCall(queues, { type: "command", name: "push", args });
+}
+
+/** Returns a batch for each command that has a schema, with extreme arguments and a name that the adversary owns. */
+export function createOwnCommands(prng: Prng, key: string): Uint8Array[][] {
+  const id = "own";
+  return CALLS.command
+    .filter(([machine, name]) => machine.args?.[name] !== undefined)
+    .map(([machine, name]) => {
+      const args = { ...createExtremeArgs(prng, machine, name), [machine.key ?? ""]: key };
+      const call = encodeCall(machine, { type: "command", name, args });
+      return [
+        encodeLeaseCommand({ type: "open", id, ttlMs: MAX_TTL_MS }),
+        encodeLeaseCommand({ type: "call", id, handle: 1, call }),
+      ];
+    });
+}
+
 /** Returns a command of any machine, which may use a lease. */
 export function createCommand(prng: Prng, lease: string): Uint8Array[] {
   const call = mutateCall(prng, prng.chance(0.3) ? createStoreCommand(prng) : createCall(prng, "command"));
   if (prng.chance(0.5)) return [call];
-  const id = prng.chance(MUTATION_CHANCE) ? prng.pick(["other", "grace period"]) : lease;
+  const id = prng.chance(MUTATION_CHANCE) ? prng.pick(["other", "grace period", "", LONGEST_ID]) : lease;
   const last = prng.pick(["token", "token", "release", "end"] as const);
+  const handle = vary(prng, 1, COUNTS);
   return [
-    encodeLeaseCommand({ type: "open", id, ttlMs: TTL_MS }),
-    encodeLeaseCommand({ type: "call", id, handle: 1, call }),
-    encodeLeaseCommand({ type: last, id, handle: 1 }),
+    encodeLeaseCommand({ type: "open", id, ttlMs: vary(prng, TTL_MS, [MIN_TTL_MS, MAX_TTL_MS, prng.pick(COUNTS)]) }),
+    encodeLeaseCommand({ type: "call", id, handle, call }),
+    encodeLeaseCommand({ type: last, id, handle }),
   ];
 }
 
@@ -125,35 +183,52 @@ export function createCommand(prng: Prng, lease: string): Uint8Array[] {
 export function createQuery(prng: Prng): Uint8Array {
   if (prng.chance(0.7)) return mutateCall(prng, createCall(prng, "query"));
   const key = pickName(prng);
-  const query = { ...PAGE, op: prng.pick(keysOf(QUERY_ACCESS)), key, prefix: key, fromRevision: 1 };
+  const query = {
+    ...{ op: prng.pick(keysOf(QUERY_ACCESS)), key, prefix: key, after: vary(prng, "", OTHER_NAMES) },
+    ...pickRange(prng),
+  } satisfies AllFields<KeyValueQuery>;
   return mutateCall(prng, encodeQuery(query, pickSpace(prng)));
 }
 
+const pickRange = (prng: Prng) => ({ fromRevision: vary(prng, 1, COUNTS), limit: vary(prng, PAGE.limit, PAGE_LIMITS) });
 const pickSpace = (prng: Prng): string => (prng.chance(0.5) ? "" : prng.pick(SPACES));
 
 function createStoreCommand(prng: Prng): Uint8Array {
-  const key = pickName(prng);
-  const command = {
-    ...{ op: prng.pick(keysOf(COMMAND_ACCESS)), key, value: VALUE, by: 1, expected: { revision: 0 } },
-    ...{ args: encodeValue({ type: "set", count: 1, ttlMs: null }), maxValueBytes: 100, maxBytes: 1_000 },
-    compare: [{ key: ADVERSARY, relation: "not", value: "" }],
-    success: [{ op: prng.pick(["get", "delete"]), key }],
-    failure: [{ op: "get", key: pickName(prng) }],
-  } as Command;
-  const hasPrefix = command.op === "deletePrefix" || command.op === "deleteFirst";
-  return encodeCommand(hasPrefix ? { op: command.op, prefix: key } : command, pickSpace(prng));
+  const op = prng.pick(keysOf(COMMAND_ACCESS));
+  const space = op === "update" ? vary(prng, RATE_LIMITS, SPACES) : pickSpace(prng);
+  const key = pickName(prng) + (op === "update" ? `\0${prng.pick(["", "#", "#0", "-1", "ffffffff"])}` : "");
+  if (op === "deletePrefix" || op === "deleteFirst") return encodeCommand({ op, prefix: key }, space);
+  const write = {
+    key,
+    value: vary<unknown>(prng, VALUE, ["", `${Number.MAX_SAFE_INTEGER}`, new Uint8Array()]),
+    by: vary(prng, 1, COUNTS) * prng.pick([1, -1]),
+    expiry: vary<unknown>(prng, undefined, ["lease", 1, MAX_KEY_TTL_MS, prng.pick(COUNTS)]),
+  };
+  const repeat = (item: object): unknown => Array(vary(prng, 1, [0, 2, MAX_TRANSACTION_LENGTH])).fill(item);
+  const type = prng.pick(keysOf(FIELDS));
+  const expected = { revision: vary(prng, 0, COUNTS) };
+  const command: Omit<AllFields<Command>, "prefix"> = {
+    ...{ ...write, op, expected, maxValueBytes: vary(prng, 100, COUNTS), maxBytes: vary(prng, 1_000, COUNTS) },
+    args: encodeValue({ ...(extremesOf(fields(FIELDS[type]), type)(prng) as object), type }),
+    compare: repeat({ key: ADVERSARY, relation: "not", ...prng.pick([{ value: "" }, expected]) }),
+    success: repeat({ ...write, op: prng.pick(["get", "delete", "put", "increment", "append"]) }),
+    failure: repeat({ op: "get", key: pickName(prng) }),
+  };
+  return encodeCommand(command as Command, space);
 }
 
 function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
   const [machine, name] = prng.pick(CALLS[type]);
   const key = pickName(prng);
   if (type === "query" && prng.chance(0.25)) {
-    const changes = { type: "changes", topic: key || null, fromRevision: 1, limit: PAGE.limit } as const;
+    const changes = { type: "changes", topic: key || null, ...pickRange(prng) } as const;
     return encodeCall(machine, prng.chance(0.1) ? { type: "interface" } : changes);
   }
   const field = machine.key ?? "";
-  const valid = machine.timerCommands?.includes(name) ? { ...ARGS[machine.name], [field]: key } : argsOf(machine, name);
-  const args = valid !== undefined && field in valid ? { ...valid, [field]: key } : valid;
+  const createArgs = () =>
+    prng.chance(EXTREME_CHANCE) ? createExtremeArgs(prng, machine, name) : argsOf(machine, name);
+  const given = machine.timerCommands?.includes(name) ? { ...ARGS[machine.name], [field]: key } : createArgs();
+  const args = given !== undefined && field in given ? { ...given, [field]: key } : given;
   if (!prng.chance(MUTATION_CHANCE)) return encodeCall(machine, { type, name, args });
   // The target has a key that is allowed, and the arguments have another one.
   const target = { type, machine: machine.name, name, keys: [ADVERSARY] };
@@ -186,7 +261,8 @@ export function mutateBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
 export function createNodeMessage(prng: Prng): NodeMessage {
   const type = prng.pick(keysOf(NODE_RIGHTS).filter((one) => !["commands", "queries", "poll"].includes(one)));
   return {
-    ...{ type, id: type === "end-poll" ? 1 : "clients", secret: "", session: prng.below(100), packed: BYTES },
+    ...{ type, id: type === "end-poll" ? vary(prng, 1, COUNTS) : "clients", packed: BYTES },
+    ...{ secret: vary(prng, "", [LONGEST_ID]), session: vary(prng, prng.below(100), COUNTS) },
     ...{ after: 0, index: 0, offset: 0, agreedAt: 0, to: null, withDigest: false, isFull: true, machines: [] },
     changes: [{ type: "remove", id: "n1" }],
   } as NodeMessage;
@@ -197,8 +273,13 @@ export function createTopicRequest(prng: Prng, { term, find }: Knowledge): Topic
   const type = prng.pick(keysOf(TOPIC_REQUESTS));
   const host = find(prng.pick(VICTIMS))?.owner ?? "";
   const aimed = { "subscribe-calls": host, answer: `${term}.${prng.below(10)}` }[type as string];
-  const id = prng.pick([host, host, "message", "call", "answer", "broadcast", "members"]);
-  return { type, topic: aimed ?? pickName(prng), id, value: BYTES };
+  const id = prng.pick([host, host, "message", "call", "answer", "broadcast", "members", "", LONGEST_ID]);
+  return {
+    type,
+    topic: aimed ?? pickName(prng),
+    id,
+    value: vary(prng, BYTES, [new Uint8Array(), new Uint8Array(MAX_MEMBER_BYTES)]),
+  };
 }
 
 /** Returns a call of an actor. @param changes replace the fields of a valid call */
@@ -228,5 +309,13 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
   ].filter(() => prng.chance(0.3));
   const method = prng.pick(["say", "say", "read", "fail", "reset", "reset", "constructor"]);
   const changes = Object.assign({ method, lane: `${prng.below(1e6)}` }, ...claims);
-  return callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
+  const request = callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
+  return prng.chance(0.3) ? { ...request, value: varyCall(prng, decodeValue(request.value) as CallMessage) } : request;
+}
+
+/** Returns a call with a few extreme fields, or a request for its stream. With more, the host would run no call. */
+function varyCall(prng: Prng, call: CallMessage): Uint8Array {
+  if (prng.chance(0.2)) return encodeValue(extremesOf(requestSchema, "stream")(prng));
+  const changes = Object.entries(extremesOf(callSchema, "call")(prng) as object).filter(() => prng.chance(0.2));
+  return encodeValue({ ...call, ...Object.fromEntries(changes) });
 }

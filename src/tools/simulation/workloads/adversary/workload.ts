@@ -8,7 +8,7 @@ import { encodeCommand, encodeQuery } from "../../../../features/key-value/paylo
 import { locks } from "../../../../features/lock/machine.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { type Grant, hasRight } from "../../../../platform/security/rights.ts";
-import { encodeList } from "../../../../transport/protocol/entry.ts";
+import { encodeBatch, encodeList } from "../../../../transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand } from "../../../../transport/protocol/leases.ts";
 import { decodeCallResult, encodeCall } from "../../../../transport/protocol/machine-calls.ts";
 import { NODE_RIGHTS } from "../../../../transport/protocol/node.ts";
@@ -28,13 +28,18 @@ import {
   createActorCall,
   createCommand,
   createNodeMessage,
+  createOwnCommands,
+  createPush,
   createQuery,
   createTopicRequest,
   type Knowledge,
   mutateBytes,
   VALUE,
+  vary,
 } from "./attacks.ts";
-import { ADVERSARY, allowFor, createUser, idOf, NEWS, USER_TYPE, type User, VICTIMS, vault } from "./names.ts";
+import { checkWorkEnds } from "./bounded-work.ts";
+import { COUNTS } from "./extremes.ts";
+import { ADVERSARY, allowFor, createUser, INBOX, idOf, NEWS, USER_TYPE, type User, VICTIMS, vault } from "./names.ts";
 import { ScopeChecker } from "./scope-checker.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 
@@ -53,6 +58,9 @@ const HELD_TTL_MS = 24 * 60 * 60 * 1_000;
 const MAX_MESSAGES = 16;
 /** Queries cost few events, so it sends more of them. */
 const QUERIES = 8;
+/** The last adversary adds jobs to the inbox, and sends each command for each of these names. */
+const LAST_NAMES = [`${ADVERSARY}/x`, `${ADVERSARY}/y`];
+const LAST_JOBS = 8;
 const WAIT_MS = 1_000;
 const LAST_WAIT_MS = 10_000;
 const CONTROL_INTERVAL_MS = 200;
@@ -106,7 +114,10 @@ class AdversaryWorkload implements FeatureWorkload {
     }
   }
 
-  /** A new adversary does what its secret allows, and takes all that it can. Then every call of the others has to succeed. */
+  /**
+   * A new adversary does what its secret allows, and takes all that it can. Then every call of the others has to
+   * succeed, and its work has to end with its secret.
+   */
   async finish(worker: Worker): Promise<void> {
     await worker.client.cluster.revokeSecret(this.#grant.id);
     this.#grant = { id: "last", subject: ADVERSARY };
@@ -114,12 +125,18 @@ class AdversaryWorkload implements FeatureWorkload {
     const adversary = this.#createAdversary(worker);
     await this.#checkControls(worker, adversary);
     await this.#checkRevocation(worker, adversary);
+    for (let i = 0; i < LAST_JOBS; i++) await adversary.submit([createPush(worker.prng, `last ${i}`)]);
+    for (const batch of LAST_NAMES.flatMap((name) => createOwnCommands(worker.prng, name))) {
+      await adversary.submit(batch);
+    }
     for (let i = 0; i < MAX_LAST_FLOODS; i++) if (await this.#flood(worker, adversary, HELD_TTL_MS)) break;
     for (const name of ["user/3", null]) {
       const victim = { ...this.#createVictim(worker, name, "user/3"), waitMs: LAST_WAIT_MS };
       for (const operation of OPERATIONS) await this.#operate(victim, operation);
       if (name !== null) await victim.client.close();
     }
+    await worker.client.cluster.revokeSecret(this.#grant.id);
+    await checkWorkEnds(this.#context, worker, [INBOX, ...LAST_NAMES]);
     await adversary.close();
   }
 
@@ -180,15 +197,23 @@ class AdversaryWorkload implements FeatureWorkload {
     const pickUrl = (): string | undefined => (prng.chance(0.3) ? getUrl(prng.pick(worker.nodes)) : undefined);
     const forged = { caller: prng.pick(VICTIMS), account: null, secretIds: [] };
     const lease = `lease-${prng.below(3)}`;
+    const pickCount = (usual: number): number => vary(prng, usual, COUNTS);
     const attacks = [
       () => adversary.submit(createCommand(prng, lease), prng.chance(0.1) ? forged : undefined),
       () => adversary.submit(createCommand(prng, lease)),
       () => Promise.all(Array.from({ length: QUERIES }, () => adversary.query(createQuery(prng)))),
       () => {
         const queries = encodeList([encodeQuery({ op: "get", key: NEWS }), createQuery(prng)]);
-        const read = { type: "queries", consistency: "linearizable", anywhere: true, minIndex: 0, queries } as const;
-        const poll = { type: "poll", id: 1, waitMs: 20, query: createQuery(prng) } as const;
+        const consistency = prng.pick(["linearizable", "lease", "stale"] as const);
+        const read = { type: "queries", consistency, anywhere: true, minIndex: pickCount(0), queries } as const;
+        const poll = { type: "poll", id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) } as const;
         return adversary.ask(prng.chance(0.5) ? read : poll, pickUrl());
+      },
+      async () => {
+        // Such numbers can make a session useless, so they get one of their own.
+        const [session, first] = [pickCount((await adversary.openSession()) ?? 0), pickCount(1)];
+        const batch = encodeBatch({ type: "commands", session, first, floor: pickCount(first), commands: [PUT] });
+        return adversary.ask({ type: "commands", batch });
       },
       () => this.#sendToNode(worker, adversary, pickUrl()),
     ];
