@@ -267,7 +267,8 @@ async function startActor(
   const { node } = holder;
   if (node === null) throw new Error("the node actor was not created");
   system.spawn(TOPICS_ACTOR, topicsProtocol, (context) => {
-    holder.topics = new Topics(context, { clock, limits, getTerm: () => node.ledTerm });
+    const isRevoked = (id: string): boolean => replica.revokedSecrets.has(id);
+    holder.topics = new Topics(context, { clock, limits, getTerm: () => node.ledTerm, isRevoked });
     return holder.topics.behaviour;
   });
   node.start();

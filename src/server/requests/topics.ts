@@ -29,6 +29,7 @@ import {
   type MessageKind,
   NO_VALUE,
   subscriberProtocol,
+  TOPIC_REQUESTS,
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
@@ -89,6 +90,7 @@ export interface TopicsOptions {
   readonly limits: Limits;
   /** Returns the term that this node leads; null if it does not lead. */
   getTerm(): number | null;
+  isRevoked(secretId: string): boolean;
 }
 
 /**
@@ -168,8 +170,10 @@ export class Topics {
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
-      // A sender that does not wait for an answer can't be slowed down.
-      if (delivery.answer === null && isSending(delivery.message.type)) continue;
+      // A sender that does not wait for an answer can't be slowed down. Requests without a scope cause little work.
+      if (delivery.answer === null && "scope" in TOPIC_REQUESTS[delivery.message.type]) continue;
+      // The revocation has closed the link, but its requests may have waited for several turns.
+      if (delivery.sender.peer.identity.secretIds.some(this.#options.isRevoked)) continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
     }
   }

@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { ByteReader } from "../../../src/platform/codec/bytes.ts";
 import type { ConclaveError } from "../../../src/platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
+import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
 import { Topics } from "../../../src/server/requests/topics.ts";
 import { parseFrames, TrafficClass } from "../../../src/transport/link/frame.ts";
 import type { Peer } from "../../../src/transport/mailbox/index.ts";
@@ -30,10 +31,15 @@ interface Client {
 /** The topics of a node, without the node. */
 function createHub() {
   const clock = new ManualClock();
-  const state = { term: 1 as number | null };
+  const state = { term: 1 as number | null, revoked: new Set<string>() };
   const watched = new Set<Peer>();
   const context = { watch: (peer: Peer) => void watched.add(peer), post: () => {} };
-  const topics = new Topics(context, { clock, limits: DEFAULT_LIMITS, getTerm: () => state.term });
+  const topics = new Topics(context, {
+    clock,
+    limits: DEFAULT_LIMITS,
+    getTerm: () => state.term,
+    isRevoked: (id) => state.revoked.has(id),
+  });
   const connect = (name: string, process = name): Client => {
     const client: Client = {
       received: [],
@@ -42,6 +48,7 @@ function createHub() {
       peer: Object.defineProperty(
         {
           ...createPeer(name, { process }),
+          identity: { ...UNRESTRICTED, secretIds: [name] },
           send: (encoded: Uint8Array) => {
             client.frames.push(encoded);
             client.received.push(format(encoded));
@@ -168,6 +175,34 @@ test("a broadcast to many clients takes several turns, so that heartbeats are no
     clock.turn();
   }
   assert.is(await answer, 500);
+});
+
+test("requests that wait behind a long broadcast have no effect once their secret is revoked", async () => {
+  const { clock, connect, state, topics } = createHub();
+  const [eve, reader] = [connect("eve"), connect("reader")];
+  for (const client of [reader, ...Array.from({ length: 300 }, (_, i) => connect(`${i}`))]) {
+    await client.ask("subscribe", "rooms/7");
+  }
+  const message = { type: "publish", topic: "rooms/7", id: "", value: NO_VALUE } as const;
+  const answer = { ok: () => {}, fail: () => {} };
+  const delivery = { type: "message", message, sender: { name: "", peer: eve.peer }, answer } as const;
+  void topics.behaviour([delivery, delivery, delivery]);
+  state.revoked.add("eve");
+  for (let turn = 0; turn < 10; turn++) {
+    clock.turn();
+    await turns();
+  }
+  assert.equal(reader.received, ["message rooms/7"]);
+});
+
+test("a client that waits for no answer can neither join nor request the members, because it can't be slowed down", async () => {
+  const { connect, topics } = createHub();
+  const sender = { name: "", peer: connect("eve").peer };
+  for (const type of ["watch-members", "join"] as const) {
+    const message = { type, topic: "rooms/7", id: "a", value: NO_VALUE };
+    await topics.behaviour([{ type: "message", message, sender, answer: null }]);
+  }
+  assert.is(topics.size, 0);
 });
 
 test.run();
