@@ -168,14 +168,17 @@ export class Leases {
     return false;
   }
 
-  /** Ends the leases that a revoked secret, or one that is derived from it, has used last or has attached something to. */
-  endAllOf(secretId: string, fire: Fire): void {
+  /**
+   * Ends the leases that a revoked secret, or one that is derived from it, has used last or has attached something to.
+   * Returns false if attachments are left.
+   */
+  endAllOf(secretId: string, fire: Fire): boolean {
     const ids = new Set<string>();
     for (const [id, { secretIds }] of this.#holders.entries()) if (secretIds.includes(secretId)) ids.add(id);
     for (const { lease, holder } of this.#attached.values()) {
       if (holder.secretIds.includes(secretId)) ids.add(lease);
     }
-    for (const id of ids) this.end(id, fire);
+    return [...ids].filter((id) => !this.end(id, fire)).length === 0;
   }
 
   /**

@@ -256,8 +256,7 @@ export class Replica {
       case "revoke-secret":
         this.#revokedSecrets = new Set([...this.#revokedSecrets, decoded.id]);
         this.#sessions.endAllOf(decoded.id);
-        this.#leases.endAllOf(decoded.id, this.#runner.fire);
-        return { type: "secret-revoked", id: decoded.id };
+        return { type: "secret-revoked", isComplete: this.#leases.endAllOf(decoded.id, this.#runner.fire) };
       case "record-backup":
         this.lastBackupMs = timeMs;
         return { type: "backup-recorded" };

@@ -300,17 +300,15 @@ export class DeliveryHandler {
         this.#parts.ticker.linkClocks();
         proposals.propose({ type: "compare" }, answer, peer);
         return;
-      case "revoke-secret":
+      case "revoke-secret": {
         admission.checkCommand(peer);
-        if (this.#context.replica.revokedSecrets.has(message.id)) {
-          answer.ok({ type: "done" });
-          return;
-        }
-        if (this.#context.replica.revokedSecrets.size >= MAX_REVOKED_SECRETS) {
+        const { revokedSecrets } = this.#context.replica;
+        if (revokedSecrets.size >= MAX_REVOKED_SECRETS && !revokedSecrets.has(message.id)) {
           throw new ConclaveError("BUSY", "Too many secrets were revoked. Replace the secret of the cluster instead.");
         }
         proposals.propose({ type: "revoke-secret", id: message.id }, answer, peer);
         return;
+      }
       case "suspend-machine":
         admission.checkCommand(peer);
         this.#parts.machineRollback.setSuspended(message.name, message.isSuspended, peer, answer);

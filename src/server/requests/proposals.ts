@@ -18,6 +18,7 @@ import type { BacklogItem, Origin } from "./backlog.ts";
 
 /** A transfer succeeds sooner than this, or fails after an election timeout. */
 const TRANSFER_RETRY_MS = 50;
+const REVOCATION_RETRY_MS = 50;
 
 interface Proposal {
   /** Null for an entry of the node itself. These are few, and must not keep the commands of clients out. */
@@ -155,10 +156,14 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
           invalidArgument("The machine has thrown an error, or changed its version. See the log of the leader."),
         );
       return;
+    case "secret-revoked":
+      // The client repeats the request. Until the last attachment has fired, the secret could still get a lock.
+      if (applied.isComplete) answer.ok({ type: "done" });
+      else answer.fail(busy("The secret is revoked, but some of its locks and keys are left.", REVOCATION_RETRY_MS));
+      return;
     case "ticked":
     case "outcomes-compared":
     case "comparing":
-    case "secret-revoked":
     case "backup-recorded":
     case "leases-renewed":
       answer.ok({ type: "done" });

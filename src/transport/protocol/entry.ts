@@ -391,7 +391,8 @@ export type Applied =
   /** An activation or suspension. `hasEffect` is false if the machine was in another state, or a function has thrown. */
   | { readonly type: "machine-switched"; readonly entry: Activation | Suspension; readonly hasEffect: boolean }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
-  | { readonly type: "secret-revoked"; readonly id: string }
+  /** `isComplete` is false while attachments of its leases are left for later entries. */
+  | { readonly type: "secret-revoked"; readonly isComplete: boolean }
   | { readonly type: "backup-recorded" }
   | { readonly type: "comparing" };
 

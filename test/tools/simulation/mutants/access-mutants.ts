@@ -103,8 +103,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/replica.ts",
-        find: "        this.#leases.endAllOf(decoded.id, this.#runner.fire);\n",
-        replace: "",
+        find: "this.#leases.endAllOf(decoded.id, this.#runner.fire)",
+        replace: "true",
       },
     ],
   },
