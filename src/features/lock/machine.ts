@@ -9,6 +9,7 @@ import { stateCopy } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_SUFFIX_LENGTH } from "../../platform/limits.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
+import { MAX_TTL_MS } from "../../transport/protocol/leases.ts";
 import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS } from "../shared/arguments.ts";
 import { full, invalid, isName, joinNames, MAX_NAME_LENGTH, NAME_RULE, nameOf } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
@@ -232,6 +233,8 @@ const firstHolders = (lock: LockState | undefined): Holder[] =>
 /** Returns the token of the owner; null if it does not hold the lock. */
 function acquire(state: State, request: LockRequest, context: Context): number | null {
   const { name, owner, permits, value, wait, process = null } = request;
+  // Otherwise the requests of all others would be invalid, instead of waiting.
+  if (permits > 1 && /:(lock|election)$/.test(name)) throw invalid("Only a semaphore can have several permits.");
   context.useReserve();
   const lock = state.locks.get(name) ?? newLock(state, name, permits);
   if (lock.permits !== permits) {
@@ -282,5 +285,9 @@ function grant(lock: LockState, { name, owner }: LockOwner, described: OwnerDesc
 
 /** The holder relies on this time, so no clock that is set may shorten it. */
 function releaseLater({ name, owner, ttlMs }: TimedLock, context: Context): void {
+  // No revocation ends this lock, and only its owner can release it.
+  if (context.account !== null && ttlMs > MAX_TTL_MS) {
+    throw invalid(`A limited secret can take a lock for at most ${MAX_TTL_MS} ms. Extend the lock to hold it longer.`);
+  }
   context.setTimer(joinNames(name, owner), ttlMs, "leave", { name, owner }, { monotonic: true });
 }
