@@ -3,6 +3,7 @@
 import * as v from "valibot";
 import { defineMachine } from "../../machine/typed/definition.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
+import { invalid } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 import { findRun, type LastRun, newLastRuns, recordRun } from "./last-runs.ts";
 
@@ -87,7 +88,12 @@ export const schedules = defineMachine({
     /** Records that a run has ended. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
-      const next = finishRun(findRun(state, name), timeMs);
+      const job = findRun(state, name);
+      // Nothing lowers `doneMs`, so the job would not run again, even after the secret is revoked.
+      if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
+        throw invalid("A run can't end before its time has come. Check the clock of this host.");
+      }
+      const next = finishRun(job, timeMs);
       recordRun(state, name, next, context);
       return next.doneMs;
     },
