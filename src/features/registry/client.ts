@@ -4,7 +4,7 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeOneOfMany, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, convertArgument, hasCode } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
@@ -212,7 +212,7 @@ class ActiveRegistration implements Registration {
   #encode(meta: unknown, token: number | null): Uint8Array {
     return convertArgument("", () => {
       const value = encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
-      decodeUntrusted(value); // Readers have limits of their own, and would not list the instance.
+      decodeOneOfMany(value); // Readers have limits of their own, and would not list the instance.
       return value;
     });
   }
@@ -269,7 +269,7 @@ const withoutAuthor = ({ author: _, ...instance }: ListedInstance): Instance => 
 /** Returns undefined for a value that `register` has not written: it must not break the readers of the service. */
 export function decodeInstance({ key, value, revision }: KeyValueEntry): ListedInstance | undefined {
   try {
-    const { address, meta, author, token } = decodeUntrusted(value as Uint8Array) as Listing;
+    const { address, meta, author, token } = decodeOneOfMany(value as Uint8Array) as Listing;
     if (typeof address !== "string" || !(token === null || token < revision)) return undefined;
     return { id: key.split(SEPARATOR)[1] ?? "", address, meta, fencingToken: Number(token ?? revision), author };
   } catch {

@@ -142,6 +142,18 @@ export function decodeFromUser(bytes: Uint8Array): unknown {
   return value;
 }
 
+/**
+ * Like `decodeFromUser`, for a reader that decodes and keeps many values at once. Its limits allow a small value little
+ * more than its size, because a user can store thousands.
+ */
+export function decodeOneOfMany(bytes: Uint8Array): unknown {
+  const reader = new ByteReader(bytes);
+  const objects = MIN_OBJECTS_OF_MANY + Math.floor(bytes.byteLength / BYTES_PER_OBJECT);
+  const value = read(reader, { snapshot: null, objects, numericKeys: MAX_USER_NUMERIC_KEYS, parts: NO_LIMIT }, 0);
+  reader.end();
+  return value;
+}
+
 /** @throws like `encodeValue` */
 export function writeValue(writer: ByteWriter, value: unknown, options = AS_IT_IS): void {
   write(writer, value, null, options);
@@ -277,6 +289,7 @@ interface DecodingState {
 const NO_LIMIT = 2 ** 30;
 /** A message can contain this many objects, and another one for every `BYTES_PER_OBJECT`. */
 const MIN_OBJECTS = 100_000;
+const MIN_OBJECTS_OF_MANY = 100;
 const BYTES_PER_OBJECT = 16;
 /**
  * Engines hash numbers without a seed, so a sender can choose numbers that all collide, and filling a Map with them
@@ -358,7 +371,7 @@ function checkKey(key: unknown, state: DecodingState): unknown {
   if (typeof key === "number") state.numericKeys--;
   else if (typeof key === "bigint") state.numericKeys -= KEYS_PER_BIGINT;
   if (state.numericKeys >= 0) return key;
-  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with a limited secret or in a topic`;
+  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with a limited secret, in a topic or in a service`;
   throw new RangeError(
     `Maps and Sets in a message can have at most ${limits}, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,
   );
