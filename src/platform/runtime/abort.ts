@@ -90,7 +90,7 @@ export function exposeSignal(controller: AbortController, check: () => void): Ab
 function bindListeners(controller: AbortController): void {
   const { signal, abort } = controller;
   const { addEventListener, removeEventListener } = signal;
-  type Arguments = Parameters<EventTarget["addEventListener"]>;
+  type Arguments = Parameters<AbortSignal["addEventListener"]>;
   const bound = new WeakMap<object, Arguments[1]>();
   signal.addEventListener = (...[type, listener, options]: Arguments) => {
     if (typeof listener === "function" && !bound.has(listener)) bound.set(listener, bindContext(listener.bind(signal)));
