@@ -92,19 +92,20 @@ export const queueQueries = {
 
   job: ownJob,
 
-  anyJob(state: State, request: JobRequest, { account, revision }: QueryContext): JobAnswer {
+  anyJob(state: State, request: JobRequest, context: QueryContext): JobAnswer {
+    const { account, revision } = context;
     const { job } = ownJob(state, request, { revision, account: null });
     return { job: job && hideStack(job, account), mayBeHidden: false, revision };
   },
 
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
-  jobs(state: State, request: JobsRequest, { account }: QueryContext) {
+  jobs(state: State, request: JobsRequest, context: QueryContext) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
     let [bytes, positions] = [0, 0];
     for (const [cursor, id, job] of jobsAfter(state, request)) {
       if (job !== undefined && (request.name === undefined || request.name === job.options?.name)) {
         const view = request.isBrief === true ? withoutLargeData(viewOf(id, job)) : viewOf(id, job);
-        jobs.push({ ...hideStack(view, account), cursor });
+        jobs.push({ ...hideStack(view, context.account), cursor });
         bytes += sizeOfView(view);
       }
       const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++positions === MAX_PAGE_POSITIONS;
