@@ -1,12 +1,13 @@
 /** Calls the function of a method, with checked arguments. */
 
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
+import { formatStack } from "../../platform/stack.ts";
 import { type CallContext, type CallEffects, encode } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
 import type { AnyActor } from "./definition.ts";
@@ -73,7 +74,7 @@ export function warnOfFailure(
   (environment.warn ?? warn)(
     `call-repeated ${definition.name}`,
     `A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`,
-    `${name}: ${messageOf(error)}`,
+    `${name}: ${formatStack(error)}`,
   );
 }
 

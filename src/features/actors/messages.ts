@@ -9,6 +9,7 @@ import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts"
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { TimeShare } from "../../platform/security/shares.ts";
+import { formatStack } from "../../platform/stack.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./saved-calls.ts";
@@ -117,7 +118,7 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   const hasOwnCode = isRejection || error instanceof ConclaveError;
   if (!hasOwnCode) {
     const [type] = where.split("/", 1);
-    warn(`actor-failed ${type}`, `${where} has failed: ${message}`, error instanceof Error ? error.stack : undefined);
+    warn(`actor-failed ${type}`, `${where} has failed: ${message}`, formatStack(error));
     return {
       type: "failed",
       error: { isRejection, isPublic: false, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },

@@ -4,6 +4,7 @@ import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import { formatStack } from "../../platform/stack.ts";
 import { encode } from "./call-context.ts";
 import type { AnyActor } from "./definition.ts";
 import { type ActorContent, MAX_STATE_BYTES } from "./state.ts";
@@ -38,7 +39,7 @@ export function writeState(definition: AnyActor, name: string, state: Uint8Array
     return { version, state, previous: encodeState(name, previous) };
   } catch (cause) {
     const message = `The \`downgrade\` of "${definition.name}" has failed, so nothing was saved: ${messageOf(cause)}`;
-    report("downgrade-failed", message, (cause instanceof Error && cause.stack) || "");
+    report("downgrade-failed", message, formatStack(cause));
     throw new ConclaveError("ACTOR_FAILED", message, { cause });
   }
 }

@@ -2,6 +2,7 @@
 
 import * as v from "valibot";
 import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
+import { MAX_STACK_LENGTH } from "../../platform/stack.ts";
 import { MISSED_RUNS } from "../schedule/last-runs.ts";
 import {
   args,
@@ -22,7 +23,6 @@ import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
 import { MAX_PRIORITY } from "./priorities.ts";
 import { JOB_STATES, type JobData, jobIdOf, type KeepJobs, MAX_TEXT_LENGTH, SCHEDULED } from "./records.ts";
-import { MAX_STACK_LENGTH } from "./stack.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const MAX_REASON_LENGTH = 1_000;

@@ -3,6 +3,7 @@
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { formatTime } from "../../platform/runtime/clock.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import { formatStack } from "../../platform/stack.ts";
 
 /** Each continues "The run of the job for a time". */
 const PROBLEMS = {
@@ -49,7 +50,7 @@ export class Reporter {
     // The text has no time, so that a job that runs every second warns only once in a minute.
     const report = (detail: string): void =>
       warn(`run-missed ${name}`, `A run of the job "${name}" ${PROBLEMS[problem]}${why}`, detail);
-    if (onError === undefined) report(`It was due at ${time}.`);
+    if (onError === undefined) report(cause === undefined ? `It was due at ${time}.` : formatStack(cause));
     else {
       const call = async (): Promise<unknown> => onError(error);
       call().catch((thrown: unknown) => report(`\`onError\` threw: ${messageOf(thrown)}`));

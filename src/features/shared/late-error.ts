@@ -3,6 +3,7 @@
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import { formatStack } from "../../platform/stack.ts";
 
 /** Causes can form a cycle. */
 const MAX_CAUSES = 8;
@@ -27,7 +28,7 @@ export function warnOfLateError(
 ): void {
   try {
     if (isCausedByAbort(error, signal)) return;
-    const stack = error instanceof Error ? String(error.stack) : "";
+    const stack = formatStack(error);
     (environment.warn ?? warn)(
       "late-error",
       `${what} has failed after its signal had fired: ${messageOf(error)}`,

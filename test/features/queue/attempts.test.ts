@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine.ts";
-import { formatStack, MAX_STACK_LENGTH } from "../../../src/features/queue/stack.ts";
 import { type Client, type Job, type Queue, realEnvironment } from "../../../src/index.ts";
+import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
 import { delayAnswers } from "../../../src/tools/simulation/workloads/features/slow-worker.ts";
 import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";

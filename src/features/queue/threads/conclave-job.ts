@@ -8,10 +8,10 @@ import { standardClock as clock } from "../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts";
 import { trackExitOwner } from "../../../platform/runtime/thread/exit-owner.ts";
+import { formatStack } from "../../../platform/stack.ts";
 import { decodeData, encodeData, encodeResult } from "../data.ts";
 import type { AckOptions, Job } from "../job.ts";
 import { MAX_PROGRESS_BYTES } from "../records.ts";
-import { formatStack } from "../stack.ts";
 import {
   ABORTED,
   type JobMethod,

@@ -8,10 +8,10 @@ import { onAbort } from "../../../platform/runtime/abort.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge } from "../../../platform/runtime/thread/bridge.ts";
 import { warn } from "../../../platform/runtime/warning.ts";
+import { formatStack } from "../../../platform/stack.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeData } from "../data.ts";
 import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
-import { formatStack } from "../stack.ts";
 import { ABORTED, Stage, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
 
 /** A function has this long to end after its signal was aborted. */

@@ -1,6 +1,6 @@
-/** Formats the error of a job with its causes. Other properties are left out: those of HTTP clients contain passwords. */
+/** Formats an error of the program with its causes. Other properties are left out: those of HTTP clients contain passwords. */
 
-import { messageOf, shorten } from "../../platform/errors.ts";
+import { messageOf, shorten } from "./errors.ts";
 
 /** In UTF-16 units. Small, because each job that waits for its next attempt stores a stack. */
 export const MAX_STACK_LENGTH = 2_000;
