@@ -91,6 +91,18 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
       isRemote: true,
     });
   };
+  /** Starts the span of a method or job in the trace of its caller, and makes it the active span of its function. */
+  const startRun = (
+    operation: TraceContexts["conclave.actor" | "conclave.job"],
+    name: string,
+    kind: number,
+    attributes: Attributes,
+  ): Span => {
+    const parent = operation.traceparent == null ? context.active() : contextOf(operation.traceparent);
+    const span = startSpan(name, kind, attributes, parent);
+    operation.around = (run) => context.with(trace.setSpanContext(context.active(), span.spanContext()), run);
+    return span;
+  };
   const stops = [
     recordChannel(tracing.command, "asyncEnd", (command) => {
       if (isInternal(command)) return null;
@@ -105,7 +117,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
       return startSpan(nameOf(query), Kind.client, attributes);
     }),
     recordChannel(tracing.actor, "asyncEnd", (call) => {
-      const { phase, name, method, traceparent } = call;
+      const { phase, name, method } = call;
       const [type = ""] = name.split("/", 1);
       const attributes = { "conclave.actor": name };
       if (phase === "call") {
@@ -113,23 +125,19 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
         call.traceparent = traceparentOf(span);
         return span;
       }
-      const parent = traceparent === null ? context.active() : contextOf(traceparent);
-      const span = startSpan(`run ${type}.${method}`, Kind.server, attributes, parent);
-      const active = trace.setSpanContext(parent, span.spanContext());
-      call.around = (run) => context.with(active, run);
-      return span;
+      return startRun(call, `run ${type}.${method}`, Kind.server, attributes);
     }),
     recordChannel(tracing.lock, "asyncEnd", ({ phase, name }) =>
       startSpan(`${phase} ${name}`, Kind.internal, { "conclave.lock": name }),
     ),
-    recordChannel(tracing.job, "asyncEnd", ({ queue, id, attempt }) =>
-      startSpan(`process ${queue}`, Kind.consumer, {
+    recordChannel(tracing.job, "asyncEnd", (job) =>
+      startRun(job, `process ${job.queue}`, Kind.consumer, {
         "messaging.system": "conclave",
         "messaging.operation.name": "process",
         "messaging.operation.type": "process",
-        "messaging.destination.name": queue,
-        "messaging.message.id": id,
-        "conclave.attempt": attempt,
+        "messaging.destination.name": job.queue,
+        "messaging.message.id": job.id,
+        "conclave.attempt": job.attempt,
       }),
     ),
     recordChannel(tracing.apply, "end", (command) => {

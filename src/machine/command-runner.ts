@@ -53,7 +53,7 @@ export class CommandRunner {
     this.#revokedSecrets = revokedSecrets;
   }
 
-  nextContext(quota: Quota = this.#quota, sender: Sender = UNRESTRICTED): ApplyContext {
+  nextContext(quota: Quota = this.#quota, sender: Sender = UNRESTRICTED, traceparent?: string): ApplyContext {
     const { caller, account, secretIds } = sender;
     const { time, timers } = this.#deadlines;
     const { timeMs, elapsedMs } = time;
@@ -67,6 +67,7 @@ export class CommandRunner {
       caller,
       account,
       secretIds,
+      traceparent,
       timers,
       attachments,
       quota,
@@ -118,13 +119,14 @@ export class CommandRunner {
     const tracer = this.tracer;
     const index = this.#index;
     const isTraced = traceparent !== "" && tracer !== null && index > tracer.afterIndex;
-    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command, sender);
+    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command, traceparent, sender);
     const trace = { ...describeCall(command), node: tracer.node, index, traceparent };
-    return tracing.apply.traceSync(trace, () => this.#run(command, sender));
+    return tracing.apply.traceSync(trace, () => this.#run(command, traceparent, sender));
   }
 
-  #run(command: Uint8Array, sender: Sender): Uint8Array {
-    const result = this.#machine.apply(callFor(this.#machine, command), this.nextContext(this.#quota, sender));
+  #run(command: Uint8Array, traceparent: string, sender: Sender): Uint8Array {
+    const context = this.nextContext(this.#quota, sender, traceparent || undefined);
+    const result = this.#machine.apply(callFor(this.#machine, command), context);
     if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
     return result;
   }

@@ -193,6 +193,8 @@ export interface ApplyContext extends Sender {
   readonly timers: Timers;
   /** Attaches things to the lease of the command. */
   readonly attachments: Attachments;
+  /** @internal The W3C `traceparent` of the command, if it has one. */
+  readonly traceparent?: string | undefined;
   /** @internal Receives the outcomes of the commands of users' machines. */
   readonly outcomes?: Outcomes | undefined;
   /** @internal The ids of the revoked secrets, oldest first. */

@@ -290,23 +290,7 @@ export class Machines implements StateMachine {
       own = namespaceOf(name, context);
       this.#namespaces.set(name, own);
     }
-    const { index, position, loggedAt, elapsedMs, caller, account, secretIds, quota, outcomes, revokedSecrets } =
-      context;
-    const { timers, attachments } = own;
-    return {
-      index,
-      position,
-      loggedAt,
-      elapsedMs,
-      caller,
-      account,
-      secretIds,
-      timers,
-      attachments,
-      quota,
-      outcomes,
-      revokedSecrets,
-    };
+    return { ...context, timers: own.timers, attachments: own.attachments };
   }
 
   #describeAll(time: QueryTime | undefined): Uint8Array {

@@ -161,6 +161,27 @@ test("a job has a span from when it is taken until it is acknowledged", async ()
   assert.is(job.status.code, 0);
 });
 
+test("a trace follows a job to its worker, and to what its function writes", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const other = await cluster.connect();
+  other.queue("mails").work(() => other.put("sent", "1"));
+  const spans = await spansOf(6, () => cluster.client.queue("mails").push("hello"));
+  assert.is(only(spans, "process mails").parentSpanContext?.spanId, only(spans, "push queues").spanContext().spanId);
+  assert.is(only(spans, "put").parentSpanContext?.spanId, only(spans, "process mails").spanContext().spanId);
+});
+
+test("a method continues a trace that is not sampled, and starts no other one", async () => {
+  const look = () => trace.getActiveSpan()?.spanContext();
+  const mirror = defineActor({ name: "mirror", state: () => ({}), methods: { look } });
+  await using cluster = await testCluster({ nodes: 1, actors: [mirror] });
+  afterTest(recordSpans({ context, trace }));
+  const caller = { traceId: "a".repeat(32), spanId: "b".repeat(16), traceFlags: 0 };
+  const seen = await context.with(trace.setSpanContext(ROOT_CONTEXT, caller), () =>
+    cluster.client.actor(mirror, "1").look(),
+  );
+  assert.equal([seen?.traceId, seen?.traceFlags], [caller.traceId, 0]);
+});
+
 test("a trace follows the call of an actor to its process, to other actors, and to what its method writes", async () => {
   const counter = defineActor({ name: "counter", state: () => ({}), methods: { add: (_, by: number) => by } });
   const door = defineActor({

@@ -86,13 +86,13 @@ export class WorkQueue<T> implements Queue<T> {
     const request = { queue: this.#name, visibilityTimeoutMs, maxAttempts };
     for (;;) {
       const job = await takeJob<T>(this.#client, request, options.signal);
-      if (job.schedule === undefined && job.dataProblem === null) return job;
+      if (job.schedule === undefined && job.dataProblem === null) return job.startTrace();
       const problem = (await this.#continueSchedule(job)) ?? job.dataProblem;
       if (isAborted(options.signal) || job.signal.aborted) {
         await job.releaseUnstarted();
         continue; // `takeJob` rejects if the call was aborted.
       }
-      if (problem === null) return job;
+      if (problem === null) return job.startTrace();
       warnOfQueue(this.#client.environment, "job-invalid", this.#name, `Job "${job.id}" can't start. ${problem}`);
       // Another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});

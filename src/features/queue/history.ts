@@ -235,7 +235,7 @@ const listKeyOf = (key: string, job: FinishedJob): string => joinNames(nameOf(ke
 const timerOf = (listKey: string): string => `history ${listKey}`;
 
 function sizeOfJob(key: string, { data, result, progress, reason, stack, resultError, options }: FinishedJob): number {
-  const { name, owner, policy, account, schedule, deduplicationId } = options ?? {};
+  const { name, owner, policy, account, schedule, deduplicationId, traceparent } = options ?? {};
   let bytes = JOB_BYTES + 2 * sizeOfText(key) + (options === undefined ? 0 : OPTIONS_BYTES);
   for (const part of [
     data,
@@ -250,6 +250,7 @@ function sizeOfJob(key: string, { data, result, progress, reason, stack, resultE
     account,
     schedule,
     deduplicationId,
+    traceparent,
   ]) {
     bytes += shallowSizeOf(part);
   }

@@ -10,7 +10,7 @@ import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { tracing } from "../../platform/runtime/tracing.ts";
+import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
@@ -123,6 +123,7 @@ export class TakenJob<T> implements Job<T> {
   readonly schedule: PendingSchedule | undefined;
   /** False with `maxAttempts: 1`, with which programs ask that a crash does not repeat a job. */
   readonly canRepeat: boolean;
+  readonly #trace: TraceContexts["conclave.job"];
   readonly #client: QueueClientOptions;
   readonly #taker: OfTaker;
   readonly #serial: number;
@@ -135,7 +136,7 @@ export class TakenJob<T> implements Job<T> {
   constructor(
     client: QueueClientOptions,
     taker: OfTaker,
-    { id, serial, name = "", data, backoff, isLimited, attempt, token, schedule }: AssignedJob,
+    { id, serial, name = "", data, backoff, isLimited, attempt, token, schedule, traceparent }: AssignedJob,
     { visibilityTimeoutMs, maxAttempts }: TakeOptions,
     requestedMs: number,
   ) {
@@ -159,7 +160,19 @@ export class TakenJob<T> implements Job<T> {
     const { holders } = client.openJobs;
     holders.add(this);
     this.signal.addEventListener("abort", () => holders.delete(this), { once: true });
-    traceUntilAborted(tracing.job, { queue: taker.queue, id, attempt }, this.signal);
+    this.#trace = { queue: taker.queue, id, attempt, ...(traceparent !== undefined && { traceparent }) };
+  }
+
+  /** Call it in the context of the caller of `take`. One request to the cluster serves many callers. */
+  startTrace(): this {
+    traceUntilAborted(tracing.job, this.#trace, this.signal);
+    return this;
+  }
+
+  /** Calls the function of a worker, within the span of this job if it has one. */
+  runTraced(run: (job: this) => unknown): unknown {
+    const { around } = this.#trace;
+    return around === undefined ? run(this) : around(() => run(this));
   }
 
   get signal(): AbortSignal {

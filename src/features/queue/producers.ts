@@ -144,6 +144,7 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
   const { account } = context;
   const options = toStoredOptions(request);
   if (account !== null) options.account = account;
+  if (context.traceparent !== undefined) options.traceparent = context.traceparent;
   if (deduplication !== undefined) {
     // Each account has its own ids, so that a user can neither prevent nor change the jobs of others.
     const key = account === null ? deduplication.id : joinNames(deduplication.id, account);

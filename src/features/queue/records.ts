@@ -51,6 +51,8 @@ export interface StoredOptions {
   readonly schedule?: string;
   /** Its key in `deduplications`. */
   deduplicationId?: string;
+  /** The trace that has added it, if that is recorded. */
+  traceparent?: string;
 }
 
 /** Returns the options of a job as they are stored, with their `policy`. Rest properties would take a tenth of a push. */

@@ -46,6 +46,7 @@ export interface AssignedJob extends StallRisk {
   readonly backoff: Backoff | undefined;
   /** A limited secret has added it. So its options can reduce the work that its taker allows, but not increase it. */
   readonly isLimited: boolean;
+  readonly traceparent?: string;
   /** 1 for the first taker. */
   readonly attempt: number;
   /** Larger than that of every earlier assignment. */
@@ -292,6 +293,7 @@ export function restartDeadline(queue: QueueState, id: string, job: OpenJob, con
     attempt,
     token,
     ...stallRiskOf(queue, job),
+    ...(options?.traceparent !== undefined && { traceparent: options.traceparent }),
   };
   return schedule === null ? assigned : { ...assigned, schedule };
 }

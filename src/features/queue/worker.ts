@@ -85,7 +85,7 @@ function toError(end: Thrown): Error {
 /** The worker that `queue.work` returns. */
 export class FunctionWorker<T> implements QueueWorker {
   readonly #source: WorkerSource<T>;
-  readonly #run: ((job: Job<T>) => unknown) | ThreadPool;
+  readonly #run: ((job: TakenJob<T>) => unknown) | ThreadPool;
   readonly #options: WorkOptions<T>;
   readonly #closing = new AbortController();
   readonly #running = new Set<TakenJob<T>>();
@@ -100,7 +100,8 @@ export class FunctionWorker<T> implements QueueWorker {
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
-    this.#run = typeof run === "function" ? bindContext(run) : createThreadPool(source.environment, run);
+    this.#run =
+      typeof run === "function" ? bindContext((job) => job.runTraced(run)) : createThreadPool(source.environment, run);
     this.#options = bindCallbacks(options);
     const { concurrency = 1 } = options;
     if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= MAX_CONCURRENCY)) {

@@ -34,6 +34,7 @@ export class CommandEffects implements CommandContext {
   account: string | null;
   readonly secretIds: readonly string[] | undefined;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
+  readonly traceparent: string | undefined;
   readonly index: number;
   readonly loggedAt: number;
   readonly elapsedMs: number;
@@ -69,6 +70,7 @@ export class CommandEffects implements CommandContext {
     this.account = context.account;
     this.secretIds = context.secretIds;
     this.revokedSecrets = context.revokedSecrets;
+    this.traceparent = context.traceparent;
     this.index = context.index;
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;

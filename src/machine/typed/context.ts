@@ -68,6 +68,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   readonly secretIds?: readonly string[] | undefined;
   /** @internal The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
+  /** @internal The W3C `traceparent` of the command, if it has one. */
+  readonly traceparent?: string | undefined;
   /** @internal Counts the growth of this command for another account than that of its caller. */
   chargeTo(account: string | null): void;
   /**

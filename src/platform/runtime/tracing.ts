@@ -41,6 +41,10 @@ export interface TraceContexts {
     readonly id: string;
     /** 1 for the first attempt. */
     readonly attempt: number;
+    /** The W3C `traceparent` of the command that has added the job, if it had one. */
+    readonly traceparent?: string;
+    /** A subscriber to `start` may set it, to run the function of a worker within a context of its own. */
+    around?: <T>(run: () => T) => T;
   };
   /** A call of a virtual actor: for the caller until its result, and for the process of the actor while the method runs. */
   readonly "conclave.actor": {

@@ -23,7 +23,7 @@ export interface CommandBatch {
   /** The number of the first command. The numbers of a session start at 1, and have no gaps. */
   readonly first: number;
   readonly commands: readonly Uint8Array[];
-  /** The W3C `traceparent` of each command, "" for none. Missing if no command has one. For tracing only: the state ignores it. */
+  /** The W3C `traceparent` of each command, "" for none. Missing if no command has one. Queues store it with a job. */
   readonly traceparents?: readonly string[];
   /** Added by the leader if the client has a derived secret, see `withPrincipal`. */
   readonly principal?: Principal;
