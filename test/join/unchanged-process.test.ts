@@ -1,0 +1,146 @@
+/** After `close`, the globals and the listeners of the process are as they were before `join`. */
+
+// Needs its own process: it compares the globals.
+
+import nodeCrypto from "node:crypto";
+import { EventEmitter, once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import http from "node:http";
+import { tmpdir } from "node:os";
+import * as path from "node:path";
+import { pathToFileURL } from "node:url";
+import { Worker } from "node:worker_threads";
+import * as assert from "uvu/assert";
+import type { Client } from "../../src/index.ts";
+import { afterTest, suite } from "../support/suite.ts";
+import { choosePorts } from "../support/virtual-time.ts";
+
+const test = suite("the process of the program");
+
+/** The runtime changes these by itself. The listeners are compared through their public methods. */
+const OF_RUNTIME =
+  /nodeCrypto\.[A-Z]|^globalThis\.(process\.(_|std|moduleLoadList)|(console|performance)\.Symbol|PerformanceObserver\.supported)/;
+/** Reaches the properties of `Array.prototype.push`. */
+const DEPTH = 4;
+
+/** Returns the properties, prototypes and attributes of all that is near the global object, by their paths. */
+function describeProcess(): Map<string, readonly unknown[]> {
+  const found = new Map<string, readonly unknown[]>();
+  const hidden = { TypedArray: Object.getPrototypeOf(Uint8Array), EventEmitter, nodeCrypto, Server: http.Server };
+  const queue: [string, object, number][] = [
+    ["globalThis", globalThis, 0],
+    ["hidden", hidden, 0],
+  ];
+  const visited = new Set<unknown>([globalThis]);
+  for (const [name, object, depth] of queue) {
+    found.set(`${name} itself`, [Object.isExtensible(object), Object.getPrototypeOf(object)]);
+    for (const key of Reflect.ownKeys(object)) {
+      const at = `${name}.${String(key)}`;
+      if (OF_RUNTIME.test(at)) continue;
+      // Runtimes create many globals at their first use.
+      const global = depth === 0 && !/Storage$|^location$/.test(at) ? Reflect.get(object, key) : undefined;
+      const descriptor = Object.getOwnPropertyDescriptor(object, key) ?? {};
+      const value: unknown = descriptor.value ?? global;
+      found.set(at, global === undefined ? Object.values(descriptor) : [global, descriptor.enumerable]);
+      if (depth + 1 === DEPTH || Object(value) !== value || visited.has(value)) continue;
+      visited.add(value);
+      queue.push([at, value as object, depth + 1]);
+    }
+  }
+  const emitter: EventEmitter = process;
+  for (const event of emitter.eventNames()) found.set(`listeners of ${String(event)}`, emitter.rawListeners(event));
+  return found.set("settings", [
+    process.getMaxListeners(),
+    process.cwd(),
+    process.title,
+    EventEmitter.defaultMaxListeners,
+  ]);
+}
+
+function listChanges(before: Map<string, readonly unknown[]>): string[] {
+  const after = describeProcess();
+  return [...new Set([...before.keys(), ...after.keys()])].filter((name) => {
+    const [old = [], now = []] = [before.get(name), after.get(name)];
+    return old.length !== now.length || old.some((value, i) => !Object.is(value, now[i]));
+  });
+}
+
+async function useFeatures(client: Client, folder: string): Promise<void> {
+  await client.put("key", "1", { lease: await client.lease() });
+  for await (const _ of client.watch("key", { fromRevision: 1 })) break;
+  await Promise.all([
+    client.transaction({ then: [{ get: "key" }] }),
+    client.counter("count").add(),
+    client.settings("settings/").set("a", 1),
+    client.lock("lock").then(({ signal }) => signal.aborted),
+    client.semaphore("semaphore", { permits: 1 }),
+    client.elect("election"),
+    client.runSingleton("singleton", () => {}),
+    client.runOnce("once", () => {}),
+    client.rateLimiter("rate", { limit: 1, windowMs: 1_000 }).take(),
+    client.register("service", { address: "here" }),
+    client.barrier("barrier", { parties: 1 }),
+    client.presence("hall", { value: 1 }),
+    client.subscribe("news", () => {}).then(() => client.publish("news", 1)),
+    client.queue("nightly").schedule("a", 1, { cron: "0 3 * * *" }),
+  ]);
+  const module = pathToFileURL(path.join(folder, "job.mjs"));
+  writeFileSync(module, "export default () => 1;");
+  for (const run of [() => 1, module]) {
+    const queue = client.queue(typeof run);
+    await using _worker = queue.work(run);
+    await queue.result(await queue.push(1));
+  }
+}
+
+type Tree = Record<string, Record<string, unknown>>;
+
+function pollute(tree: Tree, name: string): number {
+  Object.assign(tree[name] ?? {}, { isAdmin: true });
+  return Date.now() + Math.random();
+}
+
+test("no global and no listener has changed after each kind of join has used every feature", async () => {
+  const folder = mkdtempSync(path.join(tmpdir(), "conclave-process-"));
+  afterTest(() => rmSync(folder, { recursive: true, force: true }));
+  const [port, sharedPort, replicaPort] = await choosePorts(3);
+  const server = http.createServer().listen(sharedPort, "127.0.0.1");
+  afterTest(() => server.close());
+  await once(server, "listening");
+  process.removeAllListeners("warning"); // The one about undone writes is expected.
+  // Deno loads these parts of itself at their first use.
+  queueMicrotask(() => {});
+  await once(new Worker("", { eval: true }), "exit");
+  describeProcess();
+  const before = describeProcess();
+
+  const { createSecret, defineActor, defineMachine, join, saveBackup } = await import("../../src/index.ts");
+  const state = (): Tree => ({});
+  const machine = defineMachine({ name: "tree", version: 1, state, commands: { pollute } });
+  const actor = defineActor({
+    name: "tree",
+    state,
+    methods: { pollute: async (context, name: string) => pollute(await context.state, name) },
+  });
+  const secret = createSecret();
+  const shapes = [
+    { oneHost: true, machines: [machine] },
+    { id: "a", peers: { a: `ws://127.0.0.1:${port}` }, secret, thread: true },
+    { id: "a", peers: { a: `ws://127.0.0.1:${sharedPort}/conclave` }, secret, server },
+    { discover: `127.0.0.1:${replicaPort}`, claim: () => true, secret },
+  ] as const;
+  const use = async (shape: (typeof shapes)[number]): Promise<void> => {
+    const dataDir = mkdtempSync(path.join(folder, "node-"));
+    await using node = await join({ ...shape, dataDir, actors: [actor] });
+    await useFeatures(node.client, dataDir);
+    await saveBackup(node.client, path.join(dataDir, "backup"));
+    for (const name of ["__proto__", "constructor", "toString"]) {
+      await node.client.actor(actor, "1").pollute(name);
+      if ("machines" in shape) await node.client.machine(machine).pollute(name);
+    }
+  };
+  await Promise.all(shapes.map(use));
+  assert.equal(listChanges(before), []);
+});
+
+test.run();
