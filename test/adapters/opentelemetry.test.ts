@@ -164,8 +164,12 @@ test("a job has a span from when it is taken until it is acknowledged", async ()
 test("a trace follows a job to its worker, and to what its function writes", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const other = await cluster.connect();
-  other.queue("mails").work(() => other.put("sent", "1"));
-  const spans = await spansOf(6, () => cluster.client.queue("mails").push("hello"));
+  const worker = other.queue("mails").work(() => other.put("sent", "1"));
+  const mails = cluster.client.queue("mails");
+  const spans = await spansOf(6, async () => {
+    await mails.result(await mails.push("hello"));
+    await worker.close();
+  });
   assert.is(only(spans, "process mails").parentSpanContext?.spanId, only(spans, "push queues").spanContext().spanId);
   assert.is(only(spans, "put").parentSpanContext?.spanId, only(spans, "process mails").spanContext().spanId);
 });

@@ -165,7 +165,7 @@ test("a workload without machines of its own can use the store and the queues", 
 });
 
 test("a machine that can't be activated is a violation", async () => {
-  const broken = defineMachine({ ...counter, state: () => ({ sum: Math.random() }) });
+  const broken = defineMachine({ ...counter, state: () => ({ sum: Number(JSON.parse("not JSON")) }) });
   const workload = (): Workload => ({
     machines: [broken],
     work: async ({ client }) => void (await client.machine(broken).add(1)),
