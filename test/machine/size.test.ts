@@ -12,6 +12,7 @@ import { queues } from "../../src/features/queue/machine.ts";
 import type { NewJob } from "../../src/features/queue/producers.ts";
 import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
+import { plainCopy } from "../../src/machine/typed/draft.ts";
 import { decodeUntrusted, encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../src/transport/protocol/machine-calls.ts";
@@ -112,12 +113,13 @@ for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
 }
 
 if (hasV8) {
-  test("decoded objects with a large integer key take no memory for the smaller integers", () => {
+  test("decoded objects with a large integer key, and their copies, take no memory for the smaller integers", () => {
     const sent = Array.from({ length: 2_000 }).fill({ 1000: 0 });
     const start = getMemory();
     const decoded = decodeUntrusted(encodeValue(sent));
+    const copy = plainCopy(decoded);
     assert.ok(getMemory() - start < 2_000 * sent.length);
-    assert.equal(decoded, sent);
+    assert.equal([decoded, copy], [sent, sent]);
   });
 }
 

@@ -143,9 +143,19 @@ export function setProperty(object: PlainObject, key: PropertyKey, value: unknow
   else Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
 }
 
-/** Where objects of many kinds pass, `Object.assign` is ten times as fast as a spread. But it would set a prototype. */
-export const shallowCopyOf = (object: PlainObject): PlainObject =>
-  Object.hasOwn(object, "__proto__") ? { ...object } : Object.assign({}, object);
+export function shallowCopyOf(object: PlainObject): PlainObject {
+  // `Object.assign` is ten times as fast as a spread. But it would set a prototype, and leave holes between integer keys.
+  if (!Object.hasOwn(object, "__proto__") && !mayHaveIntegerKey(object)) return Object.assign({}, object);
+  const copy = {};
+  for (const key of Object.keys(object)) setProperty(copy, key, object[key]);
+  return copy;
+}
+
+/** Integer keys come first. */
+function mayHaveIntegerKey(object: PlainObject): boolean {
+  for (const key in object) return key.charCodeAt(0) <= DIGIT_NINE;
+  return false;
+}
 
 /** Describes an object that is not a plain value, for error messages. */
 export function describeObject(value: object): string {
