@@ -1,7 +1,7 @@
 /** The state machine in which processes claim the runs of scheduled jobs. */
 
 import * as v from "valibot";
-import { defineMachine } from "../../machine/typed/definition.ts";
+import { type CommandContext, defineMachine } from "../../machine/typed/definition.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
 import { invalid } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
@@ -61,6 +61,12 @@ export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => 
   owner: job !== undefined && job.doneMs > timeMs ? job.owner : null,
 });
 
+const MAX_FIRST_RUN_AGE_MS = 24 * 3_600_000;
+
+/** Returns the earliest time for the first record of a job. After a user's run in 1970, `missed: "all"` would not end. */
+const getEarliestMs = ({ account, loggedAt }: CommandContext<never>): number =>
+  account === null ? -1 : loggedAt - MAX_FIRST_RUN_AGE_MS;
+
 /** The state machine of scheduled jobs. */
 export const schedules = defineMachine({
   name: "schedules",
@@ -80,7 +86,8 @@ export const schedules = defineMachine({
     /** Returns whether a run is due, and gives it to the owner. */
     claim(state, request: ClaimRequest, context): Claim {
       context.useReserve();
-      const { result, next } = claimRun(findRun(state, request.name), request, context.loggedAt, state.forgottenMs);
+      const forgottenMs = Math.max(state.forgottenMs, getEarliestMs(context));
+      const { result, next } = claimRun(findRun(state, request.name), request, context.loggedAt, forgottenMs);
       if (next !== undefined) recordRun(state, request.name, next, context);
       return result;
     },
@@ -93,7 +100,7 @@ export const schedules = defineMachine({
       if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
         throw invalid("A run can't end before its time has come. Check the clock of this host.");
       }
-      const next = finishRun(job, timeMs);
+      const next = finishRun(job ?? { doneMs: getEarliestMs(context), owner: null }, timeMs);
       recordRun(state, name, next, context);
       return next.doneMs;
     },

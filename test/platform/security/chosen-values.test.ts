@@ -13,7 +13,7 @@ import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("security: values that users choose");
 
-const ALLOW = { keys: ["eve/"], locks: ["a"], schedules: ["a"], services: ["a"] };
+const ALLOW = { keys: ["eve/"], locks: ["a"], schedules: ["a", "b"], services: ["a"] };
 
 const withUser = (body: (user: Client, program: Client) => Promise<void>) => (): Promise<void> =>
   withSecureCluster(1, async ({ start, connect }) => {
@@ -64,6 +64,19 @@ test(
     const run = { name: "a", timeMs: Date.now() - 1_000 };
     assert.is((await program.machine(schedules).claim({ ...run, owner: "o", mayBeFirst: true })).type, "due");
     assert.is(await user.machine(schedules).finish(run), run.timeMs);
+  }),
+);
+
+test(
+  "a user can't make a new scheduled job catch up on the runs of years",
+  withUser(async (user, program) => {
+    const run = { name: "a", timeMs: 1 };
+    await user.machine(schedules).finish(run);
+    await user.machine(schedules).claim({ ...run, name: "b", owner: "o", mayBeFirst: true });
+    for (const name of ["a", "b"]) {
+      const lastWeek = { name, timeMs: Date.now() - 7 * 86_400_000, owner: null, mayBeFirst: true };
+      assert.is((await program.machine(schedules).claim(lastWeek)).type, "done");
+    }
   }),
 );
 
