@@ -63,7 +63,7 @@ test(
     const start = starter(hosts, ["a"]);
     await (await start("a", [till])).client.machine(till).add({ euros: 1, clerk: "ann" }, LONG);
     const { key: _, ...withoutKey } = till;
-    for (const changed of [{ ...till, state: () => ({ euros: Date.now() }) }, withoutKey]) {
+    for (const changed of [{ ...till, state: () => ({ euros: Number(JSON.parse("not JSON")) }) }, withoutKey]) {
       await start("a", [changed]);
       await refusalOf(hosts, "a");
     }
