@@ -28,7 +28,7 @@ const LAST_ATTEMPT =
 
 /**
  * A job that ends its process makes all other jobs there stall too. So a taker requests no further job while the last
- * attempt of a stalled job runs. A single crash, with `attempts: 1`, is no reason to slow down.
+ * attempt of a stalled job runs. A single crash, with `attempts: 1`, is not a reason to slow down.
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 

@@ -16,7 +16,7 @@ import { warn } from "./warning.ts";
 
 const { keys, hasOwn } = Object;
 
-/** The names that lead to constructors, prototypes and the most used methods. A word in a sentence is no path. */
+/** The names that lead to constructors, prototypes and the most used methods. A word in a sentence is not a path. */
 const INHERITED_NAME = /__proto__|(?<!\w ?)(constructor|toString|valueOf|hasOwnProperty)(?! ?\w)/i;
 
 /** The functions that wait at an `await`, and those among them whose guard has seen an `INHERITED_NAME`. */
@@ -34,7 +34,7 @@ export class BuiltInGuard {
   }
 
   /**
-   * Runs a function, and undoes its writes to built-in objects. That is no error, because a command must have the same
+   * Runs a function, and undoes its writes to built-in objects. It throws no error for them, because a command must have the same
    * outcome on all replicas.
    */
   run<T>(run: () => T): T {

@@ -210,7 +210,7 @@ class AdversaryWorkload implements FeatureWorkload {
         return adversary.ask(prng.chance(0.5) ? read : poll, pickUrl());
       },
       async () => {
-        // Such numbers can make a session useless, so they get one of their own.
+        // Extreme numbers can make a session useless, so they get a session of their own.
         const [session, first] = [pickCount((await adversary.openSession()) ?? 0), pickCount(1)];
         const batch = encodeBatch({ type: "commands", session, first, floor: pickCount(first), commands: [PUT] });
         return adversary.ask({ type: "commands", batch });
