@@ -6,7 +6,7 @@
 import type { CallOptions } from "../../client/options.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
-import { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
+import { BuiltInGuard } from "../../platform/runtime/built-in-guard.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";

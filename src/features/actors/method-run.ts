@@ -5,7 +5,7 @@
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { exposeSignal } from "../../platform/runtime/abort.ts";
-import type { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
+import type { BuiltInGuard } from "../../platform/runtime/built-in-guard.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 import { CallingMethod } from "./calling-method.ts";
 import type { AnyActor } from "./definition.ts";

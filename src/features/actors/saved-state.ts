@@ -2,7 +2,7 @@
 
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
+import { keepBuiltIns } from "../../platform/runtime/built-in-guard.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 import { encode } from "./call-context.ts";
@@ -20,7 +20,7 @@ export function readState({ version = 1, upgrade }: AnyActor, name: string, save
   if (saved.version === version) return saved.state;
   if (saved.version === version + 1 && saved.previous !== undefined) return saved.previous;
   if (saved.version < version && upgrade !== undefined) {
-    const state = convert(saved.state, (old) => upgrade(old, saved.version));
+    const state = keepBuiltIns(() => upgrade(decodeState(saved.state) as never, saved.version));
     return encodeState(name, state);
   }
   const back = `give this code the version ${saved.version + 1} and an \`upgrade\` that converts the state back`;
@@ -34,7 +34,7 @@ export function writeState(definition: AnyActor, name: string, state: Uint8Array
   const { version = 1, downgrade } = definition;
   if (downgrade === undefined) return { version, state };
   try {
-    const previous = convert(state, downgrade);
+    const previous = keepBuiltIns(() => downgrade(decodeState(state) as never));
     if (typeof previous !== "object" || previous === null) throw new TypeError("it has to return a state");
     return { version, state, previous: encodeState(name, previous) };
   } catch (cause) {
@@ -42,12 +42,6 @@ export function writeState(definition: AnyActor, name: string, state: Uint8Array
     report("downgrade-failed", message, formatStack(cause));
     throw new ConclaveError("ACTOR_FAILED", message, { cause });
   }
-}
-
-function convert<T>(encoded: Uint8Array, conversion: (state: never) => T): T {
-  const builtIns = new BuiltInGuard();
-  const state = builtIns.inspect(decodeState(encoded));
-  return builtIns.run(() => conversion(state as never));
 }
 
 /** Warns that the actors of a type will be converted for good, unless its definition has a `downgrade`. */

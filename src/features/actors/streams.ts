@@ -158,7 +158,7 @@ export class Stream {
           run.abort(new ConclaveError("SECRET_EXPIRED", "The secret of the caller is revoked."));
         run.throwIfAborted();
         if (!this.hasLeft) run.restartDeadline();
-        const next = run.builtIns.runAsync(() => iterator.next());
+        const next = run.builtIns.run(() => iterator.next());
         const { done, value } = (await run.waitFor(next)) as IteratorResult<unknown>;
         run.throwIfAborted();
         if (done === true) return;
@@ -171,7 +171,7 @@ export class Stream {
     } catch (error) {
       // Runs its `finally`, at once or at its next `yield`.
       run.abandon();
-      void (async () => run.builtIns.runAsync(() => iterator.return?.()))().catch(() => {});
+      void (async () => run.builtIns.run(() => iterator.return?.()))().catch(() => {});
       throw error;
     }
   }

@@ -7,7 +7,7 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
-import { BuiltInGuard } from "../../platform/runtime/built-ins.ts";
+import { keepBuiltIns } from "../../platform/runtime/built-in-guard.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import {
   decodeCall,
@@ -60,8 +60,6 @@ export class TypedMachine implements StateMachine {
   readonly #newest: AnyMachine;
   readonly #options: TypedMachineOptions;
   readonly #onChange: ChangeListener;
-  /** Null for a trusted machine. */
-  readonly #builtIns: BuiltInGuard | null;
   #state: TypedMachineState;
   /** The revision at which all subscribers were last asked to check whether they are outdated. */
   #checkedRevision = 0;
@@ -82,7 +80,6 @@ export class TypedMachine implements StateMachine {
     this.#newest = newest;
     this.#options = options;
     this.#onChange = onChange;
-    this.#builtIns = options.isTrusted === true ? null : new BuiltInGuard();
     this.#state = this.#runUserCode(() => initialState(definitionOf(newest, version)), point);
   }
 
@@ -179,7 +176,6 @@ export class TypedMachine implements StateMachine {
 
   fire(_id: string, data: Uint8Array, context: ApplyContext): void {
     const { command, args } = decodeDeferredCall(data);
-    this.#builtIns?.inspect(args);
     const { name, version, commands } = this.#state.definition;
     let runs = 0;
     this.#observe(command, context, (outcome) => {
@@ -269,7 +265,6 @@ export class TypedMachine implements StateMachine {
       add: (piece) => reader.add(piece),
       finish: () => {
         this.#state = this.#runUserCode(() => reader.finish());
-        this.#builtIns?.inspect(this.#state.userState.root);
       },
     };
   }
@@ -307,7 +302,6 @@ export class TypedMachine implements StateMachine {
   ): Uint8Array {
     const { definition } = this.#state;
     let { args } = call;
-    this.#builtIns?.inspect(args);
     try {
       if (definition.args?.[call.name])
         args = this.#runUserCode(() => validateArgs(definition, call.name, args, true), point);
@@ -420,8 +414,7 @@ export class TypedMachine implements StateMachine {
 
   /** Runs a function of the user. @param point null for a query, which only one replica runs */
   #runUserCode<T>(run: () => T, point: LogPoint | null = START_OF_LOG): T {
-    const builtIns = this.#builtIns;
-    const guarded = builtIns === null ? run : () => builtIns.run(run);
+    const guarded = this.#options.isTrusted === true ? run : () => keepBuiltIns(run);
     return this.#options.checkDeterminism && point !== null ? runDeterministic(point, guarded) : guarded();
   }
 

@@ -1,7 +1,7 @@
 /** The queue of deliveries for one actor. */
 
 import { withoutContext } from "../../platform/runtime/async-context.ts";
-import { restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
+import { restoreBuiltIns } from "../../platform/runtime/built-in-guard.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
 /** The share of the free places that one sender may take. */

@@ -183,6 +183,15 @@ test("no path from the state or the arguments of a command, query or upgrade cha
   assert.equal(replica.query("all", undefined as never), { name: "polluted" });
 });
 
+test("a write to a built-in object is undone also if the command has decoded its path", () => {
+  const commands = { set: (_: Tree, encoded: string) => setAt(newTree(), atob(encoded)) };
+  const replica = new TestMachine(defineMachine({ name: "tree", version: 1, state: newTree, commands }));
+  for (const path of ["text.constructor.isAdmin", "date.toString.call", "map.constructor.prototype.toString"]) {
+    replica.command("set", btoa(path));
+    assert.equal(polluted(), [], path);
+  }
+});
+
 test("writes to built-in objects are undone together, also those with the names that undoing them uses", () => {
   const commands = {
     set(_: Tree, paths: readonly string[]) {
