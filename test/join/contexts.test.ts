@@ -163,7 +163,11 @@ test("actors and machines run in the context of no caller, also if a request has
       },
     },
   });
-  const functions = { state: () => ofMachine() ?? {}, commands: { add: ofMachine }, queries: { read: ofMachine } };
+  const functions = {
+    state: () => ofMachine() ?? {},
+    commands: { add: () => ofMachine() ?? tenant.enterWith("last command") },
+    queries: { read: ofMachine },
+  };
   const tally = defineMachine({ name: "tally", version: 1, ...functions });
   const dataDir = createFolder();
   for (const start of ["first start", "replay"]) {
@@ -193,6 +197,15 @@ const OTHER_CALLBACKS = [
 ];
 
 if (runtime === "node") {
+  test("methods and commands do not get the context of a request that has imported the package", async () => {
+    const copy = new URL("../../src/platform/runtime/async-context.ts?copy", import.meta.url);
+    const { withoutContext } = await asStranger(() => import(copy.href));
+    assert.is(
+      withoutContext(() => tenant.getStore()),
+      undefined,
+    );
+  });
+
   test.slow("this file covers every public callback", async () => {
     const { findParameters } = await import("../platform/options/parameters.ts");
     const names = [...findParameters().callbacks].filter((name) => !OTHER_CALLBACKS.some((one) => one.test(name)));

@@ -7,6 +7,7 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import { bindContext } from "../../platform/runtime/async-context.ts";
 import { keepBuiltIns } from "../../platform/runtime/built-in-guard.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import {
@@ -414,7 +415,8 @@ export class TypedMachine implements StateMachine {
 
   /** Runs a function of the user. @param point null for a query, which only one replica runs */
   #runUserCode<T>(run: () => T, point: LogPoint | null = START_OF_LOG): T {
-    const guarded = this.#options.isTrusted === true ? run : () => keepBuiltIns(run);
+    // With a context of its own, `enterWith` in one command does not reach the next.
+    const guarded = this.#options.isTrusted === true ? run : bindContext(() => keepBuiltIns(run));
     return this.#options.checkDeterminism && point !== null ? runDeterministic(point, guarded) : guarded();
   }
 

@@ -27,5 +27,19 @@ export function bindCallbacks<Options extends object>(options: Options): Options
   return bound;
 }
 
-/** Runs a function outside of all requests. No runtime offers an empty context, so this is that of the package's import. */
-export const withoutContext = bindContext(<T>(run: () => T): T => run());
+/** Runs a function outside of all requests. */
+export const withoutContext = runInEmptyContext(() => bindContext(<T>(run: () => T): T => run()));
+
+/**
+ * A request may have imported the package, and no runtime offers an empty context. Node keeps its stores under these
+ * symbols of a resource. Without them, the function runs in the context of the import.
+ */
+function runInEmptyContext<T>(run: () => T): T {
+  if (AsyncResource === undefined) return run();
+  const resource = new AsyncResource("conclave");
+  for (const key of Object.getOwnPropertySymbols(resource)) {
+    if (key.description === "kResourceStore" || key.description === "context_frame")
+      Reflect.set(resource, key, undefined);
+  }
+  return resource.runInAsyncScope(run);
+}
