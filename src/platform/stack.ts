@@ -30,8 +30,8 @@ function formatError(error: unknown, maxLength: number): string {
     return typeof value === "string" ? value : undefined;
   });
   const title = `${name ? `${name}: ` : ""}${message}${code ? ` (${code})` : ""}`;
-  // Most runtimes begin the stack with the message. A long one must leave room for the frames.
-  const start = stack.indexOf("\n    at ");
+  // Most runtimes begin the stack with the message. A long one must leave room for the frames, and may imitate them.
+  const start = stack.indexOf("\n    at ", stack.includes(message) ? stack.indexOf(message) + message.length : 0);
   const frames = start === -1 ? stack && `\n${stack}` : stack.slice(start);
   return shorten(shorten(title, Math.floor(maxLength / 2)) + frames, maxLength);
 }

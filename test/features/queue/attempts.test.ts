@@ -128,6 +128,7 @@ test("the stack of any thrown value is bounded, and has its causes but no other 
   const long = new Error("x".repeat(10_000), { cause: { message: "refused", code: "E_NO", password: "secret" } });
   assert.match(formatStack(long), /attempts\.test.*Caused by: refused \(E_NO\)$/s);
   assert.match(formatStack(new AggregateError([new Error("one"), "two"])), /Error: one.*Caused by: two/s);
+  assert.match(formatStack(new Error(`quoted\n    at ${"x".repeat(5_000)}`)), /attempts\.test/);
   const endless: object = new Proxy({}, { get: (_, key) => (key === "cause" ? Object.create(endless) : long.message) });
   const { proxy, revoke } = Proxy.revocable({}, {});
   revoke();
