@@ -167,7 +167,7 @@ export class FunctionWorker<T> implements QueueWorker {
     let threadStack: string | undefined;
     try {
       for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
-      if (job.signal.aborted) await job.releaseUnstarted();
+      if (job.signal.aborted) await this.#returnUnstarted(job);
       else {
         const run = this.#run;
         const returned = typeof run === "function" ? encodeResult(await run(job)) : await run.run(job);
@@ -222,6 +222,14 @@ export class FunctionWorker<T> implements QueueWorker {
     // Without an answer, the error may not be stored, and the attempt may have been the last.
     if (this.#options.onError === undefined && (state === "failed" || state === null))
       this.#warn("job-failed", `Job "${id}" has failed in attempt ${attempt}: ${reason}`, stack);
+  }
+
+  #returnUnstarted(job: TakenJob<T>): Promise<void> {
+    if (!job.canRepeat && hasCode(job.signal.reason, "LOST")) {
+      const remedy = "With `maxAttempts: 1` it may have failed: call `queue.retry`, and run blocking jobs in threads.";
+      this.#warn("job-lost", `Job "${job.id}" has not started in time, because the event loop was blocked. ${remedy}`);
+    }
+    return job.releaseUnstarted();
   }
 
   #warnOfAbort({ id, attempt, signal }: Job<T>, error: unknown): void {

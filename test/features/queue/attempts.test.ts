@@ -69,6 +69,17 @@ test("a job that expires while another one blocks the event loop keeps its attem
     assert.match(warnings.join(), 'Job "blocks" was not acknowledged in time');
   }));
 
+test("a worker warns of each job that loses its only attempt while another one blocks the event loop", (host) =>
+  withQueue(host, async ({ queue, warnings, connectAs }) => {
+    await pushAll(queue, "blocks", "waits");
+    const worker = (await connectAs("worker"))
+      .queue("q", { ...OPTIONS, maxAttempts: 1 })
+      .work(() => host.block(2_000), { concurrency: 2 });
+    await queue.result("waits").catch(() => {});
+    await worker.close();
+    assert.match(warnings.join(), 'Job "waits" has not started');
+  }));
+
 test("a job that ends its process fails with a warning, and the jobs that ran beside it do not", (host) =>
   withQueue(host, async ({ queue, warnings, connectAs }) => {
     await pushAll(queue, "before", "poison", "after");
