@@ -8,6 +8,7 @@ import { isSameText } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
+import { shareChecks } from "../platform/runtime/built-in-guard.ts";
 import { type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
 import {
   type Applied,
@@ -219,7 +220,7 @@ export class Replica {
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
     this.#leases.beginEntry(this.#quota.bytes);
-    const applied = this.#applyPayload(index, decoded, times.timeMs);
+    const applied = shareChecks(() => this.#applyPayload(index, decoded, times.timeMs));
     this.#machine.trim?.(this.#quota.room, () => this.#runner.nextContext());
     return applied;
   }

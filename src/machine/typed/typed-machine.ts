@@ -415,9 +415,10 @@ export class TypedMachine implements StateMachine {
 
   /** Runs a function of the user. @param point null for a query, which only one replica runs */
   #runUserCode<T>(run: () => T, point: LogPoint | null = START_OF_LOG): T {
+    const { checkDeterminism, isTrusted } = this.#options;
+    const withClocks = checkDeterminism && point !== null ? () => runDeterministic(point, run) : run;
     // With a context of its own, `enterWith` in one command does not reach the next.
-    const guarded = this.#options.isTrusted === true ? run : bindContext(() => keepBuiltIns(run));
-    return this.#options.checkDeterminism && point !== null ? runDeterministic(point, guarded) : guarded();
+    return isTrusted === true ? withClocks() : bindContext(keepBuiltIns)(withClocks);
   }
 
   #changesPage({ topic, fromRevision, limit }: MachineCall & { readonly type: "changes" }): TypedChangesPage {

@@ -15,13 +15,29 @@ const INHERITED_NAME =
 /** The methods that wait at an `await`, and those among them whose guard has seen an `INHERITED_NAME`. */
 const waiting = { all: 0, withName: 0 };
 
+/** Set while `shareChecks` runs. */
+let batch: { hasChecked: boolean } | null = null;
+
 /** Runs a synchronous function, and undoes its writes to built-in objects. */
 export function keepBuiltIns<T>(run: () => T): T {
-  checkBuiltIns(findWaitingWriter());
+  if (batch?.hasChecked !== true) checkBuiltIns(findWaitingWriter());
+  if (batch !== null) batch.hasChecked = true;
   try {
     return run();
   } finally {
-    checkBuiltIns("call");
+    checkBuiltIns("call", batch !== null);
+  }
+}
+
+/** Applies the commands of a log entry. They run back to back, so one quick check between two of them is enough. */
+export function shareChecks<T>(apply: () => T): T {
+  const own = { hasChecked: false };
+  batch = own;
+  try {
+    return apply();
+  } finally {
+    batch = null;
+    if (own.hasChecked) checkBuiltIns("call");
   }
 }
 

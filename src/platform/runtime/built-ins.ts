@@ -49,9 +49,13 @@ interface Property {
 
 let recorded: Recorded | null = null;
 
-/** Undoes or accepts the changes since the last check. Never throws: a command must end alike on all replicas. */
-export function checkBuiltIns(writer: Writer): void {
-  if (recorded !== null && isIntact(recorded)) return;
+/**
+ * Undoes or accepts the changes since the last check. Never throws: a command must end alike on all replicas.
+ *
+ * @param isQuick leaves new properties of methods to the next check, if the methods still work
+ */
+export function checkBuiltIns(writer: Writer, isQuick = false): void {
+  if (recorded !== null && isIntact(recorded, isQuick)) return;
   const undone = recorded === null || writer === "program" ? 0 : restore(recorded, writer);
   recorded = recordAll();
   if (undone === 0) return;
@@ -60,7 +64,7 @@ export function checkBuiltIns(writer: Writer): void {
 }
 
 /** Leaves no loop early, because that would call a polluted `return` of the iterator. */
-function isIntact({ owners, methods }: Recorded): boolean {
+function isIntact({ owners, methods }: Recorded, isQuick: boolean): boolean {
   let isSame = true;
   for (const { object, prototype, enumerableCount, properties } of owners) {
     isSame &&= keys(object).length === enumerableCount && Reflect.getPrototypeOf(object) === prototype;
@@ -69,7 +73,9 @@ function isIntact({ owners, methods }: Recorded): boolean {
   }
   // With data as its prototype, a method has no `call`. That is faster to read than the prototype.
   for (const { object, enumerableCount } of methods) {
-    isSame &&= keys(object).length === enumerableCount && typeof object["call"] === "function";
+    const { call, apply, bind } = object;
+    isSame &&= typeof call === "function" && typeof apply === "function" && typeof bind === "function";
+    isSame &&= isQuick || keys(object).length === enumerableCount;
   }
   return isSame;
 }

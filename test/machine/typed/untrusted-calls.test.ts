@@ -192,6 +192,15 @@ test("a write to a built-in object is undone also if the command has decoded its
   }
 });
 
+test.virtual("the write of a command is undone before the next command of the same entry runs", async () => {
+  const commands = { set: (_: Tree, path: string) => [polluted(), setAt(newTree(), path)][0] };
+  const tree = defineMachine({ name: "tree", version: 1, state: newTree, commands });
+  await using cluster = await testCluster({ nodes: 1, machines: [tree] });
+  const paths = ["text.constructor.isAdmin", "date.toString.call", "all.constructor.keys", "list.push.isAdmin"];
+  const seen = await Promise.all(paths.map((path) => cluster.client.machine(tree).set(path)));
+  assert.equal([seen.flat(), Object.keys(Array.prototype.push)], [[], []]);
+});
+
 test("writes to built-in objects are undone together, also those with the names that undoing them uses", () => {
   const commands = {
     set(_: Tree, paths: readonly string[]) {
