@@ -127,9 +127,10 @@ function recordAll(): Recorded {
   return { owners, methods };
 }
 
-/** The program's own functions may keep data on themselves: a spy counts its calls. */
+/** The program's own functions may keep data on themselves: a spy counts its calls. A proxy may throw. */
 const isNativeFunction = (value: unknown): value is object =>
-  typeof value === "function" && Function.prototype.toString.call(value).includes("[native code]");
+  typeof value === "function" &&
+  /^function (?!ProxyObject)\w+\(\) \{\s+\[native code\]/.test(Function.prototype.toString.call(value));
 
 function record(object: object): BuiltIn {
   const descriptors = Object.getOwnPropertyDescriptors(object);
