@@ -67,7 +67,7 @@ test.slow(
       4,
       async (cluster) => {
         const [newPort] = await freePorts(1);
-        const guides = ["tools/cli/monitor", "tools/cli/members", "tools/cli/backup", "server/ui/README"];
+        const guides = ["tools/cli/monitor", "tools/cli/members", "tools/cli/backup"];
         const blocks = guides.flatMap((guide) => blocksOf(`src/${guide}.md`, "console"));
         const steps = blocks.flatMap((block) => block.split(/^\$ /m).slice(1));
         assert.ok(steps.length >= 4);
@@ -76,11 +76,11 @@ test.slow(
           const words = typed
             .replace("ws://127.0.0.1:7101", cluster.urls.get("n1") ?? "")
             .replace(":7105", `:${newPort}`)
-            .replace(/demo\.(?:backup|conclave)/, (file) => path.join(cluster.folder, file))
+            .replace(/demo\.backup/, (file) => path.join(cluster.folder, file))
             .split(" ");
           const [, , , command = "", ...args] = words;
           const [runtime, script] = scriptCommand("conclave.ts");
-          const config = command === "inspect" || command === "replay" ? [] : ["--config", cluster.configFile];
+          const config = command === "inspect" ? [] : ["--config", cluster.configFile];
           const data = command === "node" ? ["--data-dir", cluster.dataDir] : [];
           const running = new Running(runtime, [...script, command, ...config, ...data, ...args], { NO_COLOR: "1" });
           // A node runs until it is stopped.

@@ -20,7 +20,6 @@
  * | configuration.ts, membership.ts | membership changes by joint consensus, learners | 6 | 4 |
  * | snapshots.ts | snapshot installation, log compaction | 7 | 5 |
  * | log.ts, quorum.ts | the log in memory; majorities | | |
- * | capture.ts | the state and the inputs as plain data, to repeat the steps of a server elsewhere | | |
  *
  * ```ts
  * const effects = step(raft, [{ type: "propose", ticket: 1, payload }], nowMs);
@@ -30,14 +29,6 @@
  * ```
  */
 
-export {
-  type CapturedInput,
-  type CapturedRaft,
-  captureInput,
-  captureRaft,
-  restoreInput,
-  restoreRaft,
-} from "./capture.ts";
 export {
   type ChangeRejection,
   type Configuration,

@@ -70,12 +70,11 @@ export class DeliveryHandler {
   }
 
   #handleLinkLost(peer: Peer, url: string | null): void {
-    const { admission, announcer, sessions, polls, snapshots, machineActivation, captures } = this.#parts;
+    const { admission, announcer, sessions, polls, snapshots, machineActivation } = this.#parts;
     announcer.handleLinkLost(url, peer);
     sessions.handleLinkLost(peer);
     polls.handleLinkLost(peer);
     snapshots.served.handleLinkLost(peer);
-    captures.handleLinkLost(peer);
     if (!this.#context.peers.remove(peer)) return;
     machineActivation.handleLinkLost(peer);
     this.#updateLinks();
@@ -229,7 +228,7 @@ export class DeliveryHandler {
   #handleRequest(message: NodeMessage, { name, peer }: Sender, answer: Answer<NodeAnswer>): void {
     if (peer !== null) this.#recordAdminRequest(message, peer);
     const { admission, proposals, sessions, reads, polls, membershipChanges, transfers } = this.#parts;
-    const { membership, announcer, stateCheck, captures } = this.#parts;
+    const { membership, announcer, stateCheck } = this.#parts;
     switch (message.type) {
       case "commands": {
         admission.checkCommand(peer);
@@ -333,12 +332,6 @@ export class DeliveryHandler {
         return;
       case "read-snapshot":
         this.#readSnapshot(message.index, message.offset, peer, answer);
-        return;
-      case "start-capture":
-        answer.ok(captures.start(peer));
-        return;
-      case "read-capture":
-        answer.ok(captures.read(peer, message.withDigest));
         return;
       default:
         throw new ConclaveError("BAD_MESSAGE", `A message of type ${message.type} is not a request.`);

@@ -31,7 +31,6 @@ const ROUTINE_MESSAGES: ReadonlySet<NodeMessage["type"]> = new Set<NodeMessage["
   "end-poll",
   "keep-session",
   "renew-lease",
-  "read-capture",
 ]);
 const ROUTINE_INPUTS: ReadonlySet<RaftInput["type"]> = new Set<RaftInput["type"]>([
   "message",

@@ -253,7 +253,6 @@ export class NodeActor {
     this.#isAwake = false;
     const nowMs = clock.nowMs();
     try {
-      this.#parts.captures.addStep(inputs, nowMs);
       this.#carryOut(step(raft, inputs, nowMs));
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.

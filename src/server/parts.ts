@@ -17,7 +17,6 @@ import { MembershipChanges } from "./membership/membership-changes.ts";
 import { Readiness } from "./membership/readiness.ts";
 import { LinkVerifier } from "./membership/verify-link.ts";
 import { Watermarks } from "./membership/watermarks.ts";
-import { Captures } from "./monitoring/captures.ts";
 import { RoundTrips } from "./monitoring/round-trips.ts";
 import { StallDetector } from "./monitoring/stall-detector.ts";
 import { Outbox } from "./outbox.ts";
@@ -83,7 +82,6 @@ export function createParts(context: NodeContext) {
   const joiner = new Joiner(context, membership, announcer, discovery);
   const leaderWait = new LeaderWait(context, membership, discovery);
   const readiness = new Readiness(context, admission, applier, membership, discovery);
-  const captures = new Captures(context);
 
   return {
     admission,
@@ -118,6 +116,5 @@ export function createParts(context: NodeContext) {
     leaderWait,
     readiness,
     stallDetector,
-    captures,
   };
 }

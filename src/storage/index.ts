@@ -13,7 +13,7 @@
  * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
  *
- * Backups and incidents are files of their own: `backup-file.ts`, `incident-file.ts`.
+ * A backup is a file of its own: `backup-file.ts`.
  *
  * Every format has a version. A release rejects a file of a newer version with `DATA_TOO_NEW`, or `DATA_LOCKED` for the lock.
  * The version in `identity.json` also covers the names in this table, `observed-*.json`, and files without content.
@@ -41,7 +41,6 @@ export {
   type NewCluster,
   readIdentity,
 } from "./identity.ts";
-export { IncidentWriter, readIncident } from "./incident-file.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";
 export { watchForMissingFiles } from "./missing-files.ts";
 export type { ObservedMember } from "./observed-members.ts";

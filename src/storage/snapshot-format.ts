@@ -49,8 +49,6 @@ export const ChunkKind = {
   end: 4,
   /** The header of a backup, before the snapshot's own: see `backup-file.ts`. */
   backup: 5,
-  /** The header of an incident: see `incident-file.ts`. */
-  incident: 6,
 } as const;
 type ChunkKind = (typeof ChunkKind)[keyof typeof ChunkKind];
 
@@ -147,7 +145,6 @@ export function addChunk(progress: SnapshotProgress, chunk: Chunk): SnapshotProg
   if (number !== chunks) throw new RangeError(`expected chunk ${chunks}, found chunk ${number}`);
   if (end !== null) throw new RangeError("there is data after the end chunk");
   if (kind === ChunkKind.backup) throw new RangeError("unexpected header of a backup");
-  if (kind === ChunkKind.incident) throw new RangeError("unexpected header of an incident");
   if ((kind === ChunkKind.header) !== (header === null))
     throw new RangeError("the first chunk must be the only header");
   if (kind === ChunkKind.end && isWithinPiece) throw new RangeError("the last piece is incomplete");

@@ -1,18 +1,16 @@
-/** Repeats every step of the servers in a test from its captured inputs, as `conclave replay` does, and compares the states. */
+/** Repeats every step of the servers in a test from its captured inputs, and compares the states. */
 
 import { isDeepStrictEqual } from "node:util";
 import { decodeValue, encodeValue } from "../../src/platform/codec/value-codec.ts";
+import { type Raft, type RaftInput, step } from "../../src/raft/index.ts";
 import {
   type CapturedInput,
   type CapturedRaft,
   captureInput,
   captureRaft,
-  type Raft,
-  type RaftInput,
   restoreInput,
   restoreRaft,
-  step,
-} from "../../src/raft/index.ts";
+} from "./capture.ts";
 import type { Server } from "./server.ts";
 
 const transferred = <T>(value: T): T => decodeValue(encodeValue(value)) as T;

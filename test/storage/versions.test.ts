@@ -4,14 +4,7 @@ import { crc32 } from "node:zlib";
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
-import {
-  encodeBackupHeader,
-  IdentityFile,
-  IncidentWriter,
-  inspect,
-  readIncident,
-  verifyBackup,
-} from "../../src/storage/index.ts";
+import { encodeBackupHeader, IdentityFile, inspect, verifyBackup } from "../../src/storage/index.ts";
 import { suite } from "../support/suite.ts";
 import { batchOf, FOLDER, openLog, SALT } from "./plain-log.ts";
 import { CLUSTER_SALT, headerOf, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";
@@ -99,14 +92,6 @@ test("a backup of a newer version is rejected", async () => {
     asNewerChunk(encodeBackupHeader({ cluster: "demo", clusterId: "c1", savedAt: 0 }), 0),
   );
   await assertTooNew(verifyBackup(disk, `${FOLDER}/a.backup`), `${FOLDER}/a.backup`);
-});
-
-test("an incident of a newer version is rejected", async () => {
-  const disk = new MemoryDisk([FOLDER]);
-  const path = `${FOLDER}/a.conclave`;
-  await (await IncidentWriter.create(disk, path)).close();
-  disk.putFile(path, asNewerChunk(disk.bytesOf(path), 0));
-  await assertTooNew(readIncident(disk, path).next(), path);
 });
 
 test("an identity of a newer version is rejected, whatever fields it has", async () => {

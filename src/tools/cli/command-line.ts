@@ -77,16 +77,6 @@ const COMMANDS: readonly ListedCommand[] = [
     load: () => import("./inspect.ts"),
   },
   {
-    name: "record",
-    summary: "record what the nodes of a running cluster receive and decide",
-    load: () => import("./record.ts"),
-  },
-  {
-    name: "replay",
-    summary: "repeat and check what was recorded",
-    load: () => import("./replay.ts"),
-  },
-  {
     name: "simulate",
     summary: "test simulated clusters with failures, and check every invariant",
     load: () => import("./simulate.ts"),

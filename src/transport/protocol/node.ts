@@ -60,8 +60,6 @@ const controlAnswerSchema = v.variant("type", [
   }),
   /** The answer of the state machine; null if it had none before the time was over. */
   v.object({ type: v.literal("polled"), result: v.nullable(bytes) }),
-  /** The next records of a capture, see `capture.ts`. `hasMore`: others can be read at once. */
-  v.object({ type: v.literal("capture"), records: v.array(bytes), hasMore: v.boolean() }),
   descriptionSchema,
   v.object({ type: v.literal("done") }),
 ]);
@@ -194,10 +192,6 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("record-backup") }),
   /** Requests chunks of the snapshot at entry `index`. `offset` is the start of a chunk. */
   v.object({ type: v.literal("read-snapshot"), index: count, offset: count }),
-  /** Starts to record the inputs of the core for this connection, see `capture.ts`. Answered like `read-capture`. */
-  v.object({ type: v.literal("start-capture") }),
-  /** Returns the next records of the capture, with a digest of the present state at their end if it is requested. */
-  v.object({ type: v.literal("read-capture"), withDigest: v.boolean() }),
   /** Transfers leadership. If `to` is null, the leader chooses the transfer target. */
   v.object({ type: v.literal("transfer"), to: v.nullable(v.string()) }),
   ...DISCOVERY_MESSAGES,
@@ -268,8 +262,6 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   "read-snapshot": "admin",
   "release-snapshot": "admin",
   "record-backup": "admin",
-  "start-capture": "admin",
-  "read-capture": "admin",
   describe: "admin",
   "start-cluster": "admin",
   raft: "node",

@@ -125,7 +125,7 @@ for (const [args, message] of [
     ["client", "--url", "ws://n1:7101", "--config", "c.json"],
     "Option '-u, --url <url>' cannot be used with option '--config <file>'. See --help.",
   ],
-  [["replay", "file", "--ui", "--json"], "Option '--ui' cannot be used with option '--json'. See --help."],
+  [["simulate", "--trace", "--json"], "Option '--trace' cannot be used with option '--json'. See --help."],
   [["start", "extra"], "Too many arguments for 'start'. Expected 0 arguments but got 1. See --help."],
   [
     ["start", "--log-level", "loud"],

@@ -107,8 +107,6 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "take-snapshot": fc.record({ type: literal("take-snapshot") }),
   "release-snapshot": fc.record({ type: literal("release-snapshot"), index: count }),
   "read-snapshot": fc.record({ type: literal("read-snapshot"), index: count, offset: count }),
-  "start-capture": fc.record({ type: literal("start-capture") }),
-  "read-capture": fc.record({ type: literal("read-capture"), withDigest: fc.boolean() }),
   transfer: fc.record({ type: literal("transfer"), to: fc.option(name, { nil: null }) }),
 };
 
@@ -129,7 +127,6 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     lastIndex: count,
   }),
   recording: fc.record({ type: literal("recording"), json: fc.string() }),
-  capture: fc.record({ type: literal("capture"), records: fc.array(bytes, { maxLength: 3 }), hasMore: fc.boolean() }),
   members: fc.record({
     type: literal("members"),
     members: fc.array(

@@ -50,10 +50,6 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "tools/cli/",
     "platform/config/invitation",
     "platform/config/json-schema",
-    "server/monitoring/captures",
-    "transport/protocol/capture",
-    "raft/capture",
-    "storage/incident-file",
     "storage/inspect",
   ],
   "pages over HTTP": [

@@ -3,13 +3,13 @@
  * left out, because the algorithm does not read them: their length is enough to repeat every decision.
  */
 
-import type { RaftInput } from "./effects.ts";
-import { Log, type LogContent } from "./log.ts";
-import type { AppendEntries, Message } from "./messages.ts";
-import type { Raft } from "./state.ts";
-import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX, type Term } from "./types.ts";
+import type { RaftInput } from "../../src/raft/effects.ts";
+import { Log, type LogContent } from "../../src/raft/log.ts";
+import type { AppendEntries, Message } from "../../src/raft/messages.ts";
+import type { Raft } from "../../src/raft/state.ts";
+import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX, type Term } from "../../src/raft/types.ts";
 
-/** Consecutive entries. Typed arrays, because a log has up to 100,000 of them, which have to be encoded within a few milliseconds. */
+/** Consecutive entries. */
 export interface CapturedEntries {
   readonly firstIndex: LogIndex;
   readonly terms: Float64Array;
