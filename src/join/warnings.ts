@@ -38,8 +38,7 @@ export function warnOfFailures(event: NodeEvent): void {
     report(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
   } else if (event.type === "machine-suspended") {
     report(`Version ${event.version} of machine ${event.name} is suspended ${SUSPENSION_REASONS[event.cause]}.`);
-  } else if (event.type === "machine-missing") report(`${event.reason} The node waits for a state that it can run.`);
-  else if (event.type === "join-rejected") report(`${event.by} does not let this node join: ${event.reason}`);
+  } else if (event.type === "join-rejected") report(`${event.by} does not let this node join: ${event.reason}`);
   else if (event.type === "no-leader") report(event.reason);
   else if (event.type === "second-cluster") report(describeSecondCluster(event));
   else if (event.type === "vote-kept") report(VOTE_KEPT);

@@ -64,11 +64,6 @@ export class Replica {
   /** The time of day of the last backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
   readonly outcomes = new Outcomes();
-  /**
-   * The error `MACHINE_MISSING`, if an entry or a snapshot has needed a machine that this program does not have. The replica
-   * can't be used until it has restored another snapshot.
-   */
-  missing: ConclaveError | null = null;
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
   readonly #runner: CommandRunner;
@@ -276,8 +271,7 @@ export class Replica {
       hasEffect =
         (entry.type === "activate" ? machine.activate?.(entry, context) : machine.suspend?.(entry, context)) ?? false;
     } catch (error) {
-      if (hasCode(error, "MACHINE_MISSING")) this.missing = error;
-      if (this.missing !== null) throw error;
+      if (hasCode(error, "MACHINE_MISSING")) throw error;
       onFailure(error);
     }
     this.#onChange(null);
@@ -291,9 +285,8 @@ export class Replica {
     for (const command of callsAmong(commands)) machine.checkCommand(callFor(machine, command), limits);
   }
 
-  /** See `StateMachine.scopesOf`. @throws ConclaveError `DIVERGED`: without a machine, its rules are not known */
+  /** See `StateMachine.scopesOf`. */
   scopesOf(target: Target): Iterable<Scope> {
-    if (this.missing !== null) throw new ConclaveError("DIVERGED", "This node lacks a machine. Ask another one.");
     return this.#machine.scopesOf?.(target) ?? [undeclaredScope(target)];
   }
 
@@ -363,7 +356,7 @@ export class Replica {
 
   /**
    * Replaces the state and the applied index with those of a snapshot. No entry can be applied until this has finished.
-   * If it fails, nothing has changed, except for `missing`.
+   * If it fails, nothing has changed.
    *
    * @throws RangeError, or any error of the machine, if the pieces are not a snapshot of `index`, or can't be read
    */
@@ -380,13 +373,7 @@ export class Replica {
     try {
       const head = await readHead(iterator);
       const { protocolVersion, deadlines, leases, charges, sessions, revokedSecrets, quota } = head;
-      await this.#machine.restore(readMachine(iterator, index)).catch((error: unknown) => {
-        if (!hasCode(error, "MACHINE_MISSING")) throw error;
-        this.missing = error;
-        this.#revokedSecrets = new Set(revokedSecrets); // The node may go on without a state.
-        throw error;
-      });
-      this.missing = null;
+      await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
       this.#sessions = new ClientSessions(sessions);
       this.#charges = charges;
@@ -407,7 +394,6 @@ export class Replica {
   /** While a snapshot is restored, the machine's state and the sessions may belong to different entries. */
   #checkUsable(): void {
     if (this.#isRestoring) throw new RangeError("a snapshot is being restored");
-    if (this.missing !== null) throw this.missing;
   }
 
   /** Returns null for an invalid payload, which every replica skips. Leaders do not propose any. */

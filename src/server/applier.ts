@@ -63,7 +63,7 @@ export class Applier {
   *run(): Generator<AppliedEntry> {
     const { clock, replica, wake } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;
-    while (!this.#isReading && !this.isCurrent && !this.isPaused && replica.missing === null) {
+    while (!this.#isReading && !this.isCurrent && !this.isPaused) {
       const entries = this.#getNext();
       if (entries === null) {
         this.#read();

@@ -122,12 +122,9 @@ export interface NodeContext extends NodeResources {
   readonly fail: (error: unknown) => void;
 }
 
-/** Whether the replicated state of this node can be used. Only `StateRepair` and `MachineRollback` change it. */
+/** Whether the replicated state of this node can be used. Only `StateRepair` changes it. */
 export interface StateHealth {
-  /**
-   * The index at which the state was found to differ from the majority's, or at which a machine was missing (see
-   * `Replica.missing`); otherwise null.
-   */
+  /** The index at which the state was found to differ from the majority's; otherwise null. */
   divergedAt: number | null;
   /** The difference is one between the outcomes of commands and their record in the log. */
   hasOtherOutcomes?: boolean;
@@ -135,8 +132,8 @@ export interface StateHealth {
   isReplaced: boolean;
   /** How many times the state was found to differ since the start. */
   divergences: number;
-  /** Requests have to wait, because machines are suspended for a restart of this node. */
-  pause: "stopping" | "resuming" | null;
+  /** Requests have to wait, because the only member records its last outcomes. */
+  pause: "stopping" | null;
 }
 
 /** Whether this node is the only member. After the loss of its data, it may see a configuration in which it once was. */

@@ -308,10 +308,6 @@ export class DeliveryHandler {
         proposals.propose({ type: "revoke-secret", id: message.id }, answer, peer);
         return;
       }
-      case "suspend-machine":
-        admission.checkCommand(peer);
-        this.#parts.machineRollback.setSuspended(message.name, message.isSuspended, peer, answer);
-        return;
       case "take-snapshot":
         this.#takeSnapshot(peer, answer);
         return;
@@ -322,10 +318,6 @@ export class DeliveryHandler {
       case "take-repair-snapshot":
         if (peer === null || !this.#context.peers.isTrusted(peer)) {
           throw new ConclaveError("FORBIDDEN", "Only a member may request the state of another one.");
-        }
-        if (message.missingAt !== undefined) {
-          admission.checkRead();
-          this.#parts.machineRollback.checkCanRun(peer, message.missingAt);
         }
         if (message.agreedAt > 0) stateCheck.checkAgreed(message.agreedAt);
         this.#takeSnapshot(peer, answer, true);

@@ -98,8 +98,6 @@ export type MachineEvent =
       readonly index: number;
       readonly id: string;
     }
-  /** This program can't apply the log from `index` on. The node asks the others for a state that it can run. */
-  | { readonly type: "machine-missing"; readonly index: number; readonly reason: string }
   /** Calls of the machine fail with `MACHINE_INACTIVE`. It keeps its state. */
   | ({ readonly type: "machine-suspended"; readonly cause: SuspensionCause } & MachineVersion)
   /** A machine has gone back from a newer version, or has resumed. */

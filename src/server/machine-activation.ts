@@ -2,29 +2,35 @@
  * Activates named state machines. The leader proposes the newest version of each machine that all members can run. A member
  * that is disconnected counts with the versions that it had last, because it may come back with the same program. If a member was
  * never connected to this leader, no machine is upgraded: its host may still have the previous program, and a rolling upgrade can be
- * undone until the last member is upgraded. But new machines start. `machine-rollback.ts` handles a member that lacks an
- * active version. A suspended machine resumes as soon as a quorum has its version, unless an operator has suspended it.
+ * undone until the last member is upgraded. But new machines start.
  *
  * Also tells which new replicas have checked their replay of the log: only those get a vote.
  *
  * Activates protocol versions in the same way, but only while all members are connected.
  */
 
-import type { MachineVersion, SupportedMachine, SuspendedState } from "../machine/index.ts";
+import type { MachineVersion, SupportedMachine } from "../machine/index.ts";
 import { messageOf } from "../platform/errors.ts";
-import { getConfiguration, hasQuorum } from "../raft/index.ts";
+import { getConfiguration } from "../raft/index.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import type { Peer } from "../transport/mailbox/index.ts";
+import type { Applied } from "../transport/protocol/entry.ts";
 import type { Activation } from "../transport/protocol/machine-entries.ts";
 import type { NodeContext } from "./context.ts";
+import type { Snapshots } from "./snapshots/snapshots.ts";
 
 /** The versions that a program can run, by name of the machine. */
 type SupportedVersions = ReadonlyMap<string, readonly number[]>;
 
-type ActivationContext = Pick<NodeContext, "raft" | "replica" | "peers" | "health" | "onEvent">;
+type ActivationContext = Pick<NodeContext, "raft" | "replica" | "peers" | "onEvent">;
+
+interface ActivationParts {
+  readonly snapshots: Pick<Snapshots, "take">;
+}
 
 export class MachineActivation {
   readonly #context: ActivationContext;
+  readonly #parts: ActivationParts;
   readonly #connected = new WeakMap<Peer, SupportedVersions>();
   /** The versions of members that have lost their connection. */
   readonly #disconnected = new Map<string, SupportedVersions>();
@@ -36,8 +42,9 @@ export class MachineActivation {
   /** The other replicas that have checked their replay. */
   readonly #checked = new WeakSet<Peer>();
 
-  constructor(context: ActivationContext) {
+  constructor(context: ActivationContext, parts: ActivationParts) {
     this.#context = context;
+    this.#parts = parts;
   }
 
   handleLinkUp(peer: Peer): void {
@@ -90,9 +97,10 @@ export class MachineActivation {
     this.#hasChanged = true;
   }
 
-  /** A machine has changed its version, or was suspended or resumed. */
-  handleSwitched(name: string): void {
-    this.#proposed.delete(name);
+  handleApplied({ entry, hasEffect }: Extract<Applied, { type: "machine-switched" }>): void {
+    if (hasEffect) this.#proposed.delete(entry.name);
+    // Then a start needs neither the previous version, nor the `upgrade` as it is now.
+    if (!hasEffect || entry.version > 1) this.#parts.snapshots.take().catch(() => {});
     this.checkAgain();
   }
 
@@ -108,28 +116,6 @@ export class MachineActivation {
     return this.#context.replica.supported.every(
       ({ name, active }) => active === null || versions?.get(name)?.includes(active) === true,
     );
-  }
-
-  /** Whether all members that are connected have sent their versions. */
-  get knowsConnected(): boolean {
-    const { raft, peers } = this.#context;
-    return getConfiguration(raft).members.every(({ id }) => !peers.isLinked(id) || this.versionsOf(id) !== undefined);
-  }
-
-  /** Whether this node and the members that are connected to it have a quorum with this version. */
-  hasQuorumWith({ name, version }: MachineVersion): boolean {
-    const { raft, replica, peers } = this.#context;
-    const versionsAt = (id: string): readonly number[] | undefined => {
-      if (id === raft.config.id) return replica.supported.find((one) => one.name === name)?.versions;
-      return peers.isLinked(id) ? this.versionsOf(id)?.get(name) : undefined;
-    };
-    return hasQuorum(getConfiguration(raft), (id) => versionsAt(id)?.includes(version) === true);
-  }
-
-  /** Returns the activation that resumes a machine in the newest version that a quorum has; null if there is none. */
-  toResume({ name, version: from, versions }: SuspendedState): Activation | null {
-    const version = versions.find((one) => this.hasQuorumWith({ name, version: one }));
-    return version === undefined ? null : { name, version, from };
   }
 
   /** The activations that the leader should propose now. The protocol has the name "". */
@@ -148,12 +134,9 @@ export class MachineActivation {
   }
 
   #getDueMachines(): Activation[] {
-    if (!this.#hasChanged || this.#context.health.pause === "stopping") return [];
+    if (!this.#hasChanged) return [];
     this.#hasChanged = false;
-    const { supported, suspended } = this.#context.replica;
-    const resumptions = suspended.flatMap((one) => (one.cause === "operator" ? null : this.toResume(one)) ?? []);
-    const running = supported.filter(({ name }) => !suspended.some((one) => one.name === name));
-    return [...resumptions.filter((one) => this.addProposal(one)), ...this.#getUpgrades(running)];
+    return this.#getUpgrades(this.#context.replica.supported);
   }
 
   #getUpgrades(machines: readonly SupportedMachine[]): Activation[] {

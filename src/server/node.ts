@@ -99,7 +99,6 @@ export class NodeActor {
     void this.#parts.discovery?.start();
     stallDetector.start();
     stateRepair.resume();
-    this.#parts.machineRollback.update();
     this.#maintenance.start();
     this.#wake();
   }
@@ -151,11 +150,6 @@ export class NodeActor {
   /** See `Departure.leave`. */
   async leave(): Promise<void> {
     await this.#parts.departure?.leave();
-  }
-
-  /** See `MachineRollback.prepareToStop`. */
-  async prepareToStop(): Promise<void> {
-    if (!this.#stopped) await this.#parts.machineRollback.prepareToStop();
   }
 
   /** Whether this node is ready, or is not going to be so soon. */
@@ -256,7 +250,7 @@ export class NodeActor {
       this.#carryOut(step(raft, inputs, nowMs));
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
-      const isKnown = hasCode(error, "MACHINE_CHANGED", "DATA_TOO_NEW");
+      const isKnown = hasCode(error, "MACHINE_CHANGED", "MACHINE_MISSING", "DATA_TOO_NEW");
       const failure = `The node failed: ${messageOf(error)}`;
       this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
       throw error;
@@ -317,7 +311,7 @@ export class NodeActor {
     const { admission, proposals, sessions, polls, quota, ticker, outcomeCheck, snapshots } = this.#parts;
     this.#isAdvanceDue = false;
     proposals.handleCommitted(this.#context.raft.commitIndex);
-    this.#apply();
+    for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
     quota.run();
     if (this.isLeader) ticker.run();
     if (outcomeCheck.hasWork) outcomeCheck.run();
@@ -375,15 +369,6 @@ export class NodeActor {
     this.#revokedSecrets.clear();
   }
 
-  #apply(): void {
-    try {
-      for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
-    } catch (error) {
-      if (!hasCode(error, "MACHINE_MISSING")) throw error;
-      this.#parts.stateRepair.handleMissing(this.#context.replica.appliedIndex);
-    }
-  }
-
   #handleApplied(appliedEntry: AppliedEntry): void {
     const { entry, applied } = appliedEntry;
     const { outcomeCheck, stateCheck, machineActivation } = this.#parts;
@@ -402,9 +387,7 @@ export class NodeActor {
     if (applied?.type === "secret-revoked") this.#context.rejectSecrets(this.#context.replica.revokedSecrets);
     if (applied?.type === "protocol-activated") this.#context.onEvent(applied);
     if (applied?.type === "machine-switched") {
-      if (applied.hasEffect) machineActivation.handleSwitched(applied.entry.name);
-      else machineActivation.checkAgain();
-      this.#parts.machineRollback.handleApplied(applied);
+      machineActivation.handleApplied(applied);
       this.#maintenance.request();
     }
   }

@@ -8,7 +8,6 @@ import { Discovery } from "./discovery/discovery.ts";
 import { MemberKeeper } from "./discovery/member-keeper.ts";
 import { LeaderClocks } from "./leader-clocks.ts";
 import { MachineActivation } from "./machine-activation.ts";
-import { MachineRollback } from "./machine-rollback.ts";
 import { Conflicts } from "./membership/conflicts.ts";
 import { Joiner } from "./membership/joiner.ts";
 import { LeaderWait } from "./membership/leader-wait.ts";
@@ -55,19 +54,16 @@ export function createParts(context: NodeContext) {
 
   // The replicated state.
   const applier = new Applier(context);
-  // The only dependencies on later parts: a restored snapshot replaces the state that they know.
+  // The only dependency on a later part: a restored snapshot replaces the state that it knows.
   const snapshots = new Snapshots(context, applier, (index) => {
     context.rejectSecrets(replica.revokedSecrets);
-    if (replica.missing !== null) return stateRepair.handleMissing(index);
     stateCheck.handleRestored(index);
-    machineRollback.update();
   });
   const stateRepair = new StateRepair(context, snapshots);
   const stateCheck = new StateCheck(context, stateRepair);
   const outcomeCheck = new OutcomeCheck(context, { applier, proposals, snapshots, stateRepair });
   const ticker = new Ticker(context, proposals, leaderClocks);
-  const machineActivation = new MachineActivation(context);
-  const machineRollback = new MachineRollback(context, { activation: machineActivation, proposals, reads, snapshots });
+  const machineActivation = new MachineActivation(context, { snapshots });
   const quota = new QuotaKeeper(context);
 
   // The cluster.
@@ -102,7 +98,6 @@ export function createParts(context: NodeContext) {
     leaderClocks,
     ticker,
     machineActivation,
-    machineRollback,
     quota,
     membership,
     watermarks,

@@ -20,7 +20,6 @@ import { NODE_ACTOR, type NodeStatus, nodeProtocolWith } from "../transport/prot
 import { TOPICS_ACTOR, topicsProtocol } from "../transport/protocol/topics.ts";
 import { isFounder, type NodeSystem } from "./context.ts";
 import type { NodeEvent } from "./events.ts";
-import { checkMachinesOfOnlyMember } from "./machine-rollback.ts";
 import { getBackoff, getLoneStartDelayMs } from "./membership/membership.ts";
 import { HAS_BACKUP, reportIfNotRestored } from "./membership/restore.ts";
 import { SingleRequests } from "./membership/single-requests.ts";
@@ -32,7 +31,6 @@ import { getDefaultQuota } from "./quota-keeper.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
 import { Topics } from "./requests/topics.ts";
-import { allowMissingMachine } from "./snapshots/snapshots.ts";
 import { getPage } from "./ui/page.ts";
 
 /** A node in this process. */
@@ -133,9 +131,7 @@ async function startActor(
   const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
   replica.outcomes.options = options;
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
-  if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index)).catch(allowMissingMachine);
-  // The restore has ended at the machine that is missing. Other members may still need this snapshot.
-  if (replica.missing !== null) await store.verify(snapshot.index);
+  if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
   // No other member has to register a node that has started its cluster alone.
   const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
   // No member of another cluster looks for this node at a port that the system chooses.
@@ -143,7 +139,6 @@ async function startActor(
   const state = { ...recovered, isAdmitted, loneStartDelayMs: isAlone ? 0 : getLoneStartDelayMs(options.timing) };
   const seed = Math.floor(random.next() * 2 ** 32);
   const raft = createRaft(getRaftConfig(options, identity), state, clock.nowMs(), seed);
-  checkMachinesOfOnlyMember(raft, replica);
   options.onStart?.(raft);
   const { term, commitIndex } = hardState;
   onEvent({
@@ -289,7 +284,6 @@ async function startActor(
     close: async () => {
       fileWatch?.cancel();
       await transfer();
-      await node.prepareToStop();
       await node.recordOutcomes();
       stop();
       await Promise.all([system.close(), singleRequests.close()]);

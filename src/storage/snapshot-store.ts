@@ -182,11 +182,6 @@ export class SnapshotStore {
     return readSnapshot(this.#disk, this.#existing(index), this.#salt);
   }
 
-  /** Reads a whole snapshot, and checks it. @throws as `read` */
-  async verify(index: number): Promise<void> {
-    await verifySnapshot(this.#disk, this.#existing(index), this.#salt);
-  }
-
   /**
    * Reads whole chunks for another node: as many as fit in `maxBytes`, and at least one.
    *

@@ -201,13 +201,11 @@ test("a node without a machine that its cluster uses stops with MACHINE_MISSING,
     await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     await nodes.get("n1")?.client.machine(bank).open({ name: "ann", balance: 10 });
     await nodes.get("n3")?.close();
-    const waiting = once(process, "warning") as Promise<[Error]>;
-    const warned = waiting.then(() => once(process, "warning") as Promise<[Error]>);
+    const warned = once(process, "warning") as Promise<[Error]>;
     const poor = await start("n3", { machines: [] });
     const why = await poor.stopped;
     assert.is(why?.code, "MACHINE_MISSING");
     assert.match(why?.message ?? "", /version 1 of machine "bank"/);
-    assert.match((await waiting)[0].message, "waits for a state that it can run");
     assert.match((await warned)[0].message, "Node n3 has stopped: ");
   }));
 

@@ -11,7 +11,7 @@ const test = suite("node: machine activation");
 
 test("a node sends its machines again when a peer first sends its own, in case the peer has dropped them", () => {
   const context = createContext({ machine: { supported: () => [{ name: "bank", versions: [1], active: null }] } });
-  const activation = new MachineActivation(context);
+  const activation = new MachineActivation(context, {} as never);
   const peer = createPeer("n2");
   const machines = { type: "machines", machines: [{ name: "bank", versions: [1] }] };
   activation.handleLinkUp(peer);
@@ -27,7 +27,7 @@ test("a machine is upgraded once all members were connected, and a new one start
     { name: "mail", versions: [1], active: null },
   ];
   const context = createContext({ machine: { supported: () => machines } });
-  const activation = new MachineActivation(context);
+  const activation = new MachineActivation(context, {} as never);
   const connectMember = (id: string): void => {
     for (const peer of connect(context, id)) activation.handleVersions(peer, machines);
   };
@@ -42,7 +42,7 @@ test("a protocol version is activated once all members are connected and speak i
   const next = { ...present, highest: present.highest + 1 };
   const due = [{ name: "", version: next.highest }];
   const context = createContext({ members: ["n1", "n2", "n3"] });
-  const activation = new MachineActivation(context);
+  const activation = new MachineActivation(context, {} as never);
   const connectWith = (id: string, versions: typeof present): void => {
     for (const { hello } of connect(context, id)) Object.assign(hello, { versions });
   };

@@ -136,7 +136,6 @@ export class Readiness {
   /** Returns why the node is not ready, or null if it is. Requests without a secret get the text, so it has no names. */
   whyNotReady(): string | null {
     const { raft, replica, health } = this.#context;
-    if (replica.missing !== null) return "its program lacks a machine that the cluster uses";
     if (health.divergedAt !== null) return "its state differs from that of the majority";
     if (this.#admission.isDiskFull()) return "its disk is full";
     if (!this.#admission.canCommit) return "the disks of a majority are full";

@@ -22,11 +22,6 @@ interface Replacement {
   readonly resolve: (isReplaced: boolean) => void;
 }
 
-/** `StateRepair` handles that error of a restore. */
-export function allowMissingMachine(error: unknown): void {
-  if (!hasCode(error, "MACHINE_MISSING")) throw error;
-}
-
 export class Snapshots {
   readonly #context: NodeContext;
   readonly #applier: Applier;
@@ -42,7 +37,7 @@ export class Snapshots {
   /** The index of the core's snapshot when a compaction was last requested. */
   #snapshotIndex: LogIndex;
 
-  /** @param onRestored the state was replaced by that of another node, unless `Replica.missing` is set */
+  /** @param onRestored the state was replaced by that of another node */
   constructor(context: NodeContext, applier: Applier, onRestored: (index: number) => void) {
     const { raft } = context;
     this.#context = context;
@@ -75,10 +70,8 @@ export class Snapshots {
    * @throws ConclaveError `COMPACTED`, `DISK_FAILED`, `INVALID_ARGUMENT`; `DIVERGED` if the snapshot may be wrong
    */
   async read(index: number, offset: number): Promise<NodeAnswer> {
-    const { store, raft, replica, limits, health, submit, onEvent } = this.#context;
-    // Without a machine this node still has the right files, and the member that has it may need them.
-    const isRight = replica.missing !== null && store.suspectSince === null;
-    if (health.divergedAt !== null && !isRight) throw stateDiverged(health.divergedAt);
+    const { store, raft, limits, health, submit, onEvent } = this.#context;
+    if (health.divergedAt !== null) throw stateDiverged(health.divergedAt);
     try {
       const { bytes, next, done } = await store.readChunks(
         index,
@@ -175,13 +168,11 @@ export class Snapshots {
   /** Nothing is applied until the snapshot is restored. */
   #restore(index: LogIndex, restore: () => Promise<void>): Promise<void> {
     this.#applier.pause();
-    this.#restoring = this.#restoring
-      .then(() => restore().catch(allowMissingMachine))
-      .then(() => {
-        this.#applier.resume();
-        this.#onRestored(index);
-        this.#context.wake();
-      }, this.#context.fail);
+    this.#restoring = this.#restoring.then(restore).then(() => {
+      this.#applier.resume();
+      this.#onRestored(index);
+      this.#context.wake();
+    }, this.#context.fail);
     return this.#restoring;
   }
 }

@@ -5,8 +5,6 @@
  *
  * If the outcomes of its commands differ from those in the log (`outcome-check.ts`), a majority does not count: the state of
  * any node that has no such difference is right. If no connected node has one, the leader keeps its own.
- *
- * A node whose program lacks a machine fetches a state in the same way, see `machine-rollback.ts`. Its files are right.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
@@ -27,26 +25,12 @@ const COMMIT_TIMEOUT_MS = 10_000;
 const COMMIT_POLL_MS = 20;
 /** A leader retries to transfer its leadership after this many election timeouts. */
 const TRANSFER_RETRY_TIMEOUTS = 4;
-/** A node that lacks a machine stops if no member with a usable state answers within this many election timeouts. */
-const MISSING_TIMEOUTS = 10;
-const MISSING_RETRY_MS = 100;
-
-const FROM_MEMBERS =
-  'Start a program that has it. To roll back, first deploy a "downgrade" for it, or suspend it with `cluster.suspendMachine`.';
-const FROM_FILES =
-  "Start a program that has it. To roll back, stop that one in an orderly way, or suspend the machine with `cluster.suspendMachine`.";
-const FROM_NOBODY =
-  "No other member has offered a state that it can run. Start the program that has it on one node again, and replace that node last. In a rollback, wait until each node is ready (/readyz) before you replace the next.";
-
-/** Adds the remedy to `Replica.missing`. */
-export const explainMissing = ({ message }: ConclaveError, isOnlyMember: boolean): ConclaveError =>
-  new ConclaveError("MACHINE_MISSING", `${message} ${isOnlyMember ? FROM_FILES : FROM_MEMBERS}`);
 
 type StateRequest = Omit<Extract<NodeMessage, { type: "take-repair-snapshot" }>, "type">;
 
 type StateRepairContext = Pick<
   NodeContext,
-  "clock" | "raft" | "replica" | "peers" | "health" | "submit" | "wake" | "store" | "onEvent" | "fail"
+  "clock" | "raft" | "replica" | "peers" | "health" | "submit" | "wake" | "store" | "onEvent"
 >;
 
 export class StateRepair {
@@ -71,24 +55,8 @@ export class StateRepair {
 
   /** Continues a repair that a restart has interrupted. */
   resume(): void {
-    const { raft, replica, health } = this.#context;
-    if (replica.missing !== null) this.handleMissing(raft.snapshot.index);
-    else if (health.divergedAt !== null) this.#begin(health.divergedAt, []);
-  }
-
-  /** The entry or snapshot at `index` needs a machine that this program does not have. */
-  handleMissing(index: number): void {
-    const { raft, replica, health, onEvent, fail } = this.#context;
-    const { missing } = replica;
-    if (missing === null || this.#stopped) return;
-    if (isAlone(raft)) {
-      fail(explainMissing(missing, true));
-      return;
-    }
-    health.divergedAt ??= index;
-    health.isReplaced = false;
-    onEvent({ type: "machine-missing", index, reason: missing.message });
-    void this.#fetchUsableState(missing, index, this.#supersede());
+    const { health } = this.#context;
+    if (health.divergedAt !== null) this.#begin(health.divergedAt, []);
   }
 
   /** Starts a repair: the state differs from that of `others` at `index`. */
@@ -130,8 +98,8 @@ export class StateRepair {
    * another node, because it cannot answer reads.
    */
   maintain(): void {
-    const { raft, clock, replica, health, submit } = this.#context;
-    if (health.divergedAt === null || raft.role.name !== "leader" || replica.missing !== null) return;
+    const { raft, clock, health, submit } = this.#context;
+    if (health.divergedAt === null || raft.role.name !== "leader") return;
     if (this.#asked !== null && this.#needsSnapshot(this.#asked.id)) {
       this.#asked.reject(new ConclaveError("UNREACHABLE", `${this.#asked.id} needs a snapshot of this node.`));
     }
@@ -211,30 +179,6 @@ export class StateRepair {
 
   get #isByOutcomes(): boolean {
     return this.#context.health.hasOtherOutcomes === true;
-  }
-
-  /** Asks the members in turn for a state that this program can run, until one has it, or the leader refuses. */
-  async #fetchUsableState(missing: ConclaveError, index: number, isNeeded: () => boolean): Promise<void> {
-    const { clock, raft, store, fail } = this.#context;
-    const request = { agreedAt: this.#isByOutcomes ? 0 : (store.suspectSince ?? 0), missingAt: index };
-    for (let answeredMs = clock.nowMs(); isNeeded(); await this.#sleep(MISSING_RETRY_MS)) {
-      let isRefused = false;
-      for (const id of this.#getSources().reverse()) {
-        try {
-          if (!isNeeded() || (await this.#fetchState(id, request, isNeeded))) return;
-        } catch (error) {
-          isRefused ||= hasCode(error, "MACHINE_MISSING");
-          if (!hasCode(error, "BUSY")) continue;
-          answeredMs = clock.nowMs();
-          this.#transferTo(id);
-          if (request.agreedAt > 0) await this.#requestCheck();
-        }
-      }
-      const hasTimedOut = clock.nowMs() - answeredMs > MISSING_TIMEOUTS * raft.config.electionTimeoutMaxMs;
-      if (!isNeeded()) return;
-      if (isRefused) fail(explainMissing(missing, false));
-      else if (hasTimedOut) fail(new ConclaveError("MACHINE_MISSING", `${missing.message} ${FROM_NOBODY}`));
-    }
   }
 
   /**

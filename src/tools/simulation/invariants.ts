@@ -132,8 +132,6 @@ export const INVARIANTS = {
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
   "activation-supported": "A leader activates a version of a state machine only if every connected member supports it.",
-  "rollback-without-outage":
-    "A state machine with a `downgrade` goes back to the version of an older member, and is not suspended.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 

@@ -175,9 +175,8 @@ const controlSchema = v.variant("type", [
   /**
    * From a member whose state has diverged, to one whose state was that of the majority at entry `agreedAt` or later: takes a
    * snapshot, and keeps it like one for a backup. With 0, any state will do that is not known to be wrong.
-   * With `missingAt`, the sender's program lacks a machine for that entry.
    */
-  v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count, missingAt: v.exactOptional(count) }),
+  v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count }),
   /** Suspends a machine, or resumes it. Answered when that is applied. */
   v.object({ type: v.literal("suspend-machine"), name, isSuspended: v.boolean() }),
   /** Changes the members. Answered when the change is complete. */

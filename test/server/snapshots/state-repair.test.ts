@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { busy, ConclaveError } from "../../../src/platform/errors.ts";
-import { createConfiguration, EntryKind, logIndex, type Raft, term } from "../../../src/raft/index.ts";
+import { EntryKind, logIndex, type Raft, term } from "../../../src/raft/index.ts";
 import { isStateRight, type NodeContext } from "../../../src/server/context.ts";
 import { StateRepair } from "../../../src/server/snapshots/state-repair.ts";
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
@@ -369,20 +369,6 @@ test("a leader with a wrong state tries each connected voter in turn, because th
   assert.equal(getTargets(4), [null, "n2", "n3", null]);
   setConnected(false, n2);
   assert.equal(new Set(getTargets(2)), new Set([null, "n3"]));
-});
-
-test("a node that lacks a machine stops at once if it is the only member, but not if it only once was", () => {
-  const countFailures = (hasLostData: boolean): number => {
-    const { raft, replica, repair, failures } = bench();
-    const configuration = createConfiguration([{ id: "n1", url: "ws://n1:7000" }]);
-    raft.configurations = [{ index: logIndex(0), configuration }];
-    raft.isAdmitted = !hasLostData;
-    replica.missing = new ConclaveError("MACHINE_MISSING", "The machine is missing.");
-    repair.handleMissing(7);
-    repair.stop();
-    return failures.length;
-  };
-  assert.equal([countFailures(false), countFailures(true)], [1, 0]);
 });
 
 test("a stopped node has no timer left, and does not continue a repair", async () => {

@@ -238,8 +238,6 @@ function describe(event: ProcessEvent): LogMessage {
       return warn(describeResumed(event));
     case "protocol-activated":
       return info(`protocol version ${event.version} is active, nodes of older releases can no longer join`);
-    case "machine-missing":
-      return warn(`waiting for a state that this program can run, at index ${event.index}: ${event.reason}`);
     case "machine-suspended":
       return warn(
         `version ${event.version} of machine "${event.name}" is suspended ${SUSPENSION_REASONS[event.cause]}`,

@@ -25,8 +25,6 @@ export interface EventCheckerOptions {
 
 export class EventChecker {
   readonly #options: EventCheckerOptions;
-  /** The nodes that fetch a state because their program lacks a machine. Their files are right. */
-  readonly #rolledBack = new Set<string>();
 
   constructor(options: EventCheckerOptions) {
     this.#options = options;
@@ -71,9 +69,7 @@ export class EventChecker {
     if (event.type === "states-differ" && !replicas.wasAnyDiverged) {
       report("divergence-detection", `${id} reports that states differ at entry ${event.index}, but all are equal`);
     }
-    if (event.type === "machine-missing") this.#rolledBack.add(id);
-    if (event.type === "diverged" || event.type === "outcomes-differ") this.#rolledBack.delete(id);
-    if (event.type === "state-replaced" && !this.#rolledBack.has(id)) {
+    if (event.type === "state-replaced") {
       const disk = hosts.get(id)?.disk;
       const isMarked = disk?.paths().some((path) => path.includes("/suspect-") && disk.durableBytesOf(path));
       if (isMarked !== true) {

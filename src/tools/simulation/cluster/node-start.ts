@@ -209,9 +209,6 @@ export class NodeStarter {
     if (event.type === "snapshot-installed" || event.type === "state-replaced") {
       host.pendingRestores.push({ index: event.index, isRepair: event.type === "state-replaced" });
     }
-    // A snapshot that needs a machine which the program lacks is stored, but never restored.
-    if (event.type === "machine-missing" && host.pendingRestores[0]?.index === event.index)
-      host.pendingRestores.shift();
     this.#options.eventChecker.check(id, event);
     this.#options.outcomeChecker.check(id, event);
     if (event.type === "leader-elected") {

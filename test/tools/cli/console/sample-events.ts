@@ -88,7 +88,6 @@ const SAMPLES: Samples = {
   "mailbox-full": { type: "mailbox-full", actor: "node", rejected: 1 },
   "protocol-activated": { type: "protocol-activated", version: 2 },
   "activation-failed": { type: "activation-failed", name: "bank", version: 2, reason: "it broke" },
-  "machine-missing": { type: "machine-missing", index: 4, reason: 'The cluster uses version 2 of machine "bank".' },
   "machine-suspended": { type: "machine-suspended", name: "bank", version: 2, cause: "version" },
   "machine-activated": { type: "machine-activated", name: "bank", version: 1, from: 2 },
   "machine-failed": { type: "machine-failed", index: 4, error: "it broke" },

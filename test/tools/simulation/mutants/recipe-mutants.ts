@@ -224,33 +224,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "downgrade-not-used",
-    rule: "A state machine with a `downgrade` goes back to the version of an older member.",
-    profile: "faulty",
-    features: ["machines"],
-    caughtBy: ["rollback-without-outage"],
-    edits: [
-      {
-        file: "server/machine-rollback.ts",
-        find: "one < from && one >= oldest",
-        replace: "one < from && one > oldest",
-      },
-    ],
-  },
-  {
-    name: "timers-lost-in-suspension",
-    rule: "The timers of a suspended state machine fire when it resumes.",
-    profile: "calm",
-    features: ["machines"],
-    edits: [
-      {
-        file: "machine/suspended-machine.ts",
-        find: 'if (kind === "timer") context.timers.set(id, 0, { data, account });',
-        replace: "",
-      },
-    ],
-  },
-  {
     name: "new-clients-wait-for-upgrade",
     rule: "Clients of a new version can use what the old version supports while that is active.",
     profile: "faulty",

@@ -28,13 +28,6 @@ const SUBSCRIBER_SHARE = 0.4;
 const OLD_CLIENT_SHARE = 0.5;
 /** When a pledge is prolonged shortly before it ends, as a share of its duration. */
 const PROLONG_AT = { min: 0.7, max: 1 };
-const SUSPENDING_SHARE = 0.02;
-const MAX_SUSPENDED_MS = 500;
-
-/** Too few members have the version of the bank, or it has just changed. */
-function ignoreRefusal(error: unknown): void {
-  if (!hasCode(error, "INVALID_ARGUMENT")) throw error;
-}
 
 export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const { report } = context;
@@ -49,9 +42,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   let newestToken = 0;
   /** The cluster has activated a version of the state machine. */
   let isActive = false;
-  let isSuspended = false;
-  let isSuspendedByOperator = false;
-  let suspensions = 0;
   const hasDowngrade = context.prng.chance(0.5);
 
   const checkChange = ({ revision, change }: Emission<BankChange>): void => {
@@ -75,17 +65,8 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
-  context.log.onSuspended = ({ cause }) => {
-    isSuspended = true;
-    isSuspendedByOperator = cause === "operator";
-    suspensions++;
-    if (cause === "version" && hasDowngrade)
-      report("rollback-without-outage", "the bank is suspended, and could go back");
-  };
-
   context.log.on("bank", (event, machine) => {
     isActive = true;
-    isSuspended = false;
     for (const change of machine.getChanges<BankChange>(changes.revision + 1)) checkChange(change);
     checkBooks(machine.query("books") as Books);
     if (event.type !== "command" || event.result.type !== "done") return;
@@ -118,13 +99,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     } catch (error) {
       if (!hasCode(error, "MACHINE_INACTIVE")) throw error;
     }
-  };
-
-  /** Timers fall due during the suspension. If the second call fails, a later one resumes the bank. */
-  const suspend = async ({ client, prng, sleep }: Worker): Promise<void> => {
-    await client.cluster.suspendMachine(bank.name).catch(ignoreRefusal);
-    await sleep(prng.skewed(0, MAX_SUSPENDED_MS));
-    await client.cluster.resumeMachine(bank.name).catch(ignoreRefusal);
   };
 
   const work = async (worker: Worker, timeoutMs: number): Promise<void> => {
@@ -165,20 +139,17 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
       const timeoutMs = prng.chance(0.2) ? prng.between(1, 100) : prng.between(500, 3_000);
       const isNewClient = !knownClients.has(client);
       knownClients.add(client);
-      const [wasActive, suspensionsBefore] = [isActive && !isSuspended, suspensions];
+      const wasActive = isActive;
       try {
         if (isNewClient && prng.chance(SUBSCRIBER_SHARE)) await subscribe(worker, timeoutMs);
-        else if (isActive && prng.chance(SUSPENDING_SHARE)) await suspend(worker);
         else await work(worker, timeoutMs);
       } catch (error) {
         if (!isUnavailable(error) && !(error instanceof Rejection)) throw error;
-        const isOutage = wasActive && suspensions === suspensionsBefore;
-        if (isOutage && hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
+        if (wasActive && hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
       }
       checkSubscribers();
     },
     findUnreleased: async ({ client }) => {
-      if (isSuspendedByOperator) await client.cluster.resumeMachine(bank.name).catch(ignoreRefusal);
       const { pledged } = await client.machine(bank).books();
       return pledged > 0 ? `${pledged} are still pledged` : null;
     },
