@@ -1,7 +1,7 @@
 /**
  * Checks that the commands of users' machines have the same outcomes on every replica, and at every replay. A replica
  * hashes the outcome of each command: its result, the code of its rejection or its failure, and all that it changes. The
- * leader writes its hashes into the log soon after (`server/outcome-check.ts`). A replica keeps its own until it applies
+ * leader writes its hashes into the log soon after (`server/divergence/outcome-check.ts`). A replica keeps its own until it applies
  * that record, and then compares them.
  *
  * A command without a record was not completed by a leader, or only just. If the last process has hung or died in a

@@ -18,11 +18,11 @@ import type { ActorContext } from "../transport/mailbox/index.ts";
 import { isFoundedBy } from "../transport/protocol/cluster-id.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
 import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
+import type { OutcomeRecords } from "./divergence/outcome-records.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./membership/peers.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
 import type { DiscoveryOptions, NodeOptions, SharedStorage } from "./options.ts";
-import type { OutcomeRecords } from "./outcome-records.ts";
 
 type NodeIdentityFile = Pick<
   IdentityFile,

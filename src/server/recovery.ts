@@ -19,7 +19,7 @@ import {
 } from "../raft/index.ts";
 import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry } from "../storage/index.ts";
 import { revokedSecretOf } from "../transport/protocol/entry.ts";
-import { OutcomeRecords } from "./outcome-records.ts";
+import { OutcomeRecords } from "./divergence/outcome-records.ts";
 
 /** @throws RangeError if the kind is unknown */
 export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {

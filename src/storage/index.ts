@@ -9,7 +9,7 @@
  * | `snapshot-0000000000000042.snap` | the state of the state machine at entry 42 | `snapshot-format.ts` |
  * | `snapshot-0000000000000042-TAG.part` | a snapshot that is being received | `snapshot-format.ts` |
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
- * | `suspect-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42 | `snapshot-store.ts` |
+ * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42 | `snapshot-store.ts` |
  * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
  *

@@ -5,7 +5,7 @@ import type { Disk } from "../platform/runtime/environment.ts";
 import { isNotFoundError, readFile, toDiskError } from "./files.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";
 import { verifySnapshot } from "./snapshot-file.ts";
-import { snapshotIndexes, snapshotName, suspectIndex } from "./snapshot-store.ts";
+import { divergedIndex, snapshotIndexes, snapshotName } from "./snapshot-store.ts";
 import { decodeRecords, type RecordHandler, type StoredState, segmentName, segmentNumbers } from "./wal-format.ts";
 import { WalIndex } from "./wal-index.ts";
 import { missingSegment, scanSegment } from "./wal-recovery.ts";
@@ -106,7 +106,7 @@ async function inspectOnce(disk: Disk, folder: string): Promise<Inspection> {
   }
   const newest = snapshots.at(-1) ?? null;
   const damage = log.damage ?? damageOf(newest) ?? gapBetween(newest, log);
-  return { identity, ...log.report, snapshots, divergedAt: suspectIndex(names), damage };
+  return { identity, ...log.report, snapshots, divergedAt: divergedIndex(names), damage };
 }
 
 async function inspectSnapshot(disk: Disk, folder: string, index: number, salt: number): Promise<SnapshotReport> {

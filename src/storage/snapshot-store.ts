@@ -30,8 +30,8 @@ const FINAL = /^snapshot-(\d{16})\.snap$/;
 const DRAFT = /^snapshot-\d{16}\.snap\.new$/;
 /** A snapshot that is being received. */
 const PARTIAL = /^snapshot-(\d{16})-[0-9a-f]{8}\.part$/;
-/** An empty file that `markSuspect` creates. */
-const SUSPECT = /^suspect-(\d{16})$/;
+/** An empty file that `markDiverged` creates. */
+const DIVERGED = /^diverged-(\d{16})$/;
 
 const padded = (index: number): string => String(index).padStart(16, "0");
 
@@ -43,11 +43,11 @@ export const snapshotIndexes = (names: readonly string[]): number[] =>
 
 /** Whether `SnapshotStore` has created a file of this name. */
 export const isSnapshotFile = (name: string): boolean =>
-  [FINAL, DRAFT, PARTIAL, SUSPECT].some((pattern) => pattern.test(name));
+  [FINAL, DRAFT, PARTIAL, DIVERGED].some((pattern) => pattern.test(name));
 
-/** Returns the entry that `SnapshotStore.markSuspect` has recorded in a folder; null if there is none. */
-export function suspectIndex(names: readonly string[]): number | null {
-  const index = names.flatMap((name) => SUSPECT.exec(name)?.[1] ?? []).at(-1);
+/** Returns the entry that `SnapshotStore.markDiverged` has recorded in a folder; null if there is none. */
+export function divergedIndex(names: readonly string[]): number | null {
+  const index = names.flatMap((name) => DIVERGED.exec(name)?.[1] ?? []).at(-1);
   return index === undefined ? null : Number(index);
 }
 
@@ -58,7 +58,7 @@ export class SnapshotStore {
   readonly #maxChunkBytes: number | undefined;
   readonly #infos = new Map<number, SnapshotInfo>();
   #receiver: SnapshotReceiver | null = null;
-  #suspectSince: number | null = null;
+  #divergedAt: number | null = null;
 
   private constructor(disk: Disk, folder: string, { salt, maxChunkBytes }: SnapshotOptions) {
     this.#disk = disk;
@@ -98,9 +98,9 @@ export class SnapshotStore {
     return this.all.slice(-1).map(({ index }) => snapshotName(index));
   }
 
-  /** The entry that `markSuspect` has recorded; null if the snapshots are not suspect. */
-  get suspectSince(): number | null {
-    return this.#suspectSince;
+  /** The entry that `markDiverged` has recorded; null if the state has not diverged. */
+  get divergedAt(): number | null {
+    return this.#divergedAt;
   }
 
   /**
@@ -109,35 +109,35 @@ export class SnapshotStore {
    *
    * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`; it can be called again
    */
-  async markSuspect(index: number): Promise<void> {
-    const path = `${this.#folder}/suspect-${padded(index)}`;
+  async markDiverged(index: number): Promise<void> {
+    const path = `${this.#folder}/diverged-${padded(index)}`;
     try {
       await removeIfExists(this.#disk, path);
       await (await this.#disk.open(path, "create")).close();
       await this.#disk.syncFolder(this.#folder);
-      this.#suspectSince = index;
+      this.#divergedAt = index;
     } catch (error) {
       throw toDiskError(error, `${path} can't be written`);
     }
   }
 
   /**
-   * Deletes the snapshots before `index`, and then the record of `markSuspect`. The snapshot at `index` and all newer ones must
+   * Deletes the snapshots before `index`, and then the record of `markDiverged`. The snapshot at `index` and all newer ones must
    * have the right state.
    *
    * @returns the indexes of the deleted snapshots
    * @throws ConclaveError `DISK_FAILED`; it can be called again
    */
-  async clearSuspect(index: number): Promise<number[]> {
+  async clearDiverged(index: number): Promise<number[]> {
     const old = this.all.map((info) => info.index).filter((one) => one < index);
     await this.#removeWhere((one) => one < index);
     try {
       const names = await this.#disk.list(this.#folder);
-      for (const name of names) if (SUSPECT.test(name)) await this.#remove(name);
+      for (const name of names) if (DIVERGED.test(name)) await this.#remove(name);
       await this.#disk.syncFolder(this.#folder);
-      this.#suspectSince = null;
+      this.#divergedAt = null;
     } catch (error) {
-      throw toDiskError(error, `${this.#folder}/suspect-* can't be deleted`);
+      throw toDiskError(error, `${this.#folder}/diverged-* can't be deleted`);
     }
     return old;
   }
@@ -248,7 +248,7 @@ export class SnapshotStore {
     await this.#disk.syncFolder(this.#folder);
     const names = await this.#disk.list(this.#folder);
     for (const name of names) if (DRAFT.test(name)) await this.#remove(name);
-    this.#suspectSince = suspectIndex(names);
+    this.#divergedAt = divergedIndex(names);
     const indexes = snapshotIndexes(names);
     const newest = indexes.at(-1) ?? 0;
     for (const index of indexes) {

@@ -342,7 +342,7 @@ test("inspect reports that the state of the node has diverged", async () => {
   const store = await snapshotsOn(disk);
   await store.write(headerOf(3, 3), [new Uint8Array(5)]);
   assert.is((await look(disk)).divergedAt, null);
-  await store.markSuspect(4);
+  await store.markDiverged(4);
   const { divergedAt, damage } = await look(disk);
   assert.equal([divergedAt, damage], [4, null]);
 });

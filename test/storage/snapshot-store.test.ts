@@ -252,40 +252,40 @@ test("an error of the disk is reported as DISK_FAILED, not as damage", async () 
   }
 });
 
-test("snapshots stay suspect after a crash until a right one exists and the older ones are deleted", async () => {
+test("a node stays diverged after a crash until a right one exists and the older ones are deleted", async () => {
   const { disk, store } = await storeWith(4, 5);
-  assert.is(store.suspectSince, null);
-  await store.markSuspect(7);
+  assert.is(store.divergedAt, null);
+  await store.markDiverged(7);
   for (const one of [store, await openStore(disk.crash()), await openStore(disk.kill())]) {
-    assert.equal([one.suspectSince, indexesOf(one)], [7, [4, 5]]);
+    assert.equal([one.divergedAt, indexesOf(one)], [7, [4, 5]]);
   }
   await write(store, 9);
   const left: MemoryDisk[] = [];
   disk.onOperation = () => void left.push(...disk.everyCrash(), disk.kill());
-  assert.equal(await store.clearSuspect(9), [4, 5]);
-  assert.equal([store.suspectSince, indexesOf(store)], [null, [9]]);
+  assert.equal(await store.clearDiverged(9), [4, 5]);
+  assert.equal([store.divergedAt, indexesOf(store)], [null, [9]]);
   left.push(disk.crash());
   const found = new Set<boolean>();
   for (const crashed of left) {
     const opened = await openStore(crashed);
-    const isCleared = opened.suspectSince === null;
+    const isCleared = opened.divergedAt === null;
     found.add(isCleared);
     if (isCleared) assert.equal(indexesOf(opened), [9], "the wrong snapshots are deleted first");
     assert.is(
-      (await openStore(crashed.crash())).suspectSince,
-      opened.suspectSince,
+      (await openStore(crashed.crash())).divergedAt,
+      opened.divergedAt,
       "a snapshot that was found survives another crash",
     );
   }
   assert.is(found.size, 2);
 });
 
-test("clearSuspect keeps a newer snapshot, and one of the same entry", async () => {
+test("clearDiverged keeps a newer snapshot, and one of the same entry", async () => {
   const { disk, store } = await storeWith(5);
-  await store.markSuspect(7);
+  await store.markDiverged(7);
   await store.write(headerOf(5), piecesOf(6));
   await write(store, 8);
-  assert.equal(await store.clearSuspect(5), []);
+  assert.equal(await store.clearDiverged(5), []);
   assert.equal(indexesOf(await openStore(disk.crash())), [5, 8]);
 });
 
@@ -294,32 +294,32 @@ for (const [operation, code, expected] of [
   ["create", "EIO", "DISK_FAILED"],
   ["syncFolder", "EIO", "DISK_FAILED"],
 ] as const) {
-  test(`markSuspect can be called again after ${code} in ${operation}`, async () => {
+  test(`markDiverged can be called again after ${code} in ${operation}`, async () => {
     const { disk, store } = await storeWith(5);
     disk.failNext(operation, code);
-    assert.is(await codeOf(store.markSuspect(7)), expected);
-    assert.is(store.suspectSince, null);
-    await store.markSuspect(7);
-    assert.is((await openStore(disk.crash())).suspectSince, 7);
+    assert.is(await codeOf(store.markDiverged(7)), expected);
+    assert.is(store.divergedAt, null);
+    await store.markDiverged(7);
+    assert.is((await openStore(disk.crash())).divergedAt, 7);
   });
 }
 
 for (const operation of ["list", "remove", "syncFolder"] as const satisfies readonly DiskOperation[]) {
-  test(`clearSuspect can be called again after an error in ${operation}`, async () => {
+  test(`clearDiverged can be called again after an error in ${operation}`, async () => {
     const { disk, store } = await storeWith(5, 9);
-    await store.markSuspect(7);
+    await store.markDiverged(7);
     disk.failNext(operation, "EIO");
-    assert.is(await codeOf(store.clearSuspect(9)), "DISK_FAILED");
-    assert.is((await openStore(disk.crash())).suspectSince, 7);
-    await store.clearSuspect(9);
+    assert.is(await codeOf(store.clearDiverged(9)), "DISK_FAILED");
+    assert.is((await openStore(disk.crash())).divergedAt, 7);
+    await store.clearDiverged(9);
     const opened = await openStore(disk.crash());
-    assert.equal([opened.suspectSince, indexesOf(opened)], [null, [9]]);
+    assert.equal([opened.divergedAt, indexesOf(opened)], [null, [9]]);
   });
 }
 
 test("snapshots can be deleted by several calls at the same time", async () => {
   const { disk, store } = await storeWith(1, 2, 3);
-  await Promise.all([store.keepOnly(new Set([3])), store.clearSuspect(3), store.remove(1)]);
+  await Promise.all([store.keepOnly(new Set([3])), store.clearDiverged(3), store.remove(1)]);
   assert.equal(disk.crash().paths(), [snapshotPath(3)]);
 });
 

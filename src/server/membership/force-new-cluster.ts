@@ -97,7 +97,7 @@ export async function forceNewCluster(
       lastTerm,
       lastIndex,
       commitIndex: Math.max(hardState.commitIndex, snapshot.index),
-      divergedAt: store.suspectSince,
+      divergedAt: store.divergedAt,
       ...generation,
     };
   } finally {

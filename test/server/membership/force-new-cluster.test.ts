@@ -334,13 +334,13 @@ test("no new cluster is created from the data of a running node", () =>
     assert.not(isForced((await readIdentity(realEnvironment.disk, path.join(cluster.folder, "n1")))?.clusterId ?? ""));
   }));
 
-test("a new cluster is created even from a state that has diverged, which is reported and no longer marked as suspect", async () => {
+test("a new cluster is created even from a state that has diverged, which is reported and no longer marked on the disk", async () => {
   const disk = await createDisk({ hasSnapshot: true });
   const { clusterSalt: salt } = await openIdentity(disk);
-  await (await SnapshotStore.open(disk, FOLDER, { salt })).markSuspect(4);
+  await (await SnapshotStore.open(disk, FOLDER, { salt })).markDiverged(4);
   const { divergedAt } = await forceOn(disk);
   assert.is(divergedAt, 4);
-  assert.is((await SnapshotStore.open(disk, FOLDER, { salt })).suspectSince, null);
+  assert.is((await SnapshotStore.open(disk, FOLDER, { salt })).divergedAt, null);
 });
 
 test.run();

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { busy, ConclaveError } from "../../../src/platform/errors.ts";
 import { EntryKind, logIndex, type Raft, term } from "../../../src/raft/index.ts";
 import { isStateRight, type NodeContext } from "../../../src/server/context.ts";
-import { StateRepair } from "../../../src/server/snapshots/state-repair.ts";
+import { StateRepair } from "../../../src/server/divergence/state-repair.ts";
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
 import { turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
@@ -27,11 +27,11 @@ function appendTo(raft: Raft, index: number, entryTerm: number): void {
 /**
  * Node n1, a follower of n3 whose log is committed up to entry 10.
  *
- * @param suspectSince the index of a difference that an earlier process has recorded on the disk
+ * @param divergedAt the index of a difference that an earlier process has recorded on the disk
  */
-function bench(suspectSince: number | null = null) {
+function bench(divergedAt: number | null = null) {
   const state = {
-    suspectSince,
+    divergedAt,
     /** Everything that happens, in order. */
     steps: [] as string[],
     /** The answers to the next requests for a snapshot. Further ones are rejected with `BUSY`. */
@@ -53,16 +53,16 @@ function bench(suspectSince: number | null = null) {
   };
   const { clock, ...created } = createContext({
     store: {
-      get suspectSince() {
-        return state.suspectSince;
+      get divergedAt() {
+        return state.divergedAt;
       },
-      markSuspect: async (index) => {
+      markDiverged: async (index) => {
         await write(`mark suspect ${index}`);
-        state.suspectSince = index;
+        state.divergedAt = index;
       },
-      clearSuspect: async (index) => {
+      clearDiverged: async (index) => {
         await write(`clear suspect ${index}`);
-        state.suspectSince = null;
+        state.divergedAt = null;
         return [3];
       },
     },
@@ -308,7 +308,7 @@ test("a difference that is found while the disk records the last repair is recor
   await one.run();
   resolve();
   assert.equal(startingWith(await one.run(), "mark", "clear", "repaired"), ["clear suspect 20", "mark suspect 22"]);
-  assert.is(one.suspectSince, 22);
+  assert.is(one.divergedAt, 22);
 });
 
 test("a state can be repaired several times, and further differences during a repair are ignored", async () => {

@@ -71,7 +71,7 @@ export class EventChecker {
     }
     if (event.type === "state-replaced") {
       const disk = hosts.get(id)?.disk;
-      const isMarked = disk?.paths().some((path) => path.includes("/suspect-") && disk.durableBytesOf(path));
+      const isMarked = disk?.paths().some((path) => path.includes("/diverged-") && disk.durableBytesOf(path));
       if (isMarked !== true) {
         report("divergence-detection", `${id} repairs its state, but would continue with the wrong one after a crash`);
       }

@@ -10,7 +10,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     caughtBy: ["divergence-detection"],
     edits: [
       {
-        file: "server/snapshots/state-check.ts",
+        file: "server/divergence/state-check.ts",
         find: "const pieces = replica.snapshot().pieces[Symbol.iterator]();",
         replace: "const pieces = (function* () { yield* replica.snapshot().pieces; })();",
       },
@@ -23,7 +23,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     caughtBy: ["divergence-detection"],
     edits: [
       {
-        file: "server/snapshots/state-check.ts",
+        file: "server/divergence/state-check.ts",
         find: "groups.find(([, nodes]) => hasQuorum(configuration, (id) => nodes.includes(id)))",
         replace: "groups.find(([, nodes]) => groups.length > 1 || nodes.length > 1)",
       },
@@ -36,8 +36,8 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     caughtBy: ["divergence-detection"],
     edits: [
       {
-        file: "server/snapshots/state-repair.ts",
-        find: "await this.#markSuspect(since);",
+        file: "server/divergence/state-repair.ts",
+        find: "await this.#markDiverged(since);",
         replace: "",
       },
     ],

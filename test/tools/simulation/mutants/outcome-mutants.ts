@@ -29,12 +29,12 @@ export const OUTCOME_MUTANTS: readonly Mutant[] = [
     replace: "",
   }),
   mutant("rejection-answered-before-record", "A rejection is answered only when its record is committed.", {
-    file: "server/outcome-check.ts",
+    file: "server/divergence/outcome-check.ts",
     find: "applied.hasPendingFailure === true ||",
     replace: "",
   }),
   mutant("resumed-command-not-named", "A node that starts names each command without a record before it runs it.", {
-    file: "server/outcome-check.ts",
+    file: "server/divergence/outcome-check.ts",
     find: "run.index <= this.#startIndex",
     replace: "run.index < this.#startIndex",
   }),

@@ -4,16 +4,16 @@
  * without a record, and the next leader records its own outcomes for them.
  */
 
-import type { CommandRun } from "../machine/index.ts";
-import { sleep } from "../platform/runtime/abort.ts";
-import { Alarm } from "../platform/runtime/alarm.ts";
-import { type Entry, getConfiguration, type Message } from "../raft/index.ts";
-import type { AppliedEntry, Applier } from "./applier.ts";
-import { isAlone, isStateRight, type NodeContext } from "./context.ts";
+import type { CommandRun } from "../../machine/index.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import { type Entry, getConfiguration, type Message } from "../../raft/index.ts";
+import type { AppliedEntry, Applier } from "../applier.ts";
+import { isAlone, isStateRight, type NodeContext } from "../context.ts";
+import type { Proposals } from "../requests/proposals.ts";
+import type { Snapshots } from "../snapshots/snapshots.ts";
 import { OutcomeRecords } from "./outcome-records.ts";
-import type { Proposals } from "./requests/proposals.ts";
-import type { Snapshots } from "./snapshots/snapshots.ts";
-import type { StateRepair } from "./snapshots/state-repair.ts";
+import type { StateRepair } from "./state-repair.ts";
 
 /** The shortest time between two records. */
 const INTERVAL_MS = 20;

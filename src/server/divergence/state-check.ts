@@ -18,7 +18,7 @@ import {
 import type { Peer } from "../../transport/mailbox/index.ts";
 import type { NodeMessage, NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
-import { closePieces, MAX_SLICE_MS, PAUSE_MS } from "./snapshot-writer.ts";
+import { closePieces, MAX_SLICE_MS, PAUSE_MS } from "../snapshots/snapshot-writer.ts";
 import type { StateRepair } from "./state-repair.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;

@@ -12,7 +12,7 @@ import type { Timer } from "../../platform/runtime/environment.ts";
 import { getConfiguration, getLeader, isVoter, logIndex } from "../../raft/index.ts";
 import type { NodeAnswer, NodeMessage } from "../../transport/protocol/node.ts";
 import { isAlone, type NodeContext } from "../context.ts";
-import type { Snapshots } from "./snapshots.ts";
+import type { Snapshots } from "../snapshots/snapshots.ts";
 
 /** The longest time in which another node writes a snapshot. It keeps the snapshot for as long. */
 const SNAPSHOT_TIMEOUT_MS = 600_000;
@@ -36,7 +36,7 @@ type StateRepairContext = Pick<
 export class StateRepair {
   readonly #context: StateRepairContext;
   readonly #snapshots: Pick<Snapshots, "replaceState" | "take">;
-  /** Serializes the calls of `markSuspect` and `clearSuspect`. */
+  /** Serializes the calls of `markDiverged` and `clearDiverged`. */
   #writing: Promise<unknown> = Promise.resolve();
   #transferMs = Number.NEGATIVE_INFINITY;
   /** How many times `maintain` has tried a transfer during this repair. */
@@ -50,7 +50,7 @@ export class StateRepair {
   constructor(context: StateRepairContext, snapshots: Pick<Snapshots, "replaceState" | "take">) {
     this.#context = context;
     this.#snapshots = snapshots;
-    context.health.divergedAt = context.store.suspectSince;
+    context.health.divergedAt = context.store.divergedAt;
   }
 
   /** Continues a repair that a restart has interrupted. */
@@ -152,7 +152,7 @@ export class StateRepair {
       const id = ids[attempts % Math.max(1, ids.length)];
       const isRoundOver = (attempts + 1) % Math.max(1, ids.length) === 0;
       try {
-        await this.#markSuspect(since);
+        await this.#markDiverged(since);
         if (id === undefined) throw new ConclaveError("UNREACHABLE", "No other member is connected.");
         if (await this.#fetchState(id, { agreedAt: this.#isByOutcomes ? 0 : since }, isNeeded)) return;
       } catch (error) {
@@ -272,7 +272,7 @@ export class StateRepair {
       try {
         const snapshot = await getSnapshot();
         const removed = await this.#write(() =>
-          this.#isCurrent(divergence) ? store.clearSuspect(snapshot) : Promise.resolve([]),
+          this.#isCurrent(divergence) ? store.clearDiverged(snapshot) : Promise.resolve([]),
         );
         if (!this.#isCurrent(divergence) || health.divergedAt === null) return;
         health.divergedAt = null;
@@ -292,10 +292,10 @@ export class StateRepair {
   }
 
   /** Looks at the record only in its turn: the end of the last repair may still be deleting it. */
-  #markSuspect(since: number): Promise<void> {
+  #markDiverged(since: number): Promise<void> {
     const { store } = this.#context;
     return this.#write(async () => {
-      if (store.suspectSince === null) await store.markSuspect(since);
+      if (store.divergedAt === null) await store.markDiverged(since);
     });
   }
 

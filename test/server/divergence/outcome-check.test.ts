@@ -1,7 +1,7 @@
 /** Nodes detect commands that have changed, are not deterministic, or never end. */
 
 import * as assert from "uvu/assert";
-import { machineOf } from "../../src/features/machines.ts";
+import { machineOf } from "../../../src/features/machines.ts";
 import {
   type CommandContext,
   defineChanges,
@@ -9,12 +9,12 @@ import {
   type NodeEvent,
   Rejection,
   realEnvironment,
-} from "../../src/index.ts";
-import type { Disk } from "../../src/platform/runtime/environment.ts";
-import { codeOf, eventually } from "../support/network.ts";
-import { virtualSuite } from "../support/suite.ts";
-import { sleep } from "../support/virtual-time.ts";
-import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
+} from "../../../src/index.ts";
+import type { Disk } from "../../../src/platform/runtime/environment.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { type InProcessCluster, type NodeChanges, withNodes } from "../in-process.ts";
 
 const test = virtualSuite("outcomes of commands");
 

@@ -2,18 +2,18 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { encodeQuery } from "../../src/features/key-value/payloads.ts";
-import { type AnyMachine, type Client, defineMachine, type NodeEvent, realEnvironment } from "../../src/index.ts";
-import { Machines } from "../../src/machine/index.ts";
-import type { Disk } from "../../src/platform/runtime/environment.ts";
-import { encodeList } from "../../src/transport/protocol/entry.ts";
-import { codeOf, eventually } from "../support/network.ts";
-import { virtualSuite } from "../support/suite.ts";
-import { sleep } from "../support/virtual-time.ts";
-import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
-import { ASK } from "./requests.ts";
+import type { NodeRef } from "../../../src/client/leader-tracker.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { encodeQuery } from "../../../src/features/key-value/payloads.ts";
+import { type AnyMachine, type Client, defineMachine, type NodeEvent, realEnvironment } from "../../../src/index.ts";
+import { Machines } from "../../../src/machine/index.ts";
+import type { Disk } from "../../../src/platform/runtime/environment.ts";
+import { encodeList } from "../../../src/transport/protocol/entry.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { type InProcessCluster, type NodeChanges, withNodes } from "../in-process.ts";
+import { ASK } from "../requests.ts";
 
 type EventType = NodeEvent["type"];
 
@@ -120,7 +120,7 @@ class ComparingCluster {
 
   async filesOf(id: string): Promise<string[]> {
     const names = await realEnvironment.disk.list(path.join(this.cluster.folder, id));
-    return names.filter((name) => /snap|suspect/.test(name));
+    return names.filter((name) => /snap|diverged/.test(name));
   }
 }
 
@@ -262,7 +262,7 @@ test("nodes that all restart during a repair compare their states, although the 
     const { cluster } = states;
     const value = await states.value("n1");
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
-    const mark = `suspect-${"1".padStart(16, "0")}`;
+    const mark = `diverged-${"1".padStart(16, "0")}`;
     for (const id of cluster.ids)
       await (await realEnvironment.disk.open(path.join(cluster.folder, id, mark), "create")).close();
     states.forgetEvents();
@@ -280,7 +280,7 @@ test("a comparison that a suspect leader starts does not make the elapsed time f
     const leader = await cluster.leader();
     for (const id of [...cluster.ids.filter((one) => one !== leader), leader]) {
       const since = cluster.node(leader).status().lastIndex + 1;
-      const mark = `suspect-${String(since).padStart(16, "0")}`;
+      const mark = `diverged-${String(since).padStart(16, "0")}`;
       await cluster.stop(id);
       await (await realEnvironment.disk.open(path.join(cluster.folder, id, mark), "create")).close();
       states.fullDisks.add(id); // The repair can't end.

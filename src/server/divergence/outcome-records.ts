@@ -1,9 +1,9 @@
 /** Summarizes the records of outcomes in the log of a node, committed or not, before the node applies them. */
 
-import { type CommandRun, idOfRun } from "../machine/index.ts";
-import { type Entry, EntryKind } from "../raft/index.ts";
-import { recordHeadOf } from "../transport/protocol/entry.ts";
-import type { NodeEvent } from "./events.ts";
+import { type CommandRun, idOfRun } from "../../machine/index.ts";
+import { type Entry, EntryKind } from "../../raft/index.ts";
+import { recordHeadOf } from "../../transport/protocol/entry.ts";
+import type { NodeEvent } from "../events.ts";
 
 export class OutcomeRecords {
   /** The last entry that a record covers. */

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type Configuration, createMember, EntryKind, logIndex, type Member, term } from "../../../src/raft/index.ts";
-import { compareDigests, StateCheck, type StateDigest } from "../../../src/server/snapshots/state-check.ts";
+import { compareDigests, StateCheck, type StateDigest } from "../../../src/server/divergence/state-check.ts";
 import { encodePayload } from "../../../src/transport/protocol/entry.ts";
 import { codeOf, ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
