@@ -309,3 +309,9 @@ function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
   if (typeof value !== "object" || value === null) throw new RangeError("invalid configuration: not an object");
   return { ...value };
 }
+
+/** Returns how many healthy voters can fail before the healthy ones are no quorum; 0 if they are none already. */
+export function getFailureTolerance(configuration: Configuration, isHealthy: (id: NodeId) => boolean): number {
+  const spare = getVoterSets(configuration).map((ids) => ids.filter(isHealthy).length - Math.floor(ids.length / 2) - 1);
+  return Math.max(0, Math.min(...spare));
+}

@@ -39,6 +39,8 @@ export {
   EMPTY_CONFIGURATION,
   encodeConfiguration,
   findMember,
+  getFailureTolerance,
+  getVoters,
   isJoint,
   isVoter,
   type Member,

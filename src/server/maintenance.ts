@@ -155,6 +155,7 @@ export class Maintenance {
     const role = getRole(raft);
     if (role !== this.#role) this.#roleSince = clock.timeMs();
     this.#role = role;
+    this.#parts.memberHealth.maintain();
     this.#parts.memberKeeper.maintain(); // First: it answers replicas to which the next call closes the links.
     membership.updateLinks();
     for (const input of peers.update()) submit(input);

@@ -152,9 +152,9 @@ export class NodeActor {
     await this.#parts.departure?.leave();
   }
 
-  /** Whether this node is ready, or is not going to be so soon. */
+  /** Whether the program of this node can start, or has waited long enough for a leader. */
   get hasSettled(): boolean {
-    return this.#stopped || this.whyNotReady() === null || this.#parts.leaderWait.hasReported;
+    return this.#stopped || this.#parts.readiness.canProgramStart || this.#parts.leaderWait.hasReported;
   }
 
   /** Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers leadership. */
@@ -204,7 +204,7 @@ export class NodeActor {
 
   status(): NodeStatus {
     const { raft, replica, peers } = this.#context;
-    const { admission, applier, membership, stallDetector, stateCheck } = this.#parts;
+    const { admission, applier, membership, memberHealth, stallDetector, stateCheck } = this.#parts;
     const { config, term, log, durableIndex, commitIndex, snapshot } = raft;
     return {
       id: config.id,
@@ -225,6 +225,8 @@ export class NodeActor {
       state: stateCheck.status,
       isDiskFull: admission.isDiskFull(),
       lagMs: Math.round(stallDetector.lagMs),
+      failureTolerance: this.#stopped || getLeader(raft) === null ? 0 : memberHealth.failureTolerance,
+      hasUnprovenVoter: memberHealth.hasUnprovenVoter,
       links: Object.fromEntries(membership.others.map(({ id }) => [id, peers.isLinked(id)])),
     };
   }

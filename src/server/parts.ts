@@ -14,6 +14,7 @@ import { MachineActivation } from "./machine-activation.ts";
 import { Conflicts } from "./membership/conflicts.ts";
 import { Joiner } from "./membership/joiner.ts";
 import { LeaderWait } from "./membership/leader-wait.ts";
+import { MemberHealth } from "./membership/member-health.ts";
 import { Membership } from "./membership/membership.ts";
 import { MembershipChanges } from "./membership/membership-changes.ts";
 import { Readiness } from "./membership/readiness.ts";
@@ -72,7 +73,8 @@ export function createParts(context: NodeContext) {
   const conflicts = new Conflicts(context, watermarks);
   const linkVerifier = new LinkVerifier(context, conflicts);
   const discovery = context.discovery && new Discovery(context, context.discovery, conflicts, applier);
-  const memberKeeper = new MemberKeeper(context, admission, membership, membershipChanges, machineActivation);
+  const memberHealth = new MemberHealth(context, admission, machineActivation);
+  const memberKeeper = new MemberKeeper(context, admission, membership, membershipChanges, memberHealth);
   const departure = discovery && new Departure(context, membership, discovery);
   const announcer = new Announcer(context);
   const joiner = new Joiner(context, membership, announcer, discovery);
@@ -104,6 +106,7 @@ export function createParts(context: NodeContext) {
     conflicts,
     linkVerifier,
     discovery,
+    memberHealth,
     memberKeeper,
     departure,
     announcer,

@@ -290,6 +290,8 @@ const STATUS = {
   stateBytes: 0,
   quotaBytes: null,
   lagMs: 0,
+  failureTolerance: 0,
+  hasUnprovenVoter: false,
   links: {},
 } as const;
 

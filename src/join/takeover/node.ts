@@ -44,5 +44,7 @@ export const FOLLOWER_STATUS: NodeStatus = {
   state: "sound",
   isDiskFull: false,
   lagMs: 0,
+  failureTolerance: 0,
+  hasUnprovenVoter: false,
   links: {},
 };

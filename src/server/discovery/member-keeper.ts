@@ -11,7 +11,6 @@ import {
   canKeepUp,
   findMember,
   getConfiguration,
-  getConfigurationEntry,
   hasQuorum,
   isJoint,
   type Leader,
@@ -20,7 +19,7 @@ import {
 import { type Answer, normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
-import type { MachineActivation } from "../machine-activation.ts";
+import type { MemberHealth } from "../membership/member-health.ts";
 import type { Membership } from "../membership/membership.ts";
 import type { JoinRequest, MembershipChanges } from "../membership/membership-changes.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
@@ -28,48 +27,35 @@ import { type Candidate, chooseVoters } from "./voters.ts";
 
 /** Each member has the whole state, and a link to every other one. */
 const MAX_MEMBERS = 64;
-/** A replica with an open link is absent if it has not responded for this many election timeouts. */
-const SILENT_TIMEOUTS = 2;
-/** While a replica leaves, the others count only if they have responded since. The leader waits this long for that. */
-const CONFIRM_MS = 1_000;
 /** An absent learner is removed after this time. If it returns, it joins again. */
 const ABSENT_MS = 10_000;
-/** Of two voters each is needed. So a replica that crashes soon after its start does not become the second one. */
-const SECOND_VOTE_MS = 10_000;
-/** A voter that leaves waits this long for a learner that is catching up. After an election, all of them seem to be. */
-const SUCCESSOR_MS = 2_000;
 
 type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "url" | "discovery" | "submit">;
-
-interface Departure {
-  readonly answer: Answer<NodeAnswer>;
-  readonly sinceMs: number;
-}
 
 export class MemberKeeper {
   readonly #context: KeeperContext;
   readonly #admission: Admission;
   readonly #membership: Pick<Membership, "isLeaving">;
   readonly #changes: Pick<MembershipChanges, "submit">;
-  readonly #machines: Pick<MachineActivation, "canRunActive" | "isReplaying">;
+  readonly #health: Pick<MemberHealth, "get">;
   /** The requests that the next change fulfils, by id. */
   readonly #joining = new Map<string, JoinRequest>();
-  readonly #leaving = new Map<string, Departure>();
-  /** The learner that is to become the second voter. */
-  #second: { readonly peer: Peer | null; readonly sinceMs: number } | null = null;
+  readonly #leaving = new Map<string, Answer<NodeAnswer>>();
+  /** Since when other voters are chosen than the present ones; null while they are the same. */
+  #dueMs: number | null = null;
 
   constructor(
     context: KeeperContext,
     admission: Admission,
     membership: Pick<Membership, "isLeaving">,
     changes: Pick<MembershipChanges, "submit">,
-    machines: Pick<MachineActivation, "canRunActive" | "isReplaying">,
+    health: Pick<MemberHealth, "get">,
   ) {
     this.#context = context;
     this.#admission = admission;
     this.#membership = membership;
     this.#changes = changes;
-    this.#machines = machines;
+    this.#health = health;
   }
 
   /**
@@ -102,7 +88,7 @@ export class MemberKeeper {
     if (term > raft.term) throw notLeader({ term, leader: null });
     this.#admission.checkLeadership();
     this.#joining.delete(id);
-    this.#leaving.set(id, { answer, sinceMs: this.#leaving.get(id)?.sinceMs ?? raft.nowMs });
+    this.#leaving.set(id, answer);
   }
 
   /** Called at every maintenance, and so with every heartbeat. */
@@ -111,9 +97,10 @@ export class MemberKeeper {
     const { role, config } = raft;
     if (discovery === null) return;
     if (role.name !== "leader") {
-      for (const { answer } of this.#leaving.values()) answer.fail(notLeader(getLeaderView(this.#context)));
+      for (const answer of this.#leaving.values()) answer.fail(notLeader(getLeaderView(this.#context)));
       this.#leaving.clear();
       this.#joining.clear();
+      this.#dueMs = null;
       return;
     }
     const configuration = getConfiguration(raft);
@@ -121,13 +108,16 @@ export class MemberKeeper {
     for (const id of this.#leaving.keys()) if (findMember(configuration, id) === undefined) this.#release(id);
     // The last voter may stop at any time once it has its answer, so no other replica must depend on it.
     if (this.#membership.isLeaving && !this.#leaving.has(config.id)) return;
-    if (this.#awaitsResponses(role)) return;
     const members = configuration.members.toSorted((a, b) => Number(b.id === config.id) - Number(a.id === config.id));
-    const candidates = members.map((member) => this.#describe(member, role));
-    if (this.#leaving.has(config.id) && this.#handOver(candidates)) return;
-    // Without a majority, the change would wait in the log, and take effect when the absent voters return.
-    if (!hasQuorum(configuration, (id) => !this.#isAbsent(id, role)) || !this.#admission.canCommit) return;
-    const voters = this.#chooseVoters(candidates);
+    const candidates = members.map((member) => this.#describe(member));
+    const chosen = chooseVoters(candidates);
+    const voters = new Set([config.id, ...chosen.map(({ id }) => id)]);
+    const isReplaced = !chosen.some(({ id }) => id === config.id);
+    const isDue = candidates.some(({ id, isVoter }) => isVoter !== voters.has(id)) || isReplaced;
+    this.#dueMs = isDue ? (this.#dueMs ?? raft.nowMs) : null;
+    if (this.#dueMs !== null && !this.#isConfirmed(chosen, role, this.#dueMs)) return;
+    this.#dueMs = null;
+    if ((isReplaced && this.#handOver(chosen)) || !this.#admission.canCommit) return;
     const changes = [...this.#takeJoins(), ...candidates.flatMap((one) => this.#getChanges(one, voters, role))];
     if (changes.length > 0) this.#changes.submit(changes);
     else if (members.every(({ id }) => id === config.id || this.#leaving.has(id) || !peers.isLinked(id)))
@@ -135,75 +125,37 @@ export class MemberKeeper {
   }
 
   #release(id: string): void {
-    this.#leaving.get(id)?.answer.ok({ type: "done" });
+    this.#leaving.get(id)?.ok({ type: "done" });
     this.#leaving.delete(id);
   }
 
-  /** A leader that leaves lets its successor remove it. Returns false if no voter can take over. */
-  #handOver(candidates: readonly Candidate[]): boolean {
-    const successor = candidates.find(({ isVoter, state }) => isVoter && state === "ready");
+  /** A leader keeps its vote until it has a successor. Returns false if none of the healthiest replicas votes yet. */
+  #handOver(chosen: readonly Candidate[]): boolean {
+    const successor = chosen.find(({ isVoter, state }) => isVoter && state === chosen[0]?.state);
     if (successor !== undefined) this.#context.submit({ type: "transfer", to: successor.id });
     return successor !== undefined;
   }
 
-  #describe(member: Member, leader: Leader): Candidate {
-    const { id, role } = member;
+  #describe({ id, role }: Member): Candidate {
     const { raft, peers, discovery } = this.#context;
     const place = id === raft.config.id ? discovery?.place : peers.get(id)?.hello.place;
     const { zone = "", host = id } = place ?? {};
-    return { id, isVoter: role !== "learner", state: this.#getState(member, leader), zone, host };
+    const state = this.#leaving.has(id) ? "leaving" : this.#health.get(id);
+    return { id, isVoter: role !== "learner", state, zone, host };
   }
 
-  #getState({ id, role }: Member, leader: Leader): Candidate["state"] {
+  /**
+   * A host that has just failed still looks healthy. So the next voters have to respond before a change, or become
+   * unhealthy. A majority of the present voters has to respond, too: otherwise the change would wait in the log.
+   */
+  #isConfirmed(chosen: readonly Candidate[], leader: Leader, sinceMs: number): boolean {
     const { raft } = this.#context;
-    if (this.#leaving.has(id)) return "leaving";
-    if (this.#isAbsent(id, leader)) return "absent";
-    if (id !== raft.config.id && this.#admission.isDiskFull(id)) return "absent"; // It adds nothing to a majority.
-    // It stores entries sooner than it applies them, so it seems to keep up until it stops.
-    if (id !== raft.config.id && !this.#machines.canRunActive(id)) return "behind";
-    if (role === "learner" && this.#machines.isReplaying(id)) return "behind";
-    // It may have lost its vote because it was silent, and still seem to keep up.
-    const matchIndex = leader.followers.get(id)?.matchIndex ?? 0;
-    if (role === "learner" && matchIndex < getConfigurationEntry(raft).index) return "behind";
-    const isReady = id === raft.config.id || canKeepUp(raft, leader, id);
-    return isReady ? "ready" : "behind";
-  }
-
-  #isAbsent(id: string, leader: Leader): boolean {
-    const { raft, peers } = this.#context;
-    const maxSilentMs = SILENT_TIMEOUTS * raft.config.electionTimeoutMaxMs;
-    if (id === raft.config.id) return false;
-    const isDoubtful = this.#leaving.size > 0 && !hasRespondedSince(leader, id, raft.nowMs - CONFIRM_MS);
-    return !peers.isLinked(id) || isDoubtful || this.#getSilentMs(id, leader) > maxSilentMs;
-  }
-
-  /** The link to a host that has just failed looks open. Fewer voters must not depend on such a one. */
-  #awaitsResponses(leader: Leader): boolean {
-    const { raft, peers } = this.#context;
-    const sinceMs = Math.min(...[...this.#leaving.values()].map((departure) => departure.sinceMs));
-    if (this.#leaving.size === 0 || raft.nowMs - sinceMs >= CONFIRM_MS) return false;
-    return [...leader.followers.keys()].some((id) => peers.isLinked(id) && !hasRespondedSince(leader, id, sinceMs));
-  }
-
-  #getSilentMs(id: string, { followers }: Leader): number {
-    const { nowMs } = this.#context.raft;
-    return nowMs - (followers.get(id)?.lastContactMs ?? nowMs);
-  }
-
-  /** Returns the present voters while a better choice may be near. */
-  #chooseVoters(candidates: readonly Candidate[]): readonly string[] {
-    const { raft, peers } = this.#context;
-    const before = candidates.flatMap(({ id, isVoter }) => (isVoter ? [id] : []));
-    const chosen = chooseVoters(candidates);
-    if (before.length > 1) this.#second = null;
-    if (before.length === 1 && chosen.length === 2 && !this.#leaving.has(raft.config.id)) {
-      const peer = peers.get(chosen[1] ?? "");
-      if (this.#second?.peer !== peer) this.#second = { peer, sinceMs: raft.nowMs };
-      return raft.nowMs - this.#second.sinceMs < SECOND_VOTE_MS ? before : chosen;
-    }
-    const isCatchingUp = candidates.some(({ isVoter, state }) => !isVoter && state === "behind");
-    const canWait = [...this.#leaving.values()].every(({ sinceMs }) => raft.nowMs - sinceMs < SUCCESSOR_MS);
-    return chosen.length < before.length && this.#leaving.size > 0 && isCatchingUp && canWait ? before : chosen;
+    const hasResponded = (id: string): boolean => id === raft.config.id || hasRespondedSince(leader, id, sinceMs);
+    const awaited = chosen.filter(({ id, state }) => id !== raft.config.id && state !== "unhealthy");
+    return (
+      awaited.every(({ id }) => hasResponded(id) && canKeepUp(raft, leader, id)) &&
+      hasQuorum(getConfiguration(raft), hasResponded)
+    );
   }
 
   #takeJoins(): ConfigurationChange[] {
@@ -217,11 +169,13 @@ export class MemberKeeper {
     });
   }
 
-  #getChanges({ id, isVoter, state }: Candidate, voters: readonly string[], leader: Leader): ConfigurationChange[] {
-    if (voters.includes(id)) return isVoter ? [] : [{ type: "give-vote", id }];
+  #getChanges({ id, isVoter, state }: Candidate, voters: ReadonlySet<string>, leader: Leader): ConfigurationChange[] {
+    if (voters.has(id)) return isVoter ? [] : [{ type: "give-vote", id }];
     if (state === "leaving") return [{ type: "remove", id }];
     if (isVoter) return [{ type: "demote", id }];
-    return state === "absent" && this.#getSilentMs(id, leader) > ABSENT_MS ? [{ type: "remove", id }] : [];
+    const { nowMs } = this.#context.raft;
+    const silentMs = nowMs - (leader.followers.get(id)?.lastContactMs ?? nowMs);
+    return state === "unhealthy" && silentMs > ABSENT_MS ? [{ type: "remove", id }] : [];
   }
 }
 

@@ -1,51 +1,61 @@
 /**
  * Chooses the voters among the replicas, as a pure function. Any choice is safe, because the voters change by joint
- * consensus. These rules keep the cluster available:
- *
- * - Five replicas vote if there are that many, otherwise three, otherwise all.
- * - Only a replica that keeps up gets a vote.
- * - Absence alone never lowers the number of voters: an absent one keeps its vote until another replica can take it.
- * - A replica that leaves gives up its vote, and the rest is a majority that is present.
- * - Voters are in different zones, and on different hosts, as far as possible. Otherwise they stay the same.
+ * consensus. One rule keeps the cluster available: **the healthiest replicas vote, and only so many that the proven ones
+ * are a majority.** `member-health.ts` says what healthy and proven mean.
  */
+
+import type { Health } from "../membership/member-health.ts";
 
 export interface Candidate {
   readonly id: string;
   readonly isVoter: boolean;
-  /** `behind`: it responds, but would delay commits. */
-  readonly state: "ready" | "behind" | "absent" | "leaving";
+  readonly state: Health | "leaving";
   readonly zone: string;
   readonly host: string;
 }
 
-export const getVoterCount = (replicas: number): number => (replicas >= 5 ? 5 : Math.min(replicas, 3));
-
 /**
- * Returns the ids of the next voters. The leader is always one of them: if it leaves, it first needs a successor.
+ * Returns the next voters, the best first. Returns none if all healthy replicas leave.
  *
  * @param members with the leader first
  */
-export function chooseVoters(members: readonly Candidate[]): string[] {
-  const staying = members.filter(({ state }) => state !== "leaving");
-  const present = staying.filter(({ state, isVoter }) => state === "ready" || (state === "behind" && isVoter));
-  const absent = staying.filter(({ state, isVoter }) => state === "absent" && isVoter);
-  const count = getVoterCount(Math.max(present.length, staying.filter(({ isVoter }) => isVoter).length));
-  const chosen = spread(present, count);
-  const kept = absent.slice(0, Math.max(0, Math.min(count - chosen.length, chosen.length - 1)));
-  return [...new Set([...members.slice(0, 1), ...chosen, ...kept].map(({ id }) => id))];
+export function chooseVoters(members: readonly Candidate[]): Candidate[] {
+  const ranked = rank(members);
+  const voters = members.filter(({ isVoter }) => isVoter);
+  const isHandover = voters.some(({ state }) => state === "leaving");
+  const healthy = ranked.filter(({ state }) => state !== "unhealthy").length;
+  const proven = ranked.filter(({ state }) => state === "proven").length;
+  // When the last proven replica leaves, it can't wait for the stable time.
+  const trusted = isHandover && proven === 0 ? healthy : proven;
+  const isAllowed = (count: number): boolean => {
+    // Three healthy voters tolerate as many failures as five of which one is unhealthy.
+    if (count === 5 && (voters.length < 5 ? proven : healthy) < 5) return false;
+    // An unproven replica is better than the unhealthy voter that it replaces, and that one is better than none.
+    if (!isHandover && count <= voters.length) return true;
+    return 2 * trusted > count;
+  };
+  return ranked.slice(0, [5, 3, 2, 1].find((count) => count <= ranked.length && isAllowed(count)) ?? 0);
 }
 
-/** Picks one candidate after the other, each as far from the earlier ones as possible. Ties go to the first voter. */
-function spread(candidates: readonly Candidate[], count: number): Candidate[] {
+/** Proven replicas come first, then healthy voters, healthy learners, and unhealthy voters. */
+function gradeOf({ state, isVoter }: Candidate): number {
+  if (state === "healthy") return isVoter ? 1 : 2;
+  return state === "proven" ? 0 : 3;
+}
+
+/** Picks the best five. Within a grade, each is as far from the earlier ones as possible. Ties go to the first voter. */
+function rank(members: readonly Candidate[]): Candidate[] {
+  const eligible = members.filter(({ state, isVoter }) => state !== "leaving" && (isVoter || state !== "unhealthy"));
   const chosen: Candidate[] = [];
   const countAlike = (one: Candidate, field: "zone" | "host"): number =>
     chosen.filter((other) => other[field] === one[field]).length;
   const compare = (a: Candidate, b: Candidate): number =>
+    gradeOf(a) - gradeOf(b) ||
     countAlike(a, "zone") - countAlike(b, "zone") ||
     countAlike(a, "host") - countAlike(b, "host") ||
     Number(b.isVoter) - Number(a.isVoter);
-  while (chosen.length < count) {
-    const [next] = candidates.filter((one) => !chosen.includes(one)).sort(compare);
+  while (chosen.length < 5) {
+    const [next] = eligible.filter((one) => !chosen.includes(one)).sort(compare);
     if (next === undefined) break;
     chosen.push(next);
   }

@@ -9,8 +9,10 @@ import {
   findMember,
   getConfiguration,
   getConfigurationAt,
+  getFailureTolerance,
   getLeader,
   hasQuorum,
+  isVoter,
   type Message,
 } from "../../raft/index.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
@@ -44,7 +46,10 @@ export class Readiness {
   #startIndex: number | null = null;
   /** Why the leader's last answer has not set it. */
   #startObstacle: string | null = null;
-  #isAskingLeader = false;
+  /** A new learner waits until the voters are proven, so that a rolling deployment replaces one voter per stable time. */
+  #awaitsProof: boolean;
+  /** The earliest time of the next question to the leader. */
+  #askMs = 0;
 
   constructor(
     context: ReadinessContext,
@@ -55,6 +60,7 @@ export class Readiness {
   ) {
     this.#membership = membership;
     this.#discovery = discovery;
+    this.#awaitsProof = discovery !== null;
     this.#context = context;
     this.#admission = admission;
     this.#applier = applier;
@@ -86,7 +92,10 @@ export class Readiness {
   /** Called after every step. */
   run(): void {
     this.#updateRound();
-    if (this.#startIndex === null && this.#wasRoundShort && !this.#isAskingLeader) void this.#askLeader();
+    const { raft } = this.#context;
+    this.#awaitsProof &&= !(this.#wasRoundShort && isVoter(getConfiguration(raft), raft.config.id));
+    const isStarting = this.#startIndex === null || this.#awaitsProof;
+    if (isStarting && this.#wasRoundShort && raft.nowMs >= this.#askMs) void this.#askLeader();
   }
 
   #updateRound(): void {
@@ -110,31 +119,58 @@ export class Readiness {
     if (raft.role.name === "leader") this.#startIndex = raft.commitIndex;
     const leader = peers.get(getLeader(raft) ?? "");
     if (leader === null) return;
-    this.#isAskingLeader = true;
+    this.#askMs = Number.POSITIVE_INFINITY;
     const asked = leader.ref(NODE_ACTOR, nodeProtocol).ask({ type: "status" }, { timeoutMs: this.#lagMaxMs });
     const answer = await asked.catch(() => null);
-    this.#isAskingLeader = false;
+    this.#askMs = this.#startIndex === null ? 0 : raft.nowMs + raft.config.heartbeatMs;
     if (answer?.type !== "status" || answer.status.term !== raft.term) return;
-    const { links, commitIndex } = answer.status;
+    const { links, commitIndex, hasUnprovenVoter } = answer.status;
     const lacksLink = getConfiguration(raft).members.some(
       ({ id, role }) => id !== raft.config.id && role !== "learner" && links[id] === true && !peers.isLinked(id),
     );
     this.#startObstacle = lacksLink ? "it cannot reach a voter that the leader reaches" : this.#whyVoteIsDue(links);
-    if (this.#startObstacle === null) this.#startIndex = commitIndex;
+    if (this.#startObstacle !== null) return;
+    this.#startIndex ??= commitIndex;
+    this.#awaitsProof &&= hasUnprovenVoter;
   }
 
-  /** A new replica stays a learner only if the voters can lose one of them. */
+  /** A new replica takes a vacant vote before its program starts: that of an absent voter, or the third one. */
   #whyVoteIsDue(links: NodeStatus["links"]): string | null {
     const { raft } = this.#context;
     const { members } = getConfigurationAt(raft, raft.commitIndex);
     const voters = members.filter(({ role }) => role === "voter");
     if (this.#discovery === null || voters.some(({ id }) => id === raft.config.id)) return null;
-    const isDue = voters.some(({ id }) => links[id] === false) || (voters.length < 3 && members.length >= 3);
+    const isDue = voters.some(({ id }) => links[id] === false) || voters.length === 2;
     return isDue ? "it does not vote yet" : null;
   }
 
   /** Returns why the node is not ready, or null if it is. Requests without a secret get the text, so it has no names. */
   whyNotReady(): string | null {
+    return this.#whyNotServing() ?? this.#whyVotesAreUnsettled();
+  }
+
+  /** The program does not wait for the stable time, because that time has to show whether the program crashes. */
+  get canProgramStart(): boolean {
+    return this.#whyNotServing() === null;
+  }
+
+  /** Three ready replicas survive the loss of one. Of those that would not, at most two voters are ready. */
+  #whyVotesAreUnsettled(): string | null {
+    const { raft, peers } = this.#context;
+    if (this.#discovery === null || this.#discovery.isFirstStart) return null;
+    const isUp = (id: string): boolean =>
+      (id === raft.config.id || peers.isLinked(id)) && !this.#admission.isDiskFull(id);
+    for (const configuration of [getConfiguration(raft), getConfigurationAt(raft, raft.commitIndex)]) {
+      const votes = findMember(configuration, raft.config.id)?.role === "voter";
+      const counted = configuration.members.filter(({ id, role }) => isUp(id) && (role === "voter" || !votes));
+      if (counted.length >= 3 && getFailureTolerance(configuration, isUp) === 0) {
+        return votes ? "too many voters are absent" : "it does not vote yet";
+      }
+    }
+    return this.#awaitsProof ? "a voter has not been healthy for long enough yet" : null;
+  }
+
+  #whyNotServing(): string | null {
     const { raft, replica, health } = this.#context;
     if (health.divergedAt !== null) return "its state differs from that of the majority";
     if (this.#admission.isDiskFull()) return "its disk is full";

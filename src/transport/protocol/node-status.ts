@@ -42,6 +42,13 @@ export interface NodeStatus {
   readonly isDiskFull: boolean;
   /** The longest recent delay of the event loop. */
   readonly lagMs: number;
+  /**
+   * The number of further voters that can fail while the cluster keeps working: 1 for three healthy voters, and 0 without
+   * a leader. Use the leader's number, because only the leader sees that a connected voter is silent or lags.
+   */
+  readonly failureTolerance: number;
+  /** True while one of three or more voters has been healthy for less than 10 s. New replicas become ready after that. */
+  readonly hasUnprovenVoter: boolean;
   /** Whether the node has a link to each of the other members. */
   readonly links: Readonly<Record<string, boolean>>;
 }
@@ -65,5 +72,7 @@ export const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
   state: v.picklist(["sound", "disputed", "diverged"]),
   isDiskFull: v.boolean(),
   lagMs: count,
+  failureTolerance: count,
+  hasUnprovenVoter: v.boolean(),
   links: v.record(v.string(), v.boolean()),
 });

@@ -8,36 +8,51 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("replicas: choices");
 
-/** A capital letter is a voter. After it: its state unless it is ready, `@zone`, and `#host`. */
+/** A capital letter is a voter. After it: its state unless it is proven, `@zone`, and `#host`. */
 function parseCandidate(text: string): Candidate {
-  const [, name = "", state = "ready", zone = "", host = name] =
+  const [, name = "", state = "proven", zone = "", host = name] =
     /^(.)(?::(\w+))?(?:@(\w))?(?:#(\w))?$/.exec(text) ?? [];
   const id = name.toLowerCase();
   return { id, isVoter: name !== id, state: state as Candidate["state"], zone, host };
 }
 
-test("the leader chooses five voters, otherwise three, otherwise all, as far apart as possible", () => {
+test("the healthiest replicas vote, as far apart as possible, and only so many that the proven ones are a majority", () => {
   for (const [members, voters] of [
     ["A", "a"],
     ["A b", "ab"],
     ["A b c d", "abc"],
     ["A b c D E f", "abcde"],
-    ["A b:behind c:absent", "a"],
-    ["A B:behind C d", "abc"],
-    ["A B C:absent", "abc"],
-    ["A B C:absent d", "abd"],
-    ["A B C D:absent E:absent", "abcde"],
+    ["A b:healthy c:healthy d:unhealthy", "a"],
+    ["A B c:healthy d:healthy", "abc"],
+    ["A B C d:healthy e:healthy", "abc"],
+    ["A#1 B#1 C#1 d:healthy e:healthy", "abc"],
+    ["A:healthy#1 B:healthy#1 C:healthy#1 d:healthy e:healthy", "abc"],
+    ["A B:healthy C d", "acd"],
+    ["A B C:unhealthy", "abc"],
+    ["A B:healthy C:unhealthy d:healthy", "abd"],
+    ["A B C D E:unhealthy", "abc"],
+    ["A B C D E:unhealthy f:healthy", "abcdf"],
+    ["A B:unhealthy C:unhealthy D E", "ade"],
     ["A B C:leaving", "ab"],
-    ["A B C:leaving d", "abd"],
+    ["A B C:leaving d:healthy", "abd"],
+    ["A B:healthy C:leaving d:healthy", "a"],
     ["A B C D E:leaving", "abc"],
-    ["A B:absent C:leaving", "a"],
-    ["A:leaving", "a"],
-    ["A:leaving b", "ab"],
+    ["A:healthy B C:leaving d:healthy", "b"],
+    ["A B:unhealthy C:leaving", "a"],
+    ["A:leaving b:unhealthy", ""],
+    ["A:leaving B:leaving C:leaving d:healthy e:healthy f:healthy", "def"],
     ["A@x B@x C@y d@z", "acd"],
     ["A#1 B#1 C#2 d#3", "acd"],
     ["A@x#1 B@x#2 C@y#3 d@z#3", "acd"],
   ] as const) {
-    assert.is(chooseVoters(members.split(" ").map(parseCandidate)).sort().join(""), voters, members);
+    assert.is(
+      chooseVoters(members.split(" ").map(parseCandidate))
+        .map(({ id }) => id)
+        .sort()
+        .join(""),
+      voters,
+      members,
+    );
   }
 });
 

@@ -168,6 +168,7 @@ test(
     await replicas.found(1);
     const [{ id, client }] = await Promise.all([replicas.start(2), replicas.start(3)]);
     await client.counter("c").add();
+    await until(() => replicas.areReady(1, 2, 3));
     for (const number of [1, 3]) replicas.kill(number);
     await until(() => replicas.reasonOf(2) !== "");
     assert.match(replicas.reasonOf(2), /It needs a majority of the voters, and waits for r1-.*, r3-/);

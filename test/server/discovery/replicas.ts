@@ -98,9 +98,18 @@ export class Replicas {
     return this.eventsOf(number, "no-leader").at(-1)?.reason ?? "";
   }
 
-  async metricsOf(number: number): Promise<string> {
+  metricsOf(number: number): Promise<string> {
+    return this.#get(number, "/metrics");
+  }
+
+  async areReady(...numbers: readonly number[]): Promise<boolean> {
+    const answers = await Promise.all(numbers.map((number) => this.#get(number, "/readyz")));
+    return answers.every((answer) => answer.trim() === "ok");
+  }
+
+  async #get(number: number, path: string): Promise<string> {
     const request = { host: addressOf(number), body: "", query: new URLSearchParams(), origin: null };
-    return String((await this.#pages.get(number)?.["/metrics"]?.answer(request))?.body);
+    return String((await this.#pages.get(number)?.[path]?.answer(request))?.body);
   }
 }
 

@@ -169,6 +169,8 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
       stateBytes: fc.nat(),
       quotaBytes: fc.option(fc.nat()),
       lagMs: count,
+      failureTolerance: count,
+      hasUnprovenVoter: fc.boolean(),
       links: fc.record({ n1: fc.boolean(), n2: fc.boolean() }),
     }),
   }),

@@ -103,7 +103,7 @@ export class Platform {
 
   async settle(): Promise<void> {
     await this.#until("voters-kept", () => whyNotSettled(this.#fleet));
-    this.minVoters = getVoterSets(this.#configuration)[0]?.length ?? 0;
+    this.minVoters = Math.min(3, getVoterSets(this.#configuration)[0]?.length ?? 0);
     const { acknowledged } = this.#programs;
     await this.#until("calls-succeed", () => (this.#programs.acknowledged > acknowledged ? null : "no call succeeds"));
     this.#programs.excusedUntilMs = Math.min(this.#programs.excusedUntilMs, this.#scheduler.nowMs);

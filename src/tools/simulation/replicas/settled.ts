@@ -23,9 +23,9 @@ export function whyNotSettled({ pods, leader }: Pick<Fleet, "pods" | "leader">):
   const voting = pods.filter((pod) => voters.some(({ id }) => id === idOf(pod)));
   const counts = `${voting.length} of ${pods.length} replicas are among ${voters.length} voters`;
   if (![1, 2, 3, 5].includes(voters.length)) return counts;
-  // Absent voters may keep their votes only if no other replica could take them.
-  const wanted = Math.max(pods.length >= 5 ? 5 : Math.min(pods.length, 3), Math.min(pods.length, voters.length));
-  if (voting.length !== wanted) return counts;
+  // An absent voter may keep its vote only as the third one, beside two replicas.
+  const wanted = pods.length >= 5 ? 5 : Math.min(pods.length, 3);
+  if (voting.length !== wanted || voters.length > Math.max(wanted, 3)) return counts;
   const isSpread = countHosts(voting) === Math.min(voting.length, countHosts(pods));
   return isSpread ? null : `the voters are on ${countHosts(voting)} of ${countHosts(pods)} hosts`;
 }

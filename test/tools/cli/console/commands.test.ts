@@ -42,6 +42,8 @@ const REPORTS: readonly NodeReport[] = [
     stateBytes: 2 ** 28,
     quotaBytes: 2 ** 30,
     lagMs: 12,
+    failureTolerance: 0,
+    hasUnprovenVoter: false,
     links: { n2: false, n3: true },
   },
   { id: "n2", url: "ws://127.0.0.1:7102", error: new ConclaveError("UNREACHABLE", "no connection") },

@@ -75,35 +75,37 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     caughtBy: ["voters-kept"],
     edits: [
       {
-        file: KEEPER,
-        find: 'if (this.#isAbsent(id, leader)) return "absent";',
-        replace: 'if (this.#isAbsent(id, leader)) return "behind";',
+        file: VOTERS,
+        find: '"proven" ? 0 : 3',
+        replace: '"proven" ? 0 : -1',
       },
     ],
   },
   {
     name: "absence-lowers-voters",
-    rule: "Absence alone never lowers the number of voters.",
+    rule: "Absence alone never lowers the number of voters below three.",
     ...LOST,
     caughtBy: ["voters-kept"],
-    edits: [{ file: VOTERS, find: "...chosen, ...kept]", replace: "...chosen]" }],
+    edits: [{ file: VOTERS, find: '(isVoter || state !== "unhealthy")', replace: 'state !== "unhealthy"' }],
+  },
+  {
+    name: "dead-voters-stay",
+    rule: "Five voters become three when one is gone, and no replica can take its vote.",
+    ...LOST,
+    caughtBy: ["voters-kept"],
+    edits: [{ file: VOTERS, find: "? proven : healthy)", replace: "? proven : 5)" }],
   },
   {
     name: "absent-voters-form-majority",
     rule: "When voters leave, those that remain have a majority that is present.",
     ...LOST,
-    edits: [
-      { file: VOTERS, find: "Math.min(count - chosen.length, chosen.length - 1)", replace: "count - chosen.length" },
-    ],
+    edits: [{ file: VOTERS, find: "!isHandover && count <= voters.length", replace: "count <= voters.length" }],
   },
   {
     name: "silent-voter-trusted",
     rule: "When voters leave, another one counts as present only if it has responded since.",
     ...LOST,
-    edits: [
-      { file: KEEPER, find: "if (this.#awaitsResponses(role)) return;", replace: "" },
-      { file: KEEPER, find: "|| isDoubtful ", replace: "" },
-    ],
+    edits: [{ file: KEEPER, find: "hasResponded(id) && canKeepUp(raft, leader, id)", replace: "true" }],
   },
   {
     name: "voters-share-a-host",

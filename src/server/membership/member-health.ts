@@ -1,0 +1,96 @@
+/**
+ * The one test of a member's health, after the model of raft-autopilot. A member is healthy while it is connected, has
+ * disk space, serves, responds and keeps up. It is proven once it has been healthy for the stable time. Any lapse, and
+ * any restart, begins that time again.
+ *
+ * Only the leader sees responses. The other nodes judge without them, so that a new leader knows who is proven.
+ */
+
+import { canKeepUp, getConfiguration, getFailureTolerance, getVoters } from "../../raft/index.ts";
+import type { NodeContext } from "../context.ts";
+import type { MachineActivation } from "../machine-activation.ts";
+import type { Admission } from "../requests/admission.ts";
+
+const STABLE_MS = 10_000;
+/** The stable time beside an only voter that has just started itself, so that a new cluster is ready soon. */
+const FIRST_STABLE_MS = 3_000;
+
+export type Health = "proven" | "healthy" | "unhealthy";
+
+type HealthContext = Pick<NodeContext, "raft" | "peers" | "discovery">;
+
+export class MemberHealth {
+  readonly #context: HealthContext;
+  readonly #admission: Pick<Admission, "isDiskFull">;
+  readonly #machines: Pick<MachineActivation, "canRunActive" | "isReplaying">;
+  readonly #startMs: number;
+  /** The healthy members, by id. `link` is null for this node. */
+  #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
+
+  constructor(
+    context: HealthContext,
+    admission: Pick<Admission, "isDiskFull">,
+    machines: Pick<MachineActivation, "canRunActive" | "isReplaying">,
+  ) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#machines = machines;
+    this.#startMs = context.raft.nowMs;
+  }
+
+  get(id: string): Health {
+    const record = this.#healthy.get(id);
+    if (record === undefined) return "unhealthy";
+    return this.#context.raft.nowMs - record.sinceMs >= record.stableMs ? "proven" : "healthy";
+  }
+
+  /** See `NodeStatus.failureTolerance`. */
+  get failureTolerance(): number {
+    return getFailureTolerance(getConfiguration(this.#context.raft), (id) => this.#healthy.has(id));
+  }
+
+  /** See `NodeStatus.hasUnprovenVoter`. */
+  get hasUnprovenVoter(): boolean {
+    const voters = getVoters(getConfiguration(this.#context.raft));
+    return voters.length >= 3 && voters.some((id) => this.get(id) === "healthy");
+  }
+
+  /** Called at every maintenance. */
+  maintain(): void {
+    const { raft, peers } = this.#context;
+    const configuration = getConfiguration(raft);
+    const isFirstStart = getVoters(configuration).length === 1 && raft.nowMs - this.#startMs < STABLE_MS;
+    const stableMs = isFirstStart ? FIRST_STABLE_MS : STABLE_MS;
+    const { hasUnprovenVoter } = this;
+    const records = configuration.members.flatMap(({ id, role }) => {
+      const link = peers.get(id);
+      const before = this.#healthy.get(id);
+      const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
+      if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
+      // Such a learner is not ready. Its program gets no requests, so this time proves nothing.
+      const isWaiting = hasUnprovenVoter && role === "learner" && this.get(id) !== "proven";
+      return [[id, isWaiting ? { ...record, sinceMs: raft.nowMs } : record] as const];
+    });
+    this.#healthy = new Map(records);
+  }
+
+  #canServe(id: string): boolean {
+    const { raft, peers, discovery } = this.#context;
+    if (this.#admission.isDiskFull(id)) return false;
+    if (id === raft.config.id) return true;
+    const isReplaying = discovery !== null && this.#machines.isReplaying(id);
+    return peers.isLinked(id) && this.#machines.canRunActive(id) && !isReplaying;
+  }
+
+  /** A healthy member gets an election timeout to respond and to catch up, which each one needs after an election. */
+  #isKeepingUp(id: string, wasHealthy: boolean): boolean {
+    const { raft } = this.#context;
+    const { role, config, nowMs } = raft;
+    if (role.name !== "leader" || id === config.id || canKeepUp(raft, role, id)) return true;
+    const follower = role.followers.get(id);
+    if (!wasHealthy || follower === undefined) return false;
+    return (
+      nowMs - (follower.canKeepUp ? follower.lastContactMs : follower.catchUpStartMs) < config.electionTimeoutMaxMs
+    );
+  }
+}

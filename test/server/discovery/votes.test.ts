@@ -1,0 +1,87 @@
+/** Votes follow proven health, with whole replicas. */
+
+import * as assert from "uvu/assert";
+import type { ClusterNode } from "../../../src/index.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { getVoters, type Replicas, until, withReplicas } from "./replicas.ts";
+
+const test = virtualSuite("replicas: votes");
+
+/** Starts replicas 1 to `count` in one zone, and returns the first one when all of them vote. */
+async function startVoters(replicas: Replicas, count: number): Promise<ClusterNode> {
+  const numbers = Array.from({ length: count }, (_, i) => i + 1);
+  const first = await replicas.found(1);
+  await Promise.all(numbers.slice(1).map((number) => replicas.start(number)));
+  await until(async () => (await getVoters(first)).split(",").length === count && replicas.areReady(...numbers));
+  return first;
+}
+
+for (const count of [1, 2, 3, 5]) {
+  test(
+    `a release in new zones that crashes again and again does not stop ${count} healthy replicas`,
+    withReplicas(async (replicas) => {
+      const first = await startVoters(replicas, count);
+      for (const start of [10, 20]) {
+        const release = [start, start + 1, start + 2];
+        await Promise.all(release.map((number) => replicas.start(number, { zone: `z${number}` })));
+        await sleep(1_000);
+        for (const number of release) replicas.kill(number);
+        await first.client.put("k", "v");
+      }
+      assert.is(first.status().failureTolerance, Math.floor((count - 1) / 2));
+    }),
+  );
+}
+
+test(
+  "three replicas survive the loss of one as soon as they are ready after their first start",
+  withReplicas(async (replicas) => {
+    await replicas.found(1);
+    const [{ client }] = await Promise.all([replicas.start(2), replicas.start(3)]);
+    await until(() => replicas.areReady(1, 2, 3));
+    replicas.kill(1);
+    await client.put("k", "v");
+  }),
+);
+
+test(
+  "three replicas survive the loss of one as soon as they are ready after two other voters have crashed",
+  withReplicas(async (replicas) => {
+    const first = await startVoters(replicas, 5);
+    for (const number of [4, 5]) replicas.kill(number);
+    await sleep(10);
+    await until(() => replicas.areReady(1, 2, 3));
+    replicas.kill(3);
+    await first.client.put("k", "v");
+    assert.is(first.status().failureTolerance, 0);
+  }),
+);
+
+test(
+  "a rolling deployment that waits for readiness always has three voters",
+  withReplicas(async (replicas) => {
+    await startVoters(replicas, 3);
+    for (const old of [1, 2, 3]) {
+      const node = await replicas.start(old + 3);
+      await until(() => replicas.areReady(old + 3));
+      await replicas.stop(old);
+      assert.is(await getVoters(node), `r${old + 1},r${old + 2},r${old + 3}`);
+    }
+  }),
+);
+
+test(
+  "the last old replica survives a crashing release that has replaced the leader and another voter",
+  withReplicas(async (replicas) => {
+    await startVoters(replicas, 3);
+    for (const old of [1, 2]) {
+      await replicas.start(old + 3);
+      await replicas.stop(old);
+    }
+    for (const number of [4, 5]) replicas.kill(number);
+    await (await replicas.start(6)).client.put("k", "v");
+  }),
+);
+
+test.run();
