@@ -55,6 +55,11 @@ export function getMetrics(context: NodeContext, parts: NodeParts, measured: Mea
       "Replicas of another cluster that answer under the name in `discover`.",
       parts.discovery?.foreign.length ?? 0,
     ),
+    gauge(
+      "server_failure_tolerance",
+      "Further voters that can fail. Use the value of the leader.",
+      status.failureTolerance,
+    ),
     gauge("server_term", "The current term.", term),
     gauge(
       "server_election_timeout_seconds",

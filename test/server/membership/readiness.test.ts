@@ -26,6 +26,20 @@ async function foundReady(hosts: Hosts): Promise<[leader: string, follower: stri
 }
 
 test.virtual(
+  "the failure tolerance of three fixed peers is 1, and 0 while one of them is cut off",
+  withHosts(async (hosts) => {
+    const [leader, follower, other] = await foundReady(hosts);
+    const untilTolerance = (count: number): Promise<void> =>
+      eventually(`a tolerance of ${count}`, () => hosts.node(leader).status().failureTolerance === count);
+    await untilTolerance(1);
+    hosts.cut(follower, leader, other);
+    await untilTolerance(0);
+    hosts.network.heal();
+    await untilTolerance(1);
+  }),
+);
+
+test.virtual(
   "a rollout that replaces each node by one with an empty disk, once the one before is ready, loses no data",
   withHosts(async (hosts) => {
     await foundReady(hosts);

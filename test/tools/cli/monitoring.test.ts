@@ -133,6 +133,12 @@ const SITUATIONS: readonly Situation[] = [
     firing: '{alertname="ConclaveClusterReplaced"}',
   },
   {
+    name: "a cluster that tolerates no failure",
+    series: { conclave_server_failure_tolerance: both("1x5 0x15") },
+    at: "15m",
+    firing: '{alertname="ConclaveNoFailureTolerance",instance="n1"}',
+  },
+  {
     name: "a replica of another cluster",
     series: { conclave_server_foreign_replicas: ["0x5 1x15", "0x20"] },
     at: "15m",

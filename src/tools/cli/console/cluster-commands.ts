@@ -74,11 +74,20 @@ const status: ConsoleCommand = {
     // The error of this call has the reason for each node, and tells a wrong secret from nodes that are down.
     if (failed.length === reports.length) await client.cluster.members({ signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
     for (const { id, url, error } of failed) print(colours.red(onOneLine(`${id ?? url}: ${error.message}`)));
+    print(toleranceText(reports));
     return reports.map((report) =>
       "error" in report ? { ...report, error: report.error.code, reason: report.error.message } : report,
     );
   },
 };
+
+function toleranceText(reports: readonly NodeReport[]): string {
+  const leaders = reports.flatMap((report) => ("error" in report || report.role !== "leader" ? [] : [report]));
+  const count = leaders.sort((a, b) => b.term - a.term)[0]?.failureTolerance;
+  if (count === undefined) return colours.red("Failure tolerance: unknown, because no leader answers.");
+  if (count === 0) return colours.red("Failure tolerance: 0. The cluster stops if one more voter fails.");
+  return `Failure tolerance: ${count}. The cluster keeps working if ${count === 1 ? "one voter fails" : `${count} voters fail`}.`;
+}
 
 function statusRow(report: NodeReport, isPaused: boolean): string[] {
   const name = report.id ?? report.url;

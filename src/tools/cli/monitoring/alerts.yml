@@ -22,6 +22,17 @@ groups:
             Start the node again with its data directory; if its host is lost for good, start a replacement and remove the old node with
             `npx --no-install conclave client remove-node`.
 
+      # Delete this rule if you run one node on purpose, or keep the data in PostgreSQL.
+      - alert: ConclaveNoFailureTolerance
+        expr: conclave_server_failure_tolerance == 0 and conclave_server_is_leader == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} stops if one more voter fails"
+          runbook: >-
+            Do not stop a node. `npx --no-install conclave client status` shows which voters are down, behind or have a
+            full disk. Repair or replace them, and run at least three.
+
       - alert: ConclaveManyLeaderChanges
         expr: increase(conclave_server_leader_changes_seen_total[15m]) > 3
         labels: { severity: warning }

@@ -353,6 +353,7 @@ test("status shows every node, also an unreachable one with the reason", async (
   const run = start("status", REPORTS);
   assert.equal(await run.result, [REPORTS[0], { id: "n2", url: "ws://127.0.0.1:7102", error: "UNREACHABLE", reason }]);
   assert.is(run.printed[1], `n2: ${reason}`);
+  assert.is(run.printed[2], "Failure tolerance: 0. The cluster stops if one more voter fails.");
   const [head = "", first = "", second = ""] = run.printed[0]?.split("\n") ?? [];
   assert.match(
     head,
