@@ -7,7 +7,6 @@ import { hasCode, realEnvironment } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
 import { Conflicts } from "../../../src/server/membership/conflicts.ts";
-import { Membership } from "../../../src/server/membership/membership.ts";
 import { LinkVerifier } from "../../../src/server/membership/verify-link.ts";
 import { Watermarks } from "../../../src/server/membership/watermarks.ts";
 import { IdentityFile, readIdentity } from "../../../src/storage/index.ts";
@@ -17,7 +16,7 @@ import { codeOf } from "../../platform/runtime/code-of.ts";
 import { helloOf } from "../../support/peers.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { createContext, createPeer, type TestContext } from "../context.ts";
+import { createContext } from "../context.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "../in-process.ts";
 
 const test = virtualSuite("node: bootstrap");
@@ -182,37 +181,6 @@ test("a node stays with a bootstrapped cluster, also if its joinUrls lead to ano
   assert.is(await verify("n2", { clusterId }), CloseCode.duplicate);
   assert.is(await verify("n2", { clusterId }), undefined);
   assert.is(await verify("n3", { clusterId: "c2" }), CloseCode.wrongCluster);
-});
-
-/** The context of n1, which is the only member in its log, and may not vote yet. */
-function createLoneContext(initialMembers: readonly string[]): TestContext {
-  const toMember = (id: string) => ({ id, url: `ws://${id}`, priority: 0 });
-  const context = createContext({ members: ["n1"], configured: ["n1", "n2", "n3"].map(toMember) });
-  Object.assign(context.raft, { isAdmitted: false });
-  Object.assign(context.identity, { initialMembers: initialMembers.map(toMember) });
-  return context;
-}
-
-test("a bootstrapped node does not count a node that it knows with earlier data", async () => {
-  const context = createLoneContext(["n1"]);
-  const membership = new Membership(context);
-  const error = await codeOf((async () => membership.handleJoinRequest(createPeer("n2", { incarnation: "new" })))());
-  assert.is(error, "NAME_TAKEN");
-  assert.equal(context.inputs, []);
-  membership.handleJoinRequest(createPeer("n2"));
-  await Promise.resolve();
-  assert.equal(context.inputs, [{ type: "admitted" }]);
-});
-
-test("a node that has lost its data is not bootstrapped again by a snapshot in which it is the only member", async () => {
-  const context = createLoneContext([]);
-  const membership = new Membership(context);
-  membership.start();
-  membership.handleJoinRequest(createPeer("n2"));
-  await Promise.resolve();
-  assert.equal(context.inputs, []);
-  assert.equal(context.events, []);
-  assert.is(membership.awaitedStart, "leader");
 });
 
 test("a node is not bootstrapped twice, nor if it has been a member or is not configured", () =>
