@@ -19,14 +19,14 @@ type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "
 
 export class Departure {
   readonly #context: DepartureContext;
-  readonly #membership: Pick<Membership, "isLeaving">;
+  readonly #membership: Pick<Membership, "state" | "handle">;
   readonly #discovery: Pick<Discovery, "findsNewReplica" | "joinUrls">;
   readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
   constructor(
     context: DepartureContext,
-    membership: Pick<Membership, "isLeaving">,
+    membership: Pick<Membership, "state" | "handle">,
     discovery: Pick<Discovery, "findsNewReplica" | "joinUrls">,
   ) {
     this.#discovery = discovery;
@@ -44,10 +44,11 @@ export class Departure {
    */
   async leave(): Promise<void> {
     const { raft } = this.#context;
-    this.#membership.isLeaving = true;
+    this.#membership.handle("leave");
     if (getConfiguration(raft).members.length === 0) return;
     this.#leaving ??= this.#tryToLeave().then((hasLeft) => {
-      if (!hasLeft) this.#leaving = null;
+      if (hasLeft) this.#membership.handle("removed");
+      else this.#leaving = null;
     });
     await this.#leaving;
   }

@@ -155,7 +155,7 @@ export class Discovery {
    * have a cluster. Such a replica is ready, so that a first deployment can end before the cluster is founded. One search
    * is not enough: an outdated answer may list only this address, which a member had before.
    */
-  get isFirstStart(): boolean {
+  get seesNoCluster(): boolean {
     const hasWaited = this.#listedMs !== null && this.#context.clock.nowMs() - this.#listedMs >= FOUND_MS;
     return this.#options.claim === undefined && hasWaited && this.#whyNotFound() === null;
   }

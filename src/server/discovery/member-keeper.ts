@@ -35,7 +35,7 @@ type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "url" | "d
 export class MemberKeeper {
   readonly #context: KeeperContext;
   readonly #admission: Admission;
-  readonly #membership: Pick<Membership, "isLeaving">;
+  readonly #membership: Pick<Membership, "state">;
   readonly #changes: Pick<MembershipChanges, "submit">;
   readonly #health: Pick<MemberHealth, "get">;
   /** The requests that the next change fulfils, by id. */
@@ -47,7 +47,7 @@ export class MemberKeeper {
   constructor(
     context: KeeperContext,
     admission: Admission,
-    membership: Pick<Membership, "isLeaving">,
+    membership: Pick<Membership, "state">,
     changes: Pick<MembershipChanges, "submit">,
     health: Pick<MemberHealth, "get">,
   ) {
@@ -107,7 +107,7 @@ export class MemberKeeper {
     if (!canChangeMembers(raft, role) || isJoint(configuration) || role.transfer !== null) return;
     for (const id of this.#leaving.keys()) if (findMember(configuration, id) === undefined) this.#release(id);
     // The last voter may stop at any time once it has its answer, so no other replica must depend on it.
-    if (this.#membership.isLeaving && !this.#leaving.has(config.id)) return;
+    if (this.#membership.state === "leaving" && !this.#leaving.has(config.id)) return;
     const members = configuration.members.toSorted((a, b) => Number(b.id === config.id) - Number(a.id === config.id));
     const candidates = members.map((member) => this.#describe(member));
     const chosen = chooseVoters(candidates);

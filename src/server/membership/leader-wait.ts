@@ -14,7 +14,7 @@ type WaitContext = Pick<NodeContext, "clock" | "raft" | "peers" | "configured" |
 
 export class LeaderWait {
   readonly #context: WaitContext;
-  readonly #membership: Pick<Membership, "others" | "awaitedStart">;
+  readonly #membership: Pick<Membership, "others" | "state" | "isUnregistered">;
   readonly #discovery: Pick<Discovery, "explain"> | null;
   readonly #alarm: Alarm;
   /** The last reason of an event; null if there was none since this node had a leader. */
@@ -23,7 +23,7 @@ export class LeaderWait {
 
   constructor(
     context: WaitContext,
-    membership: Pick<Membership, "others" | "awaitedStart">,
+    membership: Pick<Membership, "others" | "state" | "isUnregistered">,
     discovery: Pick<Discovery, "explain"> | null,
   ) {
     this.#discovery = discovery;
@@ -68,7 +68,7 @@ export class LeaderWait {
 
   #explainCause(): string {
     const { raft, peers, configured, joinUrls } = this.#context;
-    const { awaitedStart, others } = this.#membership;
+    const { state, isUnregistered, others } = this.#membership;
     const configuration = getConfiguration(raft);
     const isPresent = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
     const missing = others.filter(({ id, role }) => role !== "learner" && !isPresent(id));
@@ -80,17 +80,17 @@ export class LeaderWait {
       const asked = joinUrls.map((url) => this.#describeUrl(url)).join(", ");
       return `It has no data, and asks ${asked} to add it. Start a majority of the members, or correct these URLs.`;
     }
-    if (awaitedStart === "majority") {
+    if (state === "bootstrapping") {
       const missing = this.#describeAll(configured.filter(({ id }) => id !== raft.config.id && peers.get(id) === null));
       return `It was bootstrapped, and waits until a majority of the nodes has joined it. Start ${missing}.`;
     }
-    if (awaitedStart === "all" && missing.length > 0) {
+    if (state === "first-start" && missing.length > 0) {
       return (
         `The first start needs all nodes, and it waits for ${this.#describeAll(missing)}. Start them with the same ` +
         'peers and secret. If one can\'t run yet, use "conclave bootstrap".'
       );
     }
-    if (awaitedStart === "leader") {
+    if (state === "joining" && isUnregistered) {
       return `It has lost its data, and waits until a majority of the others elects a leader. ${FORCE}`;
     }
     if (hasQuorum(configuration, isPresent)) {

@@ -6,7 +6,8 @@
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import {
-  type ConfigurationEntry,
+  type Configuration,
+  canCampaign,
   findMember,
   getConfiguration,
   getConfigurationAt,
@@ -23,6 +24,7 @@ import { MAX_PEERS, type MemberView, NODE_ACTOR, nodeProtocol } from "../../tran
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Timing } from "../options.ts";
 import { getFirstTerm } from "./generation.ts";
+import { type MemberEvent, type MemberState, nextMemberState } from "./member-state.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 
 /** The most by which the term of a message may be ahead: a single message must not use up all safe integers. */
@@ -47,8 +49,7 @@ export const getBackoff = (timing: Timing): RedialDelays => ({
 type MembershipContext = Omit<NodeContext, "health" | "replica" | "wal" | "store" | "readLog" | "limits">;
 
 export class Membership {
-  /** This replica is about to stop, and does not join again. */
-  isLeaving = false;
+  #state: MemberState;
   readonly #context: MembershipContext;
   /** The links that are kept to members, by URL, with the functions that release them. */
   readonly #links = new Map<string, () => void>();
@@ -59,13 +60,8 @@ export class Membership {
   /** Peers that were asked whether this node is still a member, and those that denied it. Cleared when a leader is known. */
   readonly #asked = new Set<Peer>();
   readonly #deniedBy = new Set<string>();
-  /** Another node has registered a different incarnation under this node's name. */
-  #isUnrecognized = false;
-  /** The same, although the log of this node names its incarnation: its data is old, and another node has its name now. */
+  /** Another node knows this member with other data: this data may be old, and a newer node may have its name. */
   #isProbablyReplaced = false;
-  /** A committed configuration has contained this node with its present incarnation. */
-  #wasMember = false;
-  #isRemoved = false;
   /** Whether there was a leader at the last maintenance, and whether it was a known member. */
   #hasLeader = false;
   #hasMemberAsLeader = false;
@@ -79,16 +75,26 @@ export class Membership {
 
   constructor(context: MembershipContext) {
     this.#context = context;
+    this.#state = context.identity.initialMembers.length === 1 ? "bootstrapping" : "first-start";
+    if (!this.#awaitsCluster) this.handle("cluster-found");
     this.#leaderLostMs = context.clock.nowMs();
     this.#memberLeaderLostMs = this.#leaderLostMs;
+  }
+
+  get state(): MemberState {
+    return this.#state;
+  }
+
+  handle(event: MemberEvent): void {
+    this.#state = nextMemberState(this.#state, event);
   }
 
   start(): void {
     const { configured, onEvent } = this.#context;
     this.updateLinks();
-    const { awaitedStart } = this;
-    if (awaitedStart === "majority") onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
-    else if (awaitedStart === "all") onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
+    if (this.#state === "bootstrapping") onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
+    else if (this.#state === "first-start" && this.isUnregistered)
+      onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
   }
 
   stop(): void {
@@ -185,31 +191,24 @@ export class Membership {
 
   /** Once all other initial members have registered this incarnation, no earlier one can have voted, and this node may vote. */
   handleRecognized(peer: Peer): void {
-    const { raft } = this.#context;
-    if (raft.isAdmitted || this.#own?.incarnation !== null || this.#registeredBy.has(peer.hello.name)) return;
+    if (!this.isUnregistered || this.#registeredBy.has(peer.hello.name)) return;
     if (!this.#isPossibleMember(peer)) return;
     this.#registeredBy.add(peer.hello.name);
     if (this.others.every(({ id }) => this.#registeredBy.has(id))) this.#markAdmitted();
   }
 
-  /**
-   * The nodes that have to run before this one may vote: `all` in a first start, a `majority` after a bootstrap, and a
-   * `leader` after the loss of its disk. Null if it waits for none of these.
-   */
-  get awaitedStart(): "all" | "majority" | "leader" | null {
-    if (this.#isBootstrapping) return "majority";
-    if (this.#context.raft.isAdmitted || this.#own?.incarnation !== null) return null;
-    return this.#isUnrecognized || this.others.length === 0 ? "leader" : "all";
+  /** Whether the members include the name of this node, but neither they nor the log have accepted its data. */
+  get isUnregistered(): boolean {
+    return !this.#context.raft.isAdmitted && this.#own?.incarnation === null;
   }
 
-  /**
-   * Whether this node is the first member of a bootstrapped cluster, and may not vote yet. The configuration alone does not
-   * show that: after the loss of its disk, that member may fetch a snapshot from the time when it was alone.
-   */
-  get #isBootstrapping(): boolean {
-    const { raft, identity } = this.#context;
-    if (raft.isAdmitted || identity.initialMembers.length !== 1) return false;
-    return this.#own?.incarnation === null && this.others.length === 0;
+  /** Whether nothing in the data of this node shows that its cluster has started. */
+  get #awaitsCluster(): boolean {
+    const { raft, identity, discovery } = this.#context;
+    if (discovery !== null && this.#own === undefined) return identity.clusterId === null;
+    // After the loss of its disk, a node may fetch a snapshot from the time when it was alone.
+    const hasFirstMembers = (this.others.length === 0) === (this.#state === "bootstrapping");
+    return this.isUnregistered && hasFirstMembers && !canCampaign(raft);
   }
 
   /**
@@ -221,11 +220,11 @@ export class Membership {
    */
   handleJoinRequest({ hello: { name, incarnation } }: Peer): void {
     const { configured, identity, raft } = this.#context;
-    const isWaiting = canLeaveFirstStart(this.#context) && !raft.isAdmitted && !this.#isUnrecognized;
+    const isWaiting = this.#state === "first-start" && canLeaveFirstStart(this.#context);
     if (isWaiting && !this.#registeredBy.has(name) && this.others.some(({ id }) => id === name)) {
       throw new ConclaveError("CONFIG_INVALID", otherPeersText(raft.config.id, name));
     }
-    if (!this.#isBootstrapping || this.#joining.has(name) || !configured.some(({ id }) => id === name)) return;
+    if (this.#state !== "bootstrapping" || this.#joining.has(name) || !configured.some(({ id }) => id === name)) return;
     const { id: own } = raft.config;
     if ((identity.incarnationOf(name) ?? incarnation) !== incarnation) {
       const reason = `${own} knows ${name} with earlier data, which may belong to a running cluster`;
@@ -241,30 +240,31 @@ export class Membership {
    * leader decides whether this node joins again.
    */
   handleUnrecognized(peer: Peer): void {
-    if (this.#own === undefined || this.#isUnrecognized) return;
+    if (this.#own === undefined) return;
     this.#isProbablyReplaced = this.#own.incarnation !== null;
-    if (this.#isProbablyReplaced) return;
-    this.#isUnrecognized = true;
+    if (this.#state !== "first-start" && this.#state !== "bootstrapping") return;
+    this.handle("cluster-found");
     this.#context.onEvent({ type: "unrecognized", by: peer.hello.name });
   }
 
   /** Whether this node has to ask to join the cluster, or to correct its URL. */
   get hasToJoin(): boolean {
-    const { raft, url, joinUrls, identity, discovery } = this.#context;
-    if (this.#stopped || identity.isRemoved || this.#isRemoved || raft.role.name === "leader") return false;
-    const isJoining = joinUrls.length > 0;
+    const { raft, url, discovery } = this.#context;
+    const state = this.#state;
+    if (this.#stopped || state === "leaving" || state === "removed" || raft.role.name === "leader") return false;
     const own = this.#own;
     if (discovery !== null) {
       // A replica that was removed while it was away hears from no leader, and joins again.
       const isLost =
         getLeader(raft) === null && raft.nowMs - this.#leaderLostMs >= raft.config.heartbeatMs * LOST_HEARTBEATS;
-      return !this.isLeaving && (own === undefined || normalUrl(own.url) !== url || isLost);
+      return own === undefined || normalUrl(own.url) !== url || isLost;
     }
-    if (own === undefined) return isJoining && !this.#wasMember;
+    const isNew = !this.joinRequest.wasMember;
+    if (own === undefined) return isNew;
     const hasLeader = getLeader(raft) !== null;
     // The entry that added this node may never be committed. Then no leader knows of it.
-    if (isJoining && !this.#wasMember && !hasLeader) return true;
-    if (own.incarnation === null && !raft.isAdmitted) return this.#isUnrecognized;
+    if (isNew && !hasLeader) return true;
+    if (this.isUnregistered) return state === "joining";
     if (own.incarnation !== null && own.incarnation !== raft.config.incarnation) return true;
     // The leader either accepts the node as it is, or says that its data is too old.
     if (this.#isProbablyReplaced && !hasLeader) return true;
@@ -281,8 +281,8 @@ export class Membership {
   get joinRequest(): JoinRequest {
     const { raft, url, joinUrls } = this.#context;
     const { id, incarnation } = raft.config;
-    const wasMember = this.#wasMember || joinUrls.length === 0;
-    return { id, url, incarnation, wasMember, isInOwnLog: this.#wasMember };
+    const isInOwnLog = this.#state === "member";
+    return { id, url, incarnation, wasMember: isInOwnLog || joinUrls.length === 0, isInOwnLog };
   }
 
   /** Answers a node that knows no leader and asks whether it is still a member. Only a certain "no" is sent. */
@@ -323,7 +323,7 @@ export class Membership {
   maintain(): void {
     const { raft, clock, peers } = this.#context;
     const nowMs = clock.nowMs();
-    this.#checkRemoval();
+    this.#followLog();
     const leader = getLeader(raft);
     const leaderPeer = leader === null ? null : peers.get(leader);
     if (this.#hasLeader) this.#leaderLostMs = nowMs;
@@ -375,16 +375,22 @@ export class Membership {
     }
   }
 
-  /** This node was removed if the committed members do not include it any more. Before it was added, that means nothing. */
-  #checkRemoval(): void {
-    const { raft } = this.#context;
-    this.#wasMember ||= raft.configurations.some((one) => one.index <= raft.commitIndex && this.#isNamed(one));
+  /** Passes the events that follow from the log to the state. */
+  #followLog(): void {
+    const { raft, discovery } = this.#context;
+    if (!this.#awaitsCluster) this.handle("cluster-found");
+    if (discovery !== null) {
+      this.handle(this.#isNamed(getConfigurationAt(raft, raft.commitIndex)) ? "added" : "dropped");
+      return;
+    }
+    const committed = raft.configurations.filter(({ index }) => index <= raft.commitIndex);
+    if (committed.some(({ configuration }) => this.#isNamed(configuration))) this.handle("added");
     const isCertain = getConfigurationEntry(raft).index <= raft.commitIndex && raft.role.name !== "leader";
-    if (this.#own === undefined && this.#wasMember && isCertain) this.#markRemoved();
+    if (this.#own === undefined && this.#state === "member" && isCertain) this.#markRemoved();
   }
 
   /** Whether the configuration contains this node, with its present incarnation. */
-  #isNamed({ configuration }: ConfigurationEntry): boolean {
+  #isNamed(configuration: Configuration): boolean {
     const { config, isAdmitted } = this.#context.raft;
     const member = findMember(configuration, config.id);
     if (member === undefined) return false;
@@ -408,8 +414,8 @@ export class Membership {
 
   /** Stops the node after a short time, in which it can still send its last messages. */
   #markRemoved(): void {
-    if (this.#isRemoved || this.#context.discovery !== null) return;
-    this.#isRemoved = true;
+    if (this.#state === "removed" || this.#context.discovery !== null) return;
+    this.handle("removed");
     const { raft, identity, clock, onEvent, fail } = this.#context;
     const { id } = raft.config;
     const { minMs } = getRetryTimeouts(raft.config);

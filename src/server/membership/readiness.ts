@@ -1,7 +1,7 @@
 /**
  * Decides whether a node is ready: it does its part for the majority, so that the next node can be stopped, and even
  * lose its disk. A node with fixed peers has no exception for a first start, which it cannot tell from the loss of its
- * disk. A replica has one, see `Discovery.isFirstStart`.
+ * disk. A replica has one, see `Discovery.seesNoCluster`.
  */
 
 import {
@@ -32,8 +32,8 @@ export class Readiness {
   readonly #context: ReadinessContext;
   readonly #admission: Admission;
   readonly #applier: Pick<Applier, "appliedIndex">;
-  readonly #membership: Pick<Membership, "isLeaving">;
-  readonly #discovery: Pick<Discovery, "isFirstStart"> | null;
+  readonly #membership: Pick<Membership, "state">;
+  readonly #discovery: Pick<Discovery, "seesNoCluster"> | null;
   /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
   /** The leader may have entries after its snapshot. It has none if it sends only heartbeats once that is installed. */
@@ -55,8 +55,8 @@ export class Readiness {
     context: ReadinessContext,
     admission: Admission,
     applier: Pick<Applier, "appliedIndex">,
-    membership: Pick<Membership, "isLeaving">,
-    discovery: Pick<Discovery, "isFirstStart"> | null,
+    membership: Pick<Membership, "state">,
+    discovery: Pick<Discovery, "seesNoCluster"> | null,
   ) {
     this.#membership = membership;
     this.#discovery = discovery;
@@ -157,7 +157,7 @@ export class Readiness {
   /** Three ready replicas survive the loss of one. Of those that would not, at most two voters are ready. */
   #whyVotesAreUnsettled(): string | null {
     const { raft, peers } = this.#context;
-    if (this.#discovery === null || this.#discovery.isFirstStart) return null;
+    if (this.#discovery === null || this.#membership.state === "first-start") return null;
     const isUp = (id: string): boolean =>
       (id === raft.config.id || peers.isLinked(id)) && !this.#admission.isDiskFull(id);
     for (const configuration of [getConfiguration(raft), getConfigurationAt(raft, raft.commitIndex)]) {
@@ -175,8 +175,9 @@ export class Readiness {
     if (health.divergedAt !== null) return "its state differs from that of the majority";
     if (this.#admission.isDiskFull()) return "its disk is full";
     if (!this.#admission.canCommit) return "the disks of a majority are full";
-    if (this.#membership.isLeaving) return "it leaves the cluster";
-    if (this.#discovery?.isFirstStart) return null;
+    const { state } = this.#membership;
+    if (state === "leaving" || state === "removed") return "it leaves the cluster";
+    if (state === "first-start" && this.#discovery?.seesNoCluster) return null;
     return (
       this.#whyNoLeader() ??
       this.#whyBehind() ??

@@ -118,7 +118,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     name: "removed-replica-stays-out",
     rule: "A replica that was removed joins again when it returns with its data.",
     ...RESTARTED,
-    edits: [{ file: "server/membership/membership.ts", find: "!== url || isLost)", replace: "!== url)" }],
+    edits: [{ file: "server/membership/membership.ts", find: "!== url || isLost;", replace: "!== url;" }],
   },
   {
     name: "moved-replicas-not-found",
