@@ -20,7 +20,7 @@ import { bindCallbacks, withoutContext } from "./platform/runtime/async-context.
 import type { ClientEnvironment } from "./platform/runtime/environment.ts";
 import { hasSecurityOptions } from "./platform/security/security.ts";
 
-export type { ClusterAdmin, NodeReport } from "./client/cluster-admin.ts";
+export type { ClusterAdmin, NodeReport, PinResult } from "./client/cluster-admin.ts";
 export type { LeaderInfo } from "./client/leader-tracker.ts";
 export type { ClientOf, Emission, MachineClient } from "./client/machine-client.ts";
 export type { Presence, PresenceChange, PresentMember } from "./client/presence.ts";

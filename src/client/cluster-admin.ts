@@ -3,6 +3,7 @@
 import { type ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../platform/options.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
+import { NO_VERSION } from "../transport/protocol/machine-entries.ts";
 import type { MembershipChange, MemberView, NodeStatus } from "../transport/protocol/node.ts";
 import { type BackupPart, type BackupsOptions, readBackup } from "./backups.ts";
 import { toConclaveError } from "./errors.ts";
@@ -13,6 +14,17 @@ export type NodeReport =
   | (NodeStatus & { readonly url: string })
   | { readonly id: string | null; readonly url: string; readonly error: ConclaveError };
 
+/** The result of `pinMachine` and `removeMachine`. */
+export interface PinResult {
+  /**
+   * The ids of the members on which the older program may not start, because they are not connected or have not written
+   * a snapshot. Start the newer program on them, and repeat the call.
+   */
+  readonly unprepared: readonly string[];
+}
+
+/** Each member writes a snapshot in this time. */
+const PIN_TIMEOUT_MS = 300_000;
 const STATUS_TIMEOUT_MS = 1_000;
 /** A report is about the present, so its request is not repeated. */
 const ONE_ATTEMPT = { repeatable: true, maxFailures: 1, timeoutMs: STATUS_TIMEOUT_MS };
@@ -160,8 +172,9 @@ export class ClusterAdmin {
   }
 
   /**
-   * Stops running a state machine, until `resumeMachine`. It keeps its state, its timers wait, and its calls fail with
-   * `MACHINE_INACTIVE`. Programs that do not have it can then be members.
+   * Prepares a rollback: takes a state machine back to a version with its `downgrade`, and keeps it there until
+   * `unpinMachine`. With the active version, it only prevents upgrades. Resolves when the connected members have a
+   * snapshot from which a program with that version starts. The call can be repeated. Its default timeout is 5 minutes.
    *
    * @example
    * ```ts
@@ -171,36 +184,64 @@ export class ClusterAdmin {
    * const tally = defineMachine({ name: "tally", version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
    * await using test = await testCluster({ machines: [tally] });
    * await test.client.machine(tally).add();
-   * await test.client.cluster.suspendMachine("tally");
-   * await test.client.cluster.resumeMachine("tally");
-   * console.log(await test.client.machine(tally).add()); // 2
+   * const { unprepared } = await test.client.cluster.pinMachine("tally", 1);
+   * console.log(unprepared.length); // 0
    * ```
    *
-   * @throws ConclaveError `INVALID_ARGUMENT` if the cluster has no such machine, or its `snapshot.save` throws
+   * @throws ConclaveError `INVALID_ARGUMENT` if the cluster has no such machine or version, or a connected member lacks
+   * the `downgrade`; `MACHINE_FAILED` if the `downgrade` throws. In these cases nothing was changed.
    */
-  async suspendMachine(name: string, options: CallOptions = {}): Promise<void> {
-    checkOptions("cluster.suspendMachine", options, CALL_OPTIONS);
-    await this.#setSuspended(name, true, options);
+  async pinMachine(name: string, version: number, options: CallOptions = {}): Promise<PinResult> {
+    if (!Number.isSafeInteger(version) || version < 1) {
+      throw invalidArgument("The version for cluster.pinMachine must be an integer from 1 on.");
+    }
+    return await this.#pin("cluster.pinMachine", name, version, options);
   }
 
   /**
-   * Runs a suspended machine again, see `suspendMachine`.
+   * Lets the cluster upgrade a pinned machine again, or add a removed machine again with its initial state. That
+   * happens as soon as all members have the version.
    *
    * @example
    * ```ts
-   * const resume = (name: string) => client.cluster.resumeMachine(name, { timeoutMs: 5_000 });
+   * const allowUpgrade = (name: string) => client.cluster.unpinMachine(name);
    * ```
    *
-   * @throws ConclaveError `INVALID_ARGUMENT` unless a majority of the members has it
+   * @throws ConclaveError `INVALID_ARGUMENT` if the cluster has no such machine
    */
-  async resumeMachine(name: string, options: CallOptions = {}): Promise<void> {
-    checkOptions("cluster.resumeMachine", options, CALL_OPTIONS);
-    await this.#setSuspended(name, false, options);
+  async unpinMachine(name: string, options: CallOptions = {}): Promise<void> {
+    await this.#pin("cluster.unpinMachine", name, null, options);
   }
 
-  async #setSuspended(name: string, isSuspended: boolean, options: CallOptions): Promise<void> {
-    const message = { type: "suspend-machine", name, isSuspended } as const;
-    await this.#options.requests.request(message, { ...options, to: "leader", repeatable: true, isWrite: true });
+  /**
+   * Deletes a state machine with its state and timers, so that programs without it can start. Programs that still have
+   * it do not add it again until `unpinMachine`. Resolves like `pinMachine`.
+   *
+   * @example
+   * ```ts
+   * const remove = async (name: string) => (await client.cluster.removeMachine(name)).unprepared;
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if the cluster has no such machine
+   */
+  removeMachine(name: string, options: CallOptions = {}): Promise<PinResult> {
+    return this.#pin("cluster.removeMachine", name, NO_VERSION, options);
+  }
+
+  async #pin(method: string, name: string, version: number | null, options: CallOptions): Promise<PinResult> {
+    checkOptions(method, options, CALL_OPTIONS);
+    checkOptions(method, { name }, { name: "string" });
+    const { timeoutMs = PIN_TIMEOUT_MS } = options;
+    const route = {
+      ...options,
+      timeoutMs,
+      attemptMs: timeoutMs,
+      to: "leader",
+      repeatable: true,
+      isWrite: true,
+    } as const;
+    const { unprepared } = await this.#options.requests.request({ type: "pin-machine", name, version }, route);
+    return { unprepared };
   }
 
   /**

@@ -117,6 +117,8 @@ export interface RouteOptions {
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the last error. */
   readonly maxFailures?: number;
+  /** Replaces `ATTEMPT_MS`, for a request whose work would begin again with each attempt. */
+  readonly attemptMs?: number;
 }
 
 export interface QueueOptions<R> extends RouteOptions {
@@ -273,7 +275,7 @@ export class RequestQueue<R extends Request> {
       this.#endRound();
       return;
     }
-    const timeoutMs = to === "any" || other !== undefined ? NODE_ATTEMPT_MS : ATTEMPT_MS;
+    const timeoutMs = to === "any" || other !== undefined ? NODE_ATTEMPT_MS : (this.#options.attemptMs ?? ATTEMPT_MS);
     for (let batch = this.#nextBatch(); batch.length > 0; batch = this.#nextBatch()) this.#start(url, timeoutMs, batch);
   }
 

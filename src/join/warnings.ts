@@ -10,7 +10,6 @@ import {
 import { describeRestored, describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../platform/errors.ts";
 import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { NodeEvent } from "../server/index.ts";
-import { SUSPENSION_REASONS } from "../transport/protocol/machine-entries.ts";
 
 const BLOCKED =
   "The event loop was blocked, or the process suspended, for so long that its node failed to answer the others. Move " +
@@ -36,8 +35,6 @@ export function warnOfFailures(event: NodeEvent): void {
   else if (event.type === "quota-nearly-used") report(`The state of the cluster nears its quota. ${QUOTA_REMEDY}`);
   else if (event.type === "activation-failed") {
     report(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
-  } else if (event.type === "machine-suspended") {
-    report(`Version ${event.version} of machine ${event.name} is suspended ${SUSPENSION_REASONS[event.cause]}.`);
   } else if (event.type === "join-rejected") report(`${event.by} does not let this node join: ${event.reason}`);
   else if (event.type === "no-leader") report(event.reason);
   else if (event.type === "second-cluster") report(describeSecondCluster(event));

@@ -66,6 +66,11 @@ export class Charges {
     }
   }
 
+  /** Frees the bytes that accounts have added to a machine. */
+  removeMachine(name: string): void {
+    this.record(name, "", null, Number.NEGATIVE_INFINITY);
+  }
+
   /** Returns the charges in pieces that start with `tag`. Later changes do not affect them. */
   snapshot(tag: number): Iterable<Uint8Array> {
     if (this.#byId.size === 0) return [];

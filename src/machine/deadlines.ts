@@ -8,7 +8,7 @@ import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { Shares } from "../platform/security/shares.ts";
 import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
-import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
+import { COLON, DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Timers } from "./machine.ts";
 import { packPieces } from "./pieces.ts";
 
@@ -97,6 +97,11 @@ export class Deadlines {
   clear(kind: DeadlineKind, id: string): void {
     const deadline = this.#byId(kind).get(id);
     if (deadline !== undefined) this.#remove(deadline);
+  }
+
+  /** Clears the timers of a machine. */
+  removeMachine(name: string): void {
+    for (const timer of this.#timers.values()) if (timer.id.startsWith(name + COLON)) this.#remove(timer);
   }
 
   /**

@@ -6,7 +6,7 @@
  * | --- | --- |
  * | machine.ts | `StateMachine`, the interface that every machine implements |
  * | machines.ts, machines-snapshot.ts | combines the key-value store with machines defined by `defineMachine`, so that they share one log |
- * | suspended-machine.ts, typed/versions.ts | a machine that does not run; the conversion between its versions |
+ * | typed/versions.ts | the conversion between the versions of a machine |
  * | replica.ts, session.ts, client-sessions.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
@@ -31,7 +31,6 @@ export type {
   MachineVersion,
   StateMachine,
   SupportedMachine,
-  SuspendedState,
   TimerOptions,
   Timers,
 } from "./machine.ts";

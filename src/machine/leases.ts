@@ -15,7 +15,7 @@ import { Shares } from "../platform/security/shares.ts";
 import { isAnonymous, readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { encodeLeaseResult, type LeaseCommand } from "../transport/protocol/leases.ts";
 import { checkTimer, type Deadlines } from "./deadlines.ts";
-import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
+import { COLON, DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Attachments } from "./machine.ts";
 import { packPieces } from "./pieces.ts";
 import { maxCountOf } from "./quota.ts";
@@ -195,6 +195,11 @@ export class Leases {
       this.#leases.set(id, REVOKED);
     }
     this.#lastToken = Math.max(this.#lastToken, firstToken);
+  }
+
+  /** Removes the attachments of a machine. They do not fire. */
+  removeMachine(name: string): void {
+    for (const id of this.#byId.keys()) if (id.startsWith(name + COLON)) this.#remove(id);
   }
 
   /** Returns the leases in pieces that start with `tag`. Later changes do not affect them. */

@@ -3,7 +3,7 @@
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
 import { KEY_VALUE_STORE, type Principal, type Scope, scopeOf } from "../platform/security/rights.ts";
-import type { Activation, Suspension, SuspensionCause } from "../transport/protocol/machine-entries.ts";
+import type { Activation, Pin } from "../transport/protocol/machine-entries.ts";
 import { decodeBytesCall, type Target } from "../transport/protocol/target.ts";
 import type { DeferredSizes } from "./deferred-sizes.ts";
 import type { Outcomes } from "./outcomes.ts";
@@ -120,27 +120,21 @@ export interface StateMachine {
   metrics?(): readonly Metric[];
   /** Returns the machines made with `defineMachine` that this program can run. */
   supported?(): readonly SupportedMachine[];
-  /** @internal Returns the machines that are suspended, whether this program has them or not. */
-  suspended?(): readonly SuspendedState[];
   /**
-   * Creates a machine, converts it to another version, or resumes it. Every replica does this at the same entry of the log.
+   * Creates a machine, or upgrades it. Every replica does this at the same entry of the log.
    *
    * @returns false if the machine is not in the state that the entry expects
    * @throws ConclaveError `MACHINE_MISSING` if this program does not have that version, and `MACHINE_FAILED` if its
    * functions throw
    * @internal
    */
-  activate?(activation: Activation, context: SwitchContext): boolean;
+  activate?(activation: Activation, context: ApplyContext): boolean;
   /** @internal Checks that `activate` would succeed now. The leader calls it before it proposes an activation. */
   checkActivation?(activation: Activation): void;
-  /** @internal Suspends a machine. Returns and throws like `activate`. */
-  suspend?(suspension: Suspension, context: SwitchContext): boolean;
-}
-
-/** The context in which a machine is activated or suspended. */
-export interface SwitchContext extends ApplyContext {
-  /** Reports the error of a command that has waited for the machine to resume. */
-  readonly onFailure?: (error: unknown) => void;
+  /** @internal Pins, removes or unpins a machine. Returns and throws like `activate`. */
+  pin?(pin: Pin, context: ApplyContext): boolean;
+  /** @internal Checks that `pin` would succeed now. @throws ConclaveError `INVALID_ARGUMENT`, `MACHINE_FAILED` */
+  checkPin?(pin: Pin): void;
 }
 
 /** The cause of a call of `StateMachine.fire`. */
@@ -265,19 +259,12 @@ export interface SupportedMachine {
   readonly name: string;
   /** The supported versions, newest first. */
   readonly versions: readonly number[];
-  /** The version that is active in the cluster; null before the first activation, and while it is suspended. */
+  /** The version that is active in the cluster; null before the first activation, and after its removal. */
   readonly active: number | null;
-  /** The oldest version to which this program can convert the active one. Default: that one. */
-  readonly oldest?: number;
-  /** True for the machines of the features, such as locks. */
-  readonly isBuiltIn?: boolean;
-}
-
-/** A machine that is suspended. */
-export interface SuspendedState extends MachineVersion {
-  readonly cause: SuspensionCause;
-  /** The versions in which it can resume, the newest first. */
-  readonly versions: readonly number[];
+  /** The versions that have a `downgrade`. */
+  readonly downgrades?: readonly number[];
+  /** True if an operator has pinned or removed the machine. */
+  readonly isPinned?: boolean;
 }
 
 /** Returns the scope of a call that its machine has not declared: it may read or change all of that. */

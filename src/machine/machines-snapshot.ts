@@ -1,7 +1,7 @@
 /** The format in which the snapshots of several machines are combined into one. */
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import type { MachineVersion, Sender, StateMachine } from "./machine.ts";
+import type { Sender, StateMachine } from "./machine.ts";
 import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
 import type { SnapshotLoader } from "./typed/typed-machine.ts";
 
@@ -21,25 +21,23 @@ export interface NamedMachine extends Omit<StateMachine, "restore"> {
   loadSnapshot(): SnapshotLoader;
 }
 
-export interface ListedMachine extends MachineVersion {
-  readonly isSuspended: boolean;
+/** Kept for each machine that an operator has ever pinned or removed. */
+export interface PinState {
+  readonly isPinned: boolean;
+  /** If the machine is added again after its removal, its revisions and fencing tokens continue after this number. */
+  readonly lastUsed: number;
 }
 
-/** The first piece of a snapshot: the names and versions of the named machines. */
-export function namesPiece(machines: readonly ListedMachine[], lastUsed: number): Uint8Array {
-  const writer = new ByteWriter().u8(Piece.names).u53(lastUsed).u32(machines.length);
-  for (const { name, version, isSuspended } of machines) writer.text(name).u32(version).u8(Number(isSuspended));
+/** The first piece of a snapshot: the names and versions of the named machines, and the pins. */
+export function namesPiece(
+  machines: ReadonlyMap<string, NamedMachine>,
+  pins: ReadonlyMap<string, PinState>,
+  lastUsed: number,
+): Uint8Array {
+  const writer = new ByteWriter().u8(Piece.names).u53(lastUsed).u32(machines.size);
+  for (const [name, { version }] of machines) writer.text(name).u32(version);
+  for (const [name, pin] of pins) writer.text(name).u8(Number(pin.isPinned)).u53(pin.lastUsed);
   return writer.finish();
-}
-
-/** @throws RangeError, TypeError if the piece is invalid */
-function readNames(reader: ByteReader): readonly ListedMachine[] {
-  const machines: ListedMachine[] = [];
-  for (let left = reader.u32(); left > 0; left--) {
-    machines.push({ name: reader.text(), version: reader.u32(), isSuspended: reader.u8() === 1 });
-  }
-  reader.end();
-  return machines;
 }
 
 /** Combines the pieces of all machines into one snapshot. */
@@ -82,13 +80,14 @@ export async function* rootPieces(
 /** Creates the named machines from the pieces of a snapshot. */
 export class NamedMachinesReader {
   lastUsed = 0;
-  readonly #create: (machine: ListedMachine) => NamedMachine;
+  readonly pins = new Map<string, PinState>();
+  readonly #create: (name: string, version: number) => NamedMachine;
   readonly #machines = new Map<string, NamedMachine>();
   /** The loaders of the machines in the order of the first piece; null before that. */
   #loaders: readonly SnapshotLoader[] | null = null;
   #isFinished = false;
 
-  constructor(create: (machine: ListedMachine) => NamedMachine) {
+  constructor(create: (name: string, version: number) => NamedMachine) {
     this.#create = create;
   }
 
@@ -98,7 +97,12 @@ export class NamedMachinesReader {
     const kind = reader.u8();
     if (kind === Piece.names && this.#loaders === null) {
       this.lastUsed = reader.u53();
-      for (const named of readNames(reader)) this.#machines.set(named.name, this.#create(named));
+      for (let left = reader.u32(); left > 0; left--) {
+        const name = reader.text();
+        this.#machines.set(name, this.#create(name, reader.u32()));
+      }
+      while (reader.remaining > 0)
+        this.pins.set(reader.text(), { isPinned: reader.u8() === 1, lastUsed: reader.u53() });
       this.#loaders = [...this.#machines.values()].map((machine) => machine.loadSnapshot());
       return;
     }

@@ -1,7 +1,7 @@
 /**
  * Combines several state machines into one, so that they share a log. The root machine, usually the key-value store,
  * has no name and always exists. Machines made with `defineMachine` have a name, and exist from the entry in which a leader
- * activates them; `suspended-machine.ts` may take their place for a time. The key spaces of features have a name, too, and always exist.
+ * activates them until an operator removes them. The key spaces of features have a name, too, and always exist.
  */
 
 import type { Metric } from "../platform/codec/prometheus.ts";
@@ -9,7 +9,7 @@ import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { KEY_VALUE_STORE, type Scope, scopeOf, WHOLE_CLUSTER } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
-import type { Activation, Suspension } from "../transport/protocol/machine-entries.ts";
+import { type Activation, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
 import {
   isForRootMachine,
   isInterfaceQuery,
@@ -27,17 +27,21 @@ import {
   type Sender,
   type StateMachine,
   type SupportedMachine,
-  type SuspendedState,
-  type SwitchContext,
   undeclaredScope,
 } from "./machine.ts";
-import { type NamedMachine, NamedMachinesReader, namesPiece, piecesOf, rootPieces } from "./machines-snapshot.ts";
+import {
+  type NamedMachine,
+  NamedMachinesReader,
+  namesPiece,
+  type PinState,
+  piecesOf,
+  rootPieces,
+} from "./machines-snapshot.ts";
 import type { Room } from "./quota.ts";
-import { SuspendedMachine } from "./suspended-machine.ts";
 import { scopesOfCall } from "./typed/access.ts";
 import type { AnyMachine } from "./typed/definition.ts";
 import { TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
-import { machineMissing, oldestOf, versionsOf } from "./typed/versions.ts";
+import { machineMissing, versionsOf } from "./typed/versions.ts";
 
 /** A machine with a name that every replica has from the start, so that it needs no activation. */
 export interface BuiltInMachine {
@@ -59,6 +63,7 @@ export class Machines implements StateMachine {
   readonly #options: MachinesOptions;
   /** The active machines by name, in alphabetical order. */
   #active: ReadonlyMap<string, NamedMachine> = new Map();
+  #pins = new Map<string, PinState>();
   /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
   #lastUsed = 0;
   /** By machine, so that commands need no closures of their own. */
@@ -105,7 +110,7 @@ export class Machines implements StateMachine {
     if (isForRootMachine(command)) return this.#root.apply(callFor(this.#root, command), this.#contextFor("", context));
     const name = machineIn(command);
     const result = this.#active.get(name)?.apply(command, this.#contextFor(name, context));
-    return result ?? encodeInactive(targetIn(command).type, notActive(name));
+    return result ?? encodeInactive(targetIn(command).type, this.#notActive(name));
   }
 
   checkCommand(command: Uint8Array, limits: Limits): void {
@@ -132,7 +137,7 @@ export class Machines implements StateMachine {
         : this.#root.query(callFor(this.#root, query), time, sender);
     }
     const { type, machine: name } = targetIn(query);
-    return this.#active.get(name)?.query(query, time, sender) ?? encodeInactive(type, notActive(name));
+    return this.#active.get(name)?.query(query, time, sender) ?? encodeInactive(type, this.#notActive(name));
   }
 
   /** @throws ConclaveError `BAD_MESSAGE` if the query is for the root machine, and that has no method `poll` */
@@ -140,7 +145,7 @@ export class Machines implements StateMachine {
     const { type, machine: name } = targetIn(query);
     if (name !== "") {
       const machine = this.#active.get(name);
-      return machine === undefined ? encodeInactive(type, notActive(name)) : machine.poll(query, sender);
+      return machine === undefined ? encodeInactive(type, this.#notActive(name)) : machine.poll(query, sender);
     }
     if (this.#root.poll !== undefined) return this.#root.poll(callFor(this.#root, query), sender);
     throw new ConclaveError("BAD_MESSAGE", "This state machine does not support queries that wait for changes.");
@@ -159,14 +164,8 @@ export class Machines implements StateMachine {
   }
 
   snapshot(): Iterable<Uint8Array> {
-    const machines = [...this.#active].map(([name, machine]) => ({
-      name,
-      version: machine.version,
-      isSuspended: machine instanceof SuspendedMachine,
-      machine,
-    }));
-    const pieces = machines.map(({ machine }) => machine.snapshot());
-    return piecesOf(namesPiece(machines, this.#lastUsed), pieces, this.#root.snapshot());
+    const pieces = [...this.#active.values()].map((machine) => machine.snapshot());
+    return piecesOf(namesPiece(this.#active, this.#pins, this.#lastUsed), pieces, this.#root.snapshot());
   }
 
   get snapshotFormat(): number {
@@ -174,12 +173,11 @@ export class Machines implements StateMachine {
   }
 
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    const reader = new NamedMachinesReader(({ name, version, isSuspended }) =>
-      isSuspended ? new SuspendedMachine(name, version) : this.#create(name, version),
-    );
+    const reader = new NamedMachinesReader((name, version) => this.#create(name, version));
     // The other machines are replaced only after the root machine was restored. If anything fails, nothing has changed.
     await this.#root.restore(rootPieces(pieces, reader));
     this.#active = reader.finish();
+    this.#pins = reader.pins;
     this.#lastUsed = reader.lastUsed;
     this.#namespaces.clear(); // They would keep the replaced timers in memory.
   }
@@ -198,13 +196,13 @@ export class Machines implements StateMachine {
   }
 
   supported(): readonly SupportedMachine[] {
-    return [...this.#definitions].map(([name, definition]) => {
-      const versions = versionsOf(definition).map(({ version }) => version);
-      const machine = this.#active.get(name);
-      if (!(machine instanceof TypedMachine)) return { name, versions, active: null };
-      const isBuiltIn = this.#options.trusted?.includes(definition) === true;
-      return { name, versions, active: machine.version, oldest: oldestOf(definition, machine.version), isBuiltIn };
-    });
+    return [...this.#definitions].map(([name, definition]) => ({
+      name,
+      versions: versionsOf(definition).map(({ version }) => version),
+      downgrades: versionsOf(definition).flatMap(({ version, downgrade }) => (downgrade === undefined ? [] : version)),
+      active: this.#active.get(name)?.version ?? null,
+      isPinned: this.#isPinned(name),
+    }));
   }
 
   /** A machine that is not active yet has the metrics of its initial state. */
@@ -220,63 +218,82 @@ export class Machines implements StateMachine {
     return [...own, { name: "conclave_machine_bytes", type: "gauge", help, samples }];
   }
 
-  suspended(): readonly SuspendedState[] {
-    return [...this.#active.values()].filter((machine) => machine instanceof SuspendedMachine);
-  }
-
-  activate(activation: Activation, context?: SwitchContext): boolean {
-    const { name, version } = activation;
-    const present = this.#active.get(name);
-    if (!isExpected(present, activation)) return false;
-    const machine = this.#switch(name, context, () => {
-      if (present instanceof TypedMachine) {
-        present.convertTo(version, context);
-        return present;
-      }
-      const created = this.#create(name, version, context);
-      if (present instanceof SuspendedMachine) present.loadInto(created);
-      else created.skipNumbers(this.#lastUsed);
-      return created;
-    });
-    if (present instanceof SuspendedMachine && context !== undefined) {
-      present.catchUp(machine, this.#contextFor(name, context), context.onFailure);
-    }
+  activate({ name, version }: Activation, context?: ApplyContext): boolean {
+    if (this.#isPinned(name) || version <= this.#versionOf(name)) return false;
+    this.#switchTo(name, version, context);
     return true;
   }
 
-  checkActivation(activation: Activation): void {
-    const { name, version } = activation;
+  checkActivation({ name, version }: Activation): void {
     const present = this.#active.get(name);
     if (present === undefined) this.#create(name, version);
     else if (present instanceof TypedMachine) present.checkConversion(version);
   }
 
-  suspend({ name, version, oldest, cause }: Suspension, context?: SwitchContext): boolean {
+  pin({ name, version, from }: Pin, context?: ApplyContext): boolean {
+    if (from !== this.#versionOf(name)) return false;
     const present = this.#active.get(name);
-    if (present?.version !== version) return false;
-    if (present instanceof TypedMachine) {
-      this.#switch(name, context, () => SuspendedMachine.of(name, present, oldest, cause));
-    } else if (present instanceof SuspendedMachine && cause === "operator") present.cause = cause;
-    else return false;
+    let lastUsed = this.#pins.get(name)?.lastUsed ?? 0;
+    if (version === NO_VERSION && present instanceof TypedMachine) {
+      // One revision is left out, so that no subscriber continues with the changes of another state.
+      lastUsed = present.lastUsed + 1;
+      this.#active = new Map([...this.#active].filter(([other]) => other !== name));
+    } else if (version !== null && version < from) this.#switchTo(name, version, context);
+    this.#pins.set(name, { isPinned: version !== null, lastUsed });
     return true;
   }
 
+  checkPin({ name, version, from }: Pin): void {
+    const definition = this.#definitions.get(name);
+    if (this.#builtIn.has(name) || this.#options.trusted?.includes(definition)) {
+      throw invalidArgument(`Machine "${name}" is a part of Conclave, so it can't be pinned or removed.`);
+    }
+    if (definition === undefined && !this.#pins.has(name)) {
+      throw invalidArgument(`The cluster has no machine "${name}". \`conclave client machines\` lists its machines.`);
+    }
+    if (version === null || version === NO_VERSION) return;
+    if (definition === undefined || from === NO_VERSION) throw invalidArgument(this.#notActive(name).message);
+    const possible = versionsOf(definition).flatMap((one) => (one.version <= from ? one.version : []));
+    if (!possible.includes(version)) {
+      throw invalidArgument(`Machine "${name}" has version ${from}. Pin it at version ${possible.join(" or ")}.`);
+    }
+    this.checkActivation({ name, version });
+  }
+
+  #isPinned(name: string): boolean {
+    return this.#pins.get(name)?.isPinned === true;
+  }
+
+  #versionOf(name: string): number {
+    return this.#active.get(name)?.version ?? NO_VERSION;
+  }
+
   /**
-   * Replaces a machine. That has an outcome like a command, also if it fails: the functions that create, convert, save
-   * and load a state can change, too.
+   * Creates or converts a machine. That has an outcome like a command, also if it fails: the functions that create and
+   * convert a state can change, too.
    */
-  #switch(name: string, context: ApplyContext | undefined, getMachine: () => NamedMachine): NamedMachine {
-    let machine: NamedMachine | null = null;
+  #switchTo(name: string, version: number, context: ApplyContext | undefined): void {
+    let machine = this.#active.get(name);
     try {
-      machine = getMachine();
-      this.#active = new Map([...new Map(this.#active).set(name, machine)].sort(([a], [b]) => (a < b ? -1 : 1)));
-      return machine;
+      if (machine instanceof TypedMachine) machine.convertTo(version, context);
+      else {
+        machine = this.#create(name, version, context);
+        machine.skipNumbers(Math.max(this.#lastUsed, this.#pins.get(name)?.lastUsed ?? 0));
+        this.#active = new Map([...new Map(this.#active).set(name, machine)].sort(([a], [b]) => (a < b ? -1 : 1)));
+      }
     } finally {
       if (context !== undefined && this.#checksOutcomes(name)) {
-        const hash = machine instanceof TypedMachine ? machine.hashState() : Number(machine !== null);
+        const hash = machine instanceof TypedMachine && machine.version === version ? machine.hashState() : 0;
         context.outcomes?.add({ machine: name, command: "", index: context.index, position: 0 }, hash, true);
       }
     }
+  }
+
+  #notActive(name: string): CallRejection {
+    const reason = this.#isPinned(name)
+      ? `was removed. To add it again, run \`conclave client unpin-machine ${name}\``
+      : "is not active yet: each member of the cluster has to run a program that has it";
+    return inactive(name, `Machine "${name}" ${reason}.`);
   }
 
   #checksOutcomes(name: string): boolean {
@@ -294,11 +311,13 @@ export class Machines implements StateMachine {
   }
 
   #describeAll(time: QueryTime | undefined): Uint8Array {
-    const value = [...this.#active].flatMap(([name, one]) =>
-      one instanceof TypedMachine || one instanceof SuspendedMachine
-        ? one.describe(time?.timerSizes?.bytesOf(name) !== 0)
-        : [],
+    const active = [...this.#active].flatMap(([name, one]) =>
+      one instanceof TypedMachine ? one.describe(time?.timerSizes?.bytesOf(name) !== 0) : [],
     );
+    const removed = [...this.#pins.keys()]
+      .filter((name) => this.#isPinned(name) && !this.#active.has(name))
+      .map((name) => ({ name, version: NO_VERSION, queries: [], key: null, isEmpty: true }));
+    const value = [...active, ...removed].map((one) => ({ ...one, isPinned: this.#isPinned(one.name) }));
     return encodeCallResult({ type: "done", value });
   }
 
@@ -317,14 +336,6 @@ export class Machines implements StateMachine {
     if (builtIn?.version === version) return builtIn;
     throw machineMissing({ name, version });
   }
-}
-
-/** Whether a machine is in the state for which an activation was proposed. */
-function isExpected(present: NamedMachine | undefined, { version, from }: Activation): boolean {
-  if (from === undefined)
-    return present === undefined || (present instanceof TypedMachine && present.version < version);
-  if (present instanceof SuspendedMachine) return present.version === from && present.versions.includes(version);
-  return present instanceof TypedMachine && present.version === from && version < from;
 }
 
 /** The scope of a call that shows none of the machine's data. */
@@ -349,9 +360,6 @@ function machineIn(bytes: Uint8Array): string {
     return "";
   }
 }
-
-const notActive = (name: string): CallRejection =>
-  inactive(name, `Machine "${name}" is not active yet: each member of the cluster has to run a program that has it.`);
 
 /** The timers and attachments of one machine: their ids start with its name, which may be empty. */
 interface Namespace extends Pick<ApplyContext, "timers" | "attachments"> {

@@ -6,7 +6,7 @@
 
 import { isSameText } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
-import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { shareChecks } from "../platform/runtime/built-in-guard.ts";
 import { type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
@@ -20,7 +20,7 @@ import {
   timesOf,
 } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
-import type { Activation } from "../transport/protocol/machine-entries.ts";
+import { type Activation, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
 import type { Target } from "../transport/protocol/target.ts";
 import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";
@@ -35,7 +35,6 @@ import {
   type Sender,
   type StateMachine,
   type SupportedMachine,
-  type SuspendedState,
   undeclaredScope,
 } from "./machine.ts";
 import { Outcomes } from "./outcomes.ts";
@@ -127,10 +126,6 @@ export class Replica {
     return this.#machine.supported?.() ?? [];
   }
 
-  get suspended(): readonly SuspendedState[] {
-    return this.#machine.suspended?.() ?? [];
-  }
-
   /** The metrics of the machine's state. */
   get metrics(): readonly Metric[] {
     return this.#machine.metrics?.() ?? [];
@@ -139,6 +134,12 @@ export class Replica {
   /** Checks that this version of a machine could be activated now, see `StateMachine.checkActivation`. */
   checkActivation(activation: Activation): void {
     this.#machine.checkActivation?.(activation);
+  }
+
+  /** See `StateMachine.checkPin`. */
+  checkPin(pin: Pin): void {
+    if (this.#machine.checkPin === undefined) throw invalidArgument("The cluster has no machines with versions.");
+    this.#machine.checkPin(pin);
   }
 
   /** The active protocol version: all members read it, and later ones. Entries and snapshots must not need a higher one. */
@@ -245,7 +246,7 @@ export class Replica {
         if (decoded.name !== "") return this.#switchMachine(decoded);
         this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
         return { type: "protocol-activated", version: decoded.version };
-      case "suspend":
+      case "pin":
         return this.#switchMachine(decoded);
       case "set-quota":
         return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
@@ -262,17 +263,19 @@ export class Replica {
   }
 
   /** A function of the machine that throws does so on every replica, so all go on. */
-  #switchMachine(entry: Extract<Payload, { type: "activate" | "suspend" }>): Applied {
-    const onFailure = (error: unknown): void => this.#onFailure(this.#appliedIndex, messageOf(error));
-    const context = { ...this.#runner.nextContext(this.#quota.forAttachment), onFailure };
+  #switchMachine(entry: Extract<Payload, { type: "activate" | "pin" }>): Applied {
+    const context = this.#runner.nextContext();
     let hasEffect = false;
     try {
       const machine = this.#machine;
       hasEffect =
-        (entry.type === "activate" ? machine.activate?.(entry, context) : machine.suspend?.(entry, context)) ?? false;
+        (entry.type === "activate" ? machine.activate?.(entry, context) : machine.pin?.(entry, context)) ?? false;
     } catch (error) {
       if (hasCode(error, "MACHINE_MISSING")) throw error;
-      onFailure(error);
+      this.#onFailure(this.#appliedIndex, messageOf(error));
+    }
+    if (hasEffect && entry.version === NO_VERSION) {
+      for (const part of [this.#deadlines, this.#leases, this.#charges]) part.removeMachine(entry.name);
     }
     this.#onChange(null);
     return { type: "machine-switched", entry, hasEffect };

@@ -24,7 +24,7 @@ export interface WakeUp {
 export type NodeDelivery = Delivery<NodeMessage, NodeAnswer, WakeUp>;
 
 const isAdminRequest = (type: NodeMessage["type"]): boolean =>
-  ["change", "transfer", "revoke-secret", "suspend-machine", "take-snapshot", "start-cluster"].includes(type);
+  ["change", "transfer", "revoke-secret", "pin-machine", "take-snapshot", "start-cluster"].includes(type);
 
 const mixedShapes = (): ConclaveError =>
   new ConclaveError(
@@ -308,6 +308,10 @@ export class DeliveryHandler {
         proposals.propose({ type: "revoke-secret", id: message.id }, answer, peer);
         return;
       }
+      case "pin-machine":
+        admission.checkCommand(peer);
+        this.#parts.machinePins.handleRequest(message, peer, answer);
+        return;
       case "take-snapshot":
         this.#takeSnapshot(peer, answer);
         return;

@@ -3,7 +3,6 @@
 import type { MachineVersion } from "../machine/index.ts";
 import type { RaftEvent } from "../raft/index.ts";
 import type { ActorEvent } from "../transport/mailbox/index.ts";
-import type { SuspensionCause } from "../transport/protocol/machine-entries.ts";
 
 export type MembershipEvent =
   /** First start: the node does not vote until these members have registered it. */
@@ -31,7 +30,7 @@ export type MembershipEvent =
 export interface AdminEvent {
   readonly type: "admin-request";
   /** `change`: of the members. `take-snapshot`: for a backup. */
-  readonly request: "change" | "transfer" | "revoke-secret" | "suspend-machine" | "take-snapshot" | "start-cluster";
+  readonly request: "change" | "transfer" | "revoke-secret" | "pin-machine" | "take-snapshot" | "start-cluster";
   readonly peer: string;
   /** The subject or id of the secret. */
   readonly caller: string;
@@ -98,11 +97,9 @@ export type MachineEvent =
       readonly index: number;
       readonly id: string;
     }
-  /** Calls of the machine fail with `MACHINE_INACTIVE`. It keeps its state. */
-  | ({ readonly type: "machine-suspended"; readonly cause: SuspensionCause } & MachineVersion)
-  /** A machine has gone back from a newer version, or has resumed. */
-  | ({ readonly type: "machine-activated"; readonly from: number } & MachineVersion)
-  /** A version of a machine is not activated, because its initial state, `upgrade` or `downgrade` throws. */
+  /** An operator has pinned a machine at this version. With 0 it was removed, and with null it was unpinned. */
+  | { readonly type: "machine-pinned"; readonly name: string; readonly version: number | null }
+  /** A version of a machine is not activated, because its initial state or `upgrade` throws. */
   | ({ readonly type: "activation-failed"; readonly reason: string } & MachineVersion);
 
 /** See `quota-keeper.ts`. Sizes are in bytes. */

@@ -2,14 +2,14 @@
  * Activates named state machines. The leader proposes the newest version of each machine that all members can run. A member
  * that is disconnected counts with the versions that it had last, because it may come back with the same program. If a member was
  * never connected to this leader, no machine is upgraded: its host may still have the previous program, and a rolling upgrade can be
- * undone until the last member is upgraded. But new machines start.
+ * undone until the last member is upgraded. But new machines start. A pinned machine keeps its version, see `machine-pins.ts`.
  *
  * Also tells which new replicas have checked their replay of the log: only those get a vote.
  *
  * Activates protocol versions in the same way, but only while all members are connected.
  */
 
-import type { MachineVersion, SupportedMachine } from "../machine/index.ts";
+import type { SupportedMachine } from "../machine/index.ts";
 import { messageOf } from "../platform/errors.ts";
 import { getConfiguration } from "../raft/index.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
@@ -19,8 +19,10 @@ import type { Activation } from "../transport/protocol/machine-entries.ts";
 import type { NodeContext } from "./context.ts";
 import type { Snapshots } from "./snapshots/snapshots.ts";
 
-/** The versions that a program can run, by name of the machine. */
-type SupportedVersions = ReadonlyMap<string, readonly number[]>;
+/** The versions of a machine that a program can run. */
+type MachineVersions = Pick<SupportedMachine, "name" | "versions" | "downgrades">;
+/** By name of the machine. */
+type SupportedVersions = ReadonlyMap<string, MachineVersions>;
 
 type ActivationContext = Pick<NodeContext, "raft" | "replica" | "peers" | "onEvent">;
 
@@ -34,8 +36,8 @@ export class MachineActivation {
   readonly #connected = new WeakMap<Peer, SupportedVersions>();
   /** The versions of members that have lost their connection. */
   readonly #disconnected = new Map<string, SupportedVersions>();
-  /** By machine, the last proposal, if it is not applied yet or has failed. */
-  readonly #proposed = new Map<string, string>();
+  /** By machine, the version of the last proposal, if it is not applied yet or has failed. */
+  readonly #proposed = new Map<string, number>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
   #isReplayChecked = false;
@@ -53,13 +55,10 @@ export class MachineActivation {
   }
 
   /** Handles the versions that another node can run. */
-  handleVersions(
-    peer: Peer,
-    machines: readonly { readonly name: string; readonly versions: readonly number[] }[],
-  ): void {
+  handleVersions(peer: Peer, machines: readonly MachineVersions[]): void {
     // The peer has dropped the first message if it still had a link to the last process of this node.
     if (!this.#connected.has(peer)) this.#sendVersions(peer);
-    this.#connected.set(peer, new Map(machines.map(({ name, versions }) => [name, versions])));
+    this.#connected.set(peer, new Map(machines.map((one) => [one.name, one])));
     this.checkAgain();
   }
 
@@ -100,7 +99,7 @@ export class MachineActivation {
   handleApplied({ entry, hasEffect }: Extract<Applied, { type: "machine-switched" }>): void {
     if (hasEffect) this.#proposed.delete(entry.name);
     // Then a start needs neither the previous version, nor the `upgrade` as it is now.
-    if (!hasEffect || entry.version > 1) this.#parts.snapshots.take().catch(() => {});
+    if (!hasEffect || (entry.type === "activate" && entry.version > 1)) this.#parts.snapshots.take().catch(() => {});
     this.checkAgain();
   }
 
@@ -112,16 +111,15 @@ export class MachineActivation {
 
   /** Whether the program of another member has the active version of every machine. Otherwise it is going to stop. */
   canRunActive(id: string): boolean {
-    const versions = this.versionsOf(id);
     return this.#context.replica.supported.every(
-      ({ name, active }) => active === null || versions?.get(name)?.includes(active) === true,
+      ({ name, active }) => active === null || this.versionsOf(id, name)?.versions.includes(active) === true,
     );
   }
 
   /** The activations that the leader should propose now. The protocol has the name "". */
   getDue(): Activation[] {
     const protocol = { name: "", version: this.#getCommonProtocolVersion() };
-    const isProtocolDue = protocol.version > this.#context.replica.protocolVersion && this.addProposal(protocol);
+    const isProtocolDue = protocol.version > this.#context.replica.protocolVersion && this.#addProposal(protocol);
     return [...(isProtocolDue ? [protocol] : []), ...this.#getDueMachines()];
   }
 
@@ -136,33 +134,32 @@ export class MachineActivation {
   #getDueMachines(): Activation[] {
     if (!this.#hasChanged) return [];
     this.#hasChanged = false;
-    return this.#getUpgrades(this.#context.replica.supported);
-  }
-
-  #getUpgrades(machines: readonly SupportedMachine[]): Activation[] {
-    const { raft, peers } = this.#context;
+    const { raft, replica, peers } = this.#context;
     const isKnown = (id: string): boolean => peers.isLinked(id) || this.#disconnected.has(id);
     const others = getConfiguration(raft).members.flatMap(({ id }) => (id === raft.config.id ? [] : id));
-    return machines.flatMap(({ name, versions, active }) => {
+    return replica.supported.flatMap(({ name, versions, active, isPinned }) => {
       const canRun = (id: string, version: number): boolean =>
-        (active === null && !isKnown(id)) || this.versionsOf(id)?.get(name)?.includes(version) === true;
+        (active === null && !isKnown(id)) || this.versionsOf(id, name)?.versions.includes(version) === true;
       const version = versions.find((one) => others.every((id) => canRun(id, one))) ?? 0;
-      if (version <= (active ?? 0) || !this.addProposal({ name, version })) return [];
-      return this.canActivate({ name, version }) ? [{ name, version }] : [];
+      if (isPinned || version <= (active ?? 0) || !this.#addProposal({ name, version })) return [];
+      return this.#canActivate({ name, version }) ? [{ name, version }] : [];
     });
   }
 
   /** Returns false if the same entry is already proposed. */
-  addProposal(entry: MachineVersion): boolean {
-    const key = JSON.stringify(entry);
-    const isNew = this.#proposed.get(entry.name) !== key;
-    this.#proposed.set(entry.name, key);
+  #addProposal({ name, version }: Activation): boolean {
+    const isNew = this.#proposed.get(name) !== version;
+    this.#proposed.set(name, version);
     return isNew;
   }
 
   #sendVersions(peer: Peer): void {
     const { replica, peers } = this.#context;
-    const machines = replica.supported.map(({ name, versions }) => ({ name, versions: [...versions] }));
+    const machines = replica.supported.map(({ name, versions, downgrades = [] }) => ({
+      name,
+      versions: [...versions],
+      downgrades: [...downgrades],
+    }));
     if (machines.length > 0) peers.send(peer, { type: "machines", machines });
     this.#sendReplayChecked(peer);
   }
@@ -172,7 +169,7 @@ export class MachineActivation {
   }
 
   /** Tries an activation on this node, so that one that fails does not take the time of all nodes. */
-  canActivate(activation: Activation): boolean {
+  #canActivate(activation: Activation): boolean {
     const { replica, onEvent } = this.#context;
     try {
       replica.checkActivation(activation);
@@ -184,10 +181,11 @@ export class MachineActivation {
     }
   }
 
-  /** Returns undefined if the member has not sent them yet. */
-  versionsOf(id: string): SupportedVersions | undefined {
-    const { peers } = this.#context;
+  /** Returns undefined if the program of the member lacks the machine, or has not sent its versions yet. */
+  versionsOf(id: string, name: string): MachineVersions | undefined {
+    const { raft, replica, peers } = this.#context;
+    if (id === raft.config.id) return replica.supported.find((one) => one.name === name);
     const peer = peers.isLinked(id) ? peers.get(id) : null;
-    return peer === null ? this.#disconnected.get(id) : this.#connected.get(peer);
+    return (peer === null ? this.#disconnected.get(id) : this.#connected.get(peer))?.get(name);
   }
 }

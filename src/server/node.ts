@@ -390,6 +390,7 @@ export class NodeActor {
     if (applied?.type === "protocol-activated") this.#context.onEvent(applied);
     if (applied?.type === "machine-switched") {
       machineActivation.handleApplied(applied);
+      this.#parts.machinePins.handleApplied(applied, entry.index);
       this.#maintenance.request();
     }
   }

@@ -11,6 +11,7 @@ import { StateCheck } from "./divergence/state-check.ts";
 import { StateRepair } from "./divergence/state-repair.ts";
 import { LeaderClocks } from "./leader-clocks.ts";
 import { MachineActivation } from "./machine-activation.ts";
+import { MachinePins } from "./machine-pins.ts";
 import { Conflicts } from "./membership/conflicts.ts";
 import { Joiner } from "./membership/joiner.ts";
 import { LeaderWait } from "./membership/leader-wait.ts";
@@ -65,6 +66,7 @@ export function createParts(context: NodeContext) {
   const outcomeCheck = new OutcomeCheck(context, { applier, proposals, snapshots, stateRepair });
   const ticker = new Ticker(context, proposals, leaderClocks);
   const machineActivation = new MachineActivation(context, { snapshots });
+  const machinePins = new MachinePins(context, { machineActivation, proposals, snapshots });
   const quota = new QuotaKeeper(context);
 
   // The cluster.
@@ -100,6 +102,7 @@ export function createParts(context: NodeContext) {
     leaderClocks,
     ticker,
     machineActivation,
+    machinePins,
     quota,
     membership,
     watermarks,

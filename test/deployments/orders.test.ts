@@ -24,14 +24,9 @@ async function runStages(setup: Setup, shop: Shop): Promise<void> {
   const causeFault = async (): Promise<void> => {
     const leader = await shop.findLeader();
     const target = random() < 0.5 ? leader : pick(shop.instances);
-    // No process replaces a paused one that runs the only node, and version 1 can't follow a version 2 that has crashed.
+    // No process replaces a paused one that runs the only node.
     const hasOnlyNode = setup === "one host" && target === leader;
-    const isNewer = [...shop.instances].some(({ version }) => version < target.version);
-    const faults = [
-      "pause",
-      ...(hasOnlyNode ? [] : ["long pause"]),
-      ...(hasOnlyNode && isNewer ? [] : ["kill", "kill"]),
-    ];
+    const faults = ["pause", ...(hasOnlyNode ? [] : ["long pause"]), "kill", "kill"];
     const fault = pick(faults);
     console.log(`${setup}: ${fault} ${target.name}${target === leader ? ", the leader" : ""}`);
     if (fault === "kill") await shop.kill(target);
@@ -42,11 +37,14 @@ async function runStages(setup: Setup, shop: Shop): Promise<void> {
       for (let i = 0; i < FAULTS_IN_EACH_STAGE; i++) await causeFault();
     });
 
+  await shop.operate("pin-machine", "stock", "1");
   await shop.replace(pickOf("v1"), "v2");
   await causeFaults();
   await shop.deploy("v1");
+  await shop.operate("unpin-machine", "stock");
   await shop.deploy("v2");
   await causeFaults();
+  await shop.operate("pin-machine", "stock", "1");
   await shop.replace(pickOf("v2"), "v1");
   await causeFaults();
   await shop.deploy("v1");

@@ -25,7 +25,6 @@ const till = defineMachine({
   key: "clerk",
   commands: {
     add: (state, { euros }: { euros: number; clerk?: string }) => (state.euros += euros),
-    failAtEnd: (_, __: null, context) => context.attach("end", "fail"),
     fail,
   },
   queries: { euros: (state) => state.euros },
@@ -160,30 +159,16 @@ test(
 );
 
 test(
-  "a program without a machine starts after a crash right after its suspension",
+  "a program without a machine starts after a crash right after its removal",
   withHosts(async (hosts) => {
     const { client } = await starter(hosts, ["a"])("a", [till]);
     await client.machine(till).add({ euros: 1 }, LONG);
     const disk = hosts.disks.get("a") as MemoryDisk;
     const rename = disk.rename.bind(disk);
     disk.rename = (from, to) => sleep(500).then(() => rename(from, to));
-    await client.cluster.suspendMachine("till");
+    await client.cluster.removeMachine("till");
     const node = await hosts.replaceDisk("a", hosts.imageOf("a"), { peers: peersOf("a") });
     await node.client.put("k", "v", LONG);
-  }),
-);
-
-test(
-  "a machine resumes although the command of a lease throws",
-  withHosts(async (hosts) => {
-    const events: NodeEvent[] = [];
-    const { client } = await starter(hosts, ["a"], events)("a", [till]);
-    const lease = await client.lease();
-    await client.machine(till).failAtEnd(null, { lease, ...LONG });
-    await client.cluster.suspendMachine("till");
-    await lease.release();
-    await client.cluster.resumeMachine("till");
-    assert.ok(events.some(({ type }) => type === "machine-failed"));
   }),
 );
 
@@ -191,28 +176,6 @@ const snapshot = {
   save: ({ euros }: { euros: number }) => Uint8Array.of(euros),
   load: ([euros = 0]: Uint8Array) => ({ euros }),
 };
-
-test(
-  "keys and other machines go on at once if a machine can't resume after a restart",
-  withHosts(async (hosts) => {
-    const start = starter(hosts, ["a"]);
-    const sound = defineMachine({ ...upgradeWith((old) => old), snapshot });
-    const other1 = defineMachine({ ...till, name: "zoo" });
-    const other = defineMachine({
-      ...other1,
-      version: 2,
-      upgrade: { from: other1, state: (old: { euros: number }) => old },
-    });
-    const { client } = await start("a", [sound, other]);
-    for (const one of [sound, other]) await client.machine(one).add({ euros: 1 }, LONG);
-    const node = await start("a", [{ ...sound, snapshot: { ...snapshot, load: fail } }, other]);
-    await untilReady(hosts, "a");
-    await sleep(100);
-    await node.client.put("k", "v", { timeoutMs: 100 });
-    assert.is(await node.client.machine(other).euros(), 1);
-    assert.is(await (await start("a", [sound, other])).client.machine(till).euros(undefined, LONG), 1);
-  }),
-);
 
 test(
   "a node that can't load a snapshot says why",

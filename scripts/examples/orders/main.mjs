@@ -1,6 +1,7 @@
 /**
  * Orders with payment, a timeout and shipping, on port 3000: `node scripts/examples/orders/main.mjs`
- * The argument `v2` starts version 2. To deploy it, or to roll it back, replace one process after the other.
+ * The argument `v2` starts version 2. To deploy it, replace one process after the other. Before you roll it back in the
+ * same way, run `conclave client pin-machine stock 1`, and afterwards `conclave client unpin-machine stock`.
  *
  * Processes in one folder share a node: give each its own PORT. For several hosts, set HOST to 0.0.0.0, and JOIN to the
  * options of `join`, such as {"discover": "shop.internal:7101"}.

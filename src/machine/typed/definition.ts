@@ -199,8 +199,8 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   readonly upgrade?: Upgrade<State, Old>;
   /**
-   * Returns the state for the previous version, and receives a copy of the present one. With it, the cluster goes back to
-   * that version as soon as a member starts without this one, and a deployment can be rolled back. Unlike the other
+   * Returns the state for the previous version, and receives a copy of the present one. With it, `cluster.pinMachine` can
+   * take the cluster back to that version, so that a deployment can be rolled back. Unlike the other
    * functions, it can be added and removed without a new `version`. Until it is removed, users' tokens need the `access`
    * of both versions.
    */

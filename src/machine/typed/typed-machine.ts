@@ -38,7 +38,7 @@ import {
   TypedMachineStateReader,
 } from "./typed-machine-snapshot.ts";
 import { keyOf, validateArgs } from "./validate-args.ts";
-import { conversionsOf, definitionOf, versionsOf } from "./versions.ts";
+import { conversionsOf, definitionOf } from "./versions.ts";
 
 export interface TypedMachineOptions {
   /** If true, clocks give the time of the entry while a command runs, and `Math.random` is seeded. */
@@ -89,8 +89,9 @@ export class TypedMachine implements StateMachine {
     return this.#state.definition.version;
   }
 
-  get lastRevision(): number {
-    return this.#state.changes.lastRevision;
+  /** The highest revision or fencing token so far. */
+  get lastUsed(): number {
+    return Math.max(this.#state.changes.lastRevision, this.#state.serial);
   }
 
   get bytes(): number {
@@ -101,10 +102,10 @@ export class TypedMachine implements StateMachine {
     this.#state.changes.trim(historyBytes);
   }
 
-  describe(hasTimers: boolean): MachineDescription {
+  describe(hasTimers: boolean): Omit<MachineDescription, "isPinned"> {
     const { name, version, queries = {}, key = null } = this.#state.definition;
     const isEmpty = !hasTimers && this.#hasInitialState();
-    return { name, version, queries: Object.keys(queries), key, isEmpty, whySuspended: null };
+    return { name, version, queries: Object.keys(queries), key, isEmpty };
   }
 
   #hasInitialState(): boolean {
@@ -204,23 +205,6 @@ export class TypedMachine implements StateMachine {
   /** Checks that the current state can be converted. @throws ConclaveError `MACHINE_FAILED`, `MACHINE_MISSING` */
   checkConversion(version: number): void {
     this.#converted(version);
-  }
-
-  /**
-   * Returns the pieces of a snapshot for the active version, and for each older one down to `oldest`. Those for which
-   * `downgrade` throws are left out.
-   *
-   * @throws ConclaveError `MACHINE_MISSING`; `MACHINE_FAILED` if the machine's `snapshot.save` fails
-   */
-  *snapshotsDownTo(oldest: number): Generator<readonly [version: number, pieces: Uint8Array[]]> {
-    for (const { version } of versionsOf(definitionOf(this.#newest, this.version))) {
-      if (version < oldest) return;
-      try {
-        yield [version, [...this.#runUserCode(() => snapshotPieces(this.#converted(version)))]];
-      } catch (error) {
-        if (version === this.version || hasCode(error, "MACHINE_MISSING")) throw error;
-      }
-    }
   }
 
   /** Applies the `upgrade` or `downgrade` of every version on the way to a copy of the state. */

@@ -10,18 +10,29 @@ export function versionsOf(newest: AnyMachine): AnyMachine[] {
   return all;
 }
 
-export const machineMissing = ({ name, version }: Pick<AnyMachine, "name" | "version">): ConclaveError =>
-  new ConclaveError(
-    "MACHINE_MISSING",
-    `The cluster uses version ${version} of machine "${name}", which this program does not have.`,
-  );
+/** Returns the error of a program that lacks a version. @param own its newest version, if it has the machine */
+export function machineMissing({ name, version }: Pick<AnyMachine, "name" | "version">, own?: number): ConclaveError {
+  const missing = (rest: string): ConclaveError =>
+    new ConclaveError("MACHINE_MISSING", `The cluster uses version ${version} of machine "${name}", ${rest}.`);
+  if (own === undefined) {
+    return missing(
+      "which this program does not have. Start a program that has it. To delete the machine with all its data, then " +
+        `run \`conclave client remove-machine ${name}\`, or call \`client.cluster.removeMachine("${name}")\``,
+    );
+  }
+  const remedy =
+    own > version
+      ? `Keep version ${version} in its "upgrade"`
+      : `Start a program that has it. To roll back, then run \`conclave client pin-machine ${name} ${own}\`, or call ` +
+        `\`client.cluster.pinMachine("${name}", ${own})\`, before you start this program again`;
+  return missing(`but this program has version ${own} and can't convert the state. ${remedy}`);
+}
 
 /** Returns the definition of a version: `newest`, or a previous one. @throws ConclaveError `MACHINE_MISSING` */
 export function definitionOf(newest: AnyMachine, version: number): AnyMachine {
   const found = versionsOf(newest).find((one) => one.version === version);
   if (found !== undefined) return found;
-  const message = `The cluster uses version ${version} of machine "${newest.name}", but this program has version ${newest.version} and can't convert the state.`;
-  throw new ConclaveError("MACHINE_MISSING", message);
+  throw machineMissing({ name: newest.name, version }, newest.version);
 }
 
 /** Returns the oldest version to which `downgrade` can convert a state of `version`; that one if there is none. */
@@ -38,6 +49,6 @@ export function conversionsOf(newest: AnyMachine, from: number, to: number): ((s
   );
   if (from < to) return steps.toReversed().flatMap(({ upgrade }) => upgrade?.state ?? []);
   if (oldestOf(newest, from) <= to) return steps.flatMap(({ downgrade }) => downgrade ?? []);
-  const message = `The cluster has gone back from version ${from} of machine "${newest.name}" to version ${to}, but this program has no "downgrade" for that.`;
+  const message = `The cluster has gone back from version ${from} of machine "${newest.name}" to version ${to}, but this program has no "downgrade" for that. Start a program that has it.`;
   throw new ConclaveError("MACHINE_MISSING", message);
 }

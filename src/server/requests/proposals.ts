@@ -1,6 +1,6 @@
 /** Commands that were proposed on this node and wait until their entry is applied. */
 
-import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { busy, ConclaveError } from "../../platform/errors.ts";
 import { ShortLivedMap } from "../../platform/runtime/collections.ts";
 import type { Entry, ProposalOutcome } from "../../raft/index.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
@@ -18,7 +18,7 @@ import type { BacklogItem, Origin } from "./backlog.ts";
 
 /** A transfer succeeds sooner than this, or fails after an election timeout. */
 const TRANSFER_RETRY_MS = 50;
-const REVOCATION_RETRY_MS = 50;
+const REPEAT_MS = 50;
 
 interface Proposal {
   /** Null for an entry of the node itself. These are few, and must not keep the commands of clients out. */
@@ -151,15 +151,12 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
       return;
     case "machine-switched":
       if (applied.hasEffect) answer.ok({ type: "done" });
-      else
-        answer.fail(
-          invalidArgument("The machine has thrown an error, or changed its version. See the log of the leader."),
-        );
+      else answer.fail(busy("The machine has changed since the request was checked.", REPEAT_MS));
       return;
     case "secret-revoked":
       // The client repeats the request. Until the last attachment has fired, the secret could still get a lock.
       if (applied.isComplete) answer.ok({ type: "done" });
-      else answer.fail(busy("The secret is revoked, but some of its locks and keys are left.", REVOCATION_RETRY_MS));
+      else answer.fail(busy("The secret is revoked, but some of its locks and keys are left.", REPEAT_MS));
       return;
     case "ticked":
     case "outcomes-compared":

@@ -46,6 +46,8 @@ type SnapshotWriterContext = Pick<
 >;
 
 export class SnapshotWriter {
+  /** The entries up to this index are not kept for followers. */
+  obsoleteIndex = 0;
   readonly #context: SnapshotWriterContext;
   /** Snapshots that must not be removed, in addition to those that the core needs. */
   readonly #getHeld: () => readonly number[];
@@ -127,7 +129,7 @@ export class SnapshotWriter {
     const wanted = getCompactableIndex(raft);
     // A snapshot that was fetched for a repair can be ahead of the state.
     const most = logIndex(Math.min(raft.snapshot.index, raft.appliedIndex));
-    const through = wal.bytesAfter(wanted) <= maxKept ? wanted : most;
+    const through = wanted >= this.obsoleteIndex && wal.bytesAfter(wanted) <= maxKept ? wanted : most;
     if (through > raft.log.base.index) submit({ type: "compact", index: through });
   }
 

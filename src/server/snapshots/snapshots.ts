@@ -59,6 +59,12 @@ export class Snapshots {
     return (await this.#writer.next()).index;
   }
 
+  /** Writes a snapshot, and drops the log up to `index` even if followers lack it. Returns false if the write fails. */
+  async replaceLog(index: number): Promise<boolean> {
+    this.#writer.obsoleteIndex = index;
+    return (await this.take().catch(() => null)) !== null;
+  }
+
   /** Writes a snapshot soon, whatever the size of the log. */
   force(): void {
     this.#writer.force();

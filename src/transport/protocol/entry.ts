@@ -2,14 +2,7 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Principal, UNRESTRICTED } from "../../platform/security/rights.ts";
-import {
-  type Activation,
-  readActivation,
-  readSuspension,
-  type Suspension,
-  writeActivation,
-  writeSuspension,
-} from "./machine-entries.ts";
+import { type Activation, type Pin, readActivation, readPin, writeActivation, writePin } from "./machine-entries.ts";
 
 /** Commands of one client, in their order. */
 export interface CommandBatch {
@@ -60,7 +53,7 @@ export type Payload =
   /** Restarts the time to live of those of these leases that have not ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }
   | ({ readonly type: "activate" } & Activation)
-  | ({ readonly type: "suspend" } & Suspension)
+  | ({ readonly type: "pin" } & Pin)
   /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
@@ -103,7 +96,7 @@ const PayloadKind = {
   tracedCommands: 10,
   recordBackup: 11,
   recordOutcomes: 12,
-  suspend: 13,
+  pin: 13,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
@@ -154,8 +147,8 @@ export function encodePayload(payload: Payload): Uint8Array {
     }
     case "activate":
       return writeActivation(startPayload(PayloadKind.activate), payload).finish();
-    case "suspend":
-      return writeSuspension(startPayload(PayloadKind.suspend), payload).finish();
+    case "pin":
+      return writePin(startPayload(PayloadKind.pin), payload).finish();
     case "revoke-secret":
       return startPayload(PayloadKind.revokeSecret).text(payload.id).finish();
     case "set-quota":
@@ -257,7 +250,7 @@ export function decodePayload(bytes: Uint8Array): Payload {
     return { type: "renew-leases", ids };
   }
   if (kind === PayloadKind.activate) return { type: "activate", ...readActivation(reader) };
-  if (kind === PayloadKind.suspend) return { type: "suspend", ...readSuspension(reader) };
+  if (kind === PayloadKind.pin) return { type: "pin", ...readPin(reader) };
   if (kind === PayloadKind.setQuota) {
     const quota = { type: "set-quota", bytes: reader.u53(), canRaise: reader.u8() === 1 } as const;
     reader.end();
@@ -388,8 +381,12 @@ export type Applied =
   | { readonly type: "ticked" }
   | { readonly type: "leases-renewed" }
   | { readonly type: "protocol-activated"; readonly version: number }
-  /** An activation or suspension. `hasEffect` is false if the machine was in another state, or a function has thrown. */
-  | { readonly type: "machine-switched"; readonly entry: Activation | Suspension; readonly hasEffect: boolean }
+  /** `hasEffect` is false if the machine was in another state than the entry expects, or a function has thrown. */
+  | {
+      readonly type: "machine-switched";
+      readonly entry: Extract<Payload, { type: "activate" | "pin" }>;
+      readonly hasEffect: boolean;
+    }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
   /** `isComplete` is false while attachments of its leases are left for later entries. */
   | { readonly type: "secret-revoked"; readonly isComplete: boolean }

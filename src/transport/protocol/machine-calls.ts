@@ -35,8 +35,8 @@ export interface MachineDescription {
   readonly key: string | null;
   /** It has no timers, and its state equals the initial one. */
   readonly isEmpty: boolean;
-  /** Null if it runs. */
-  readonly whySuspended: string | null;
+  /** It keeps its version until `cluster.unpinMachine`. A machine that was removed is pinned at version 0. */
+  readonly isPinned: boolean;
 }
 
 /** The parts of a machine's definition that its calls depend on. */

@@ -60,6 +60,8 @@ const controlAnswerSchema = v.variant("type", [
   }),
   /** The answer of the state machine; null if it had none before the time was over. */
   v.object({ type: v.literal("polled"), result: v.nullable(bytes) }),
+  /** A pin is applied. The members in `unprepared` have no snapshot after it. */
+  v.object({ type: v.literal("pinned"), unprepared: v.array(name) }),
   descriptionSchema,
   v.object({ type: v.literal("done") }),
 ]);
@@ -77,6 +79,7 @@ const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 /** The most state machines of a cluster, and the most versions of each that a node supports. */
 const MAX_MACHINES = 1_000;
 const MAX_VERSIONS = 1_000;
+const versions = v.pipe(v.array(count), v.maxLength(MAX_VERSIONS));
 /** The most membership changes in one request. */
 const MAX_CHANGES = 64;
 
@@ -159,10 +162,7 @@ const controlSchema = v.variant("type", [
   /** The state machines that the sender supports, with their versions. Sent when a link between members opens. */
   v.object({
     type: v.literal("machines"),
-    machines: v.pipe(
-      v.array(v.object({ name, versions: v.pipe(v.array(count), v.maxLength(MAX_VERSIONS)) })),
-      v.maxLength(MAX_MACHINES),
-    ),
+    machines: v.pipe(v.array(v.object({ name, versions, downgrades: versions })), v.maxLength(MAX_MACHINES)),
   }),
   /** The sender has applied the log with the outcomes that it records. Sent then, and over later links. */
   v.object({ type: v.literal("replay-checked") }),
@@ -177,8 +177,8 @@ const controlSchema = v.variant("type", [
    * snapshot, and keeps it like one for a backup. With 0, any state will do that is not known to be wrong.
    */
   v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count }),
-  /** Suspends a machine, or resumes it. Answered when that is applied. */
-  v.object({ type: v.literal("suspend-machine"), name, isSuspended: v.boolean() }),
+  /** Pins, removes or unpins a machine, see `Pin`. */
+  v.object({ type: v.literal("pin-machine"), name, version: v.nullable(count) }),
   /** Changes the members. Answered when the change is complete. */
   v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(MAX_CHANGES)) }),
   /** With `ofLeader`, only the leader answers: another node may know an older list, or none. */
@@ -227,7 +227,7 @@ export const ANSWER_TYPES = {
   transfer: "done",
   compare: "done",
   "revoke-secret": "done",
-  "suspend-machine": "done",
+  "pin-machine": "pinned",
   "take-snapshot": "snapshot",
   "read-snapshot": "chunks",
   "record-backup": "done",
@@ -256,7 +256,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   transfer: "admin",
   compare: "admin",
   "revoke-secret": "admin",
-  "suspend-machine": "admin",
+  "pin-machine": "admin",
   "take-snapshot": "admin",
   "read-snapshot": "admin",
   "release-snapshot": "admin",

@@ -80,12 +80,12 @@ test("a user waits for changes on a node whose program does not have the machine
     assert.equal([await next, await other], ["done", "FORBIDDEN"]);
   }));
 
-test("a node without the code of a suspended machine answers a user's queries, but logs none of its commands", () =>
+test("a node without the code of a removed machine answers a user's queries, but logs none of its commands", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const first = await start("n1", { machines: [chat] });
     const own = (await connect({ accessToken: tokenFor("ann", { chat: ["1"] }) })).machine(chat);
     await own.enter(OWN);
-    await first.client.cluster.suspendMachine("chat");
+    await first.client.cluster.removeMachine("chat");
     await first.close();
     await start("n1");
     assert.equal(await Promise.all([own.visitors(OWN), own.clear(OWN)].map(outcomeOf)), [

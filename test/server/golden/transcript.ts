@@ -11,7 +11,6 @@ const IS_SHOWN: { readonly [Type in ProcessEvent["type"]]?: boolean } = {
   "quorum-lost": false,
   "no-leader": false,
   "leadership-transfer-failed": false,
-  "machine-activated": true,
   repaired: true,
 };
 

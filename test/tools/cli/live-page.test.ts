@@ -57,7 +57,7 @@ withPage("the data has keys, services and machines", async (url, { client }) => 
   );
   assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
   assert.equal(machines.items, [
-    { name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true, whySuspended: null },
+    { name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true, isPinned: false },
   ]);
 
   const filtered = await readData(url, "prefix=se");

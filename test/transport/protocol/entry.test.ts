@@ -16,7 +16,6 @@ import {
   stampTimes,
   timesOf,
 } from "../../../src/transport/protocol/entry.ts";
-import { SUSPENSION_CAUSES } from "../../../src/transport/protocol/machine-entries.ts";
 import {
   assertHandlesRandomBytes,
   assertInvalid,
@@ -60,19 +59,7 @@ const payload: fc.Arbitrary<Payload> = fc.oneof(
     readings: fc.array(record({ term: fc.maxSafeNat(), clockMs: fc.maxSafeNat(), ageMs: fc.maxSafeNat() })),
   }),
   record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(2 ** 32 - 1) }),
-  record({
-    type: fc.constant("activate" as const),
-    name: fc.string(),
-    version: fc.nat(),
-    from: fc.integer({ min: 1 }),
-  }),
-  record({
-    type: fc.constant("suspend" as const),
-    name: fc.string(),
-    version: fc.nat(),
-    oldest: fc.nat(),
-    cause: fc.constantFrom(...SUSPENSION_CAUSES),
-  }),
+  record({ type: fc.constant("pin" as const), name: fc.string(), version: fc.option(fc.nat()), from: fc.nat() }),
   record({ type: fc.constant("open-session" as const), secret: fc.string() }),
   fc.constant({ type: "compare" as const }),
   record({

@@ -59,7 +59,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   status: fc.record({ type: literal("status") }),
   recording: fc.record({ type: literal("recording"), after: count }),
   "record-backup": fc.record({ type: literal("record-backup") }),
-  "suspend-machine": fc.record({ type: literal("suspend-machine"), name, isSuspended: fc.boolean() }),
+  "pin-machine": fc.record({ type: literal("pin-machine"), name, version: fc.option(count, { nil: null }) }),
   "revoke-secret": fc.record({ type: literal("revoke-secret"), id: name }),
   recognized: fc.record({ type: literal("recognized") }),
   unrecognized: fc.record({ type: literal("unrecognized") }),
@@ -93,7 +93,9 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),
   machines: fc.record({
     type: literal("machines"),
-    machines: fc.array(fc.record({ name, versions: fc.array(count, { maxLength: 3 }) }), { maxLength: 3 }),
+    machines: fc.array(fc.record({ name, versions: fc.array(count, { maxLength: 3 }), downgrades: fc.array(count) }), {
+      maxLength: 3,
+    }),
   }),
   "state-digest": fc.record({ type: literal("state-digest"), index: count, form: fc.constant("1.0"), digest: name }),
   describe: fc.record({ type: literal("describe"), member: fc.option(url, { nil: null }) }),
@@ -116,6 +118,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
   session: fc.record({ type: literal("session"), session: count }),
   leader: fc.record({ type: literal("leader"), view }),
   polled: fc.record({ type: literal("polled"), result: fc.option(bytes, { nil: null }) }),
+  pinned: fc.record({ type: literal("pinned"), unprepared: fc.array(name) }),
   done: fc.record({ type: literal("done") }),
   description: fc.record({
     type: literal("description"),

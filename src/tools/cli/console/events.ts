@@ -12,7 +12,7 @@ import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/mailbox/index.ts";
 import { describeOwner } from "../../../transport/protocol/entry.ts";
-import { SUSPENSION_REASONS } from "../../../transport/protocol/machine-entries.ts";
+import { NO_VERSION } from "../../../transport/protocol/machine-entries.ts";
 import { byteSize, colourOf, colours } from "./text.ts";
 
 /** Events of a process itself, and of the processes that it starts. */
@@ -80,7 +80,7 @@ const ADMIN_REQUESTS = {
   change: "membership change",
   transfer: "leadership transfer",
   "revoke-secret": "revocation of a secret",
-  "suspend-machine": "suspension or resumption of a machine",
+  "pin-machine": "pinning, unpinning or removal of a machine",
   "take-snapshot": "backup",
   "start-cluster": "start of a new cluster",
 } as const;
@@ -238,14 +238,10 @@ function describe(event: ProcessEvent): LogMessage {
       return warn(describeResumed(event));
     case "protocol-activated":
       return info(`protocol version ${event.version} is active, nodes of older releases can no longer join`);
-    case "machine-suspended":
-      return warn(
-        `version ${event.version} of machine "${event.name}" is suspended ${SUSPENSION_REASONS[event.cause]}`,
-      );
-    case "machine-activated":
-      return info(
-        `machine "${event.name}" ${event.from === event.version ? "resumed in" : "went back to"} version ${event.version}`,
-      );
+    case "machine-pinned":
+      if (event.version === null) return info(`machine "${event.name}" is unpinned`);
+      if (event.version === NO_VERSION) return info(`machine "${event.name}" is removed`);
+      return info(`machine "${event.name}" is pinned at version ${event.version}`);
     case "activation-failed":
       return error(`could not change machine "${event.name}" to version ${event.version}: ${event.reason}`);
     case "sessions-expired":

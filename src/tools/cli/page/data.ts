@@ -49,7 +49,7 @@ export async function readData(client: Client, identity: Identity, request: Data
       return { items, more };
     }),
     readPart([""], Number.POSITIVE_INFINITY, async () => {
-      const all = await client.machines(TIMEOUT);
+      const all = (await client.machines(TIMEOUT)).filter(({ version }) => version > 0);
       return { items: all.filter(({ name }) => !BUILT_IN_MACHINES.some((own) => own.name === name)), more: false };
     }),
   ]);

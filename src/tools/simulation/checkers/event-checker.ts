@@ -111,7 +111,7 @@ export class EventChecker {
 function getActivation({ kind, payload }: Entry): MachineVersion | null {
   if (kind !== EntryKind.command) return null;
   const decoded = decodePayload(payload);
-  return decoded.type === "activate" && decoded.name !== "" && decoded.from === undefined ? decoded : null;
+  return decoded.type === "activate" && decoded.name !== "" ? decoded : null;
 }
 
 const supports = (machine: StateMachine, { name, version }: MachineVersion): boolean =>

@@ -1,7 +1,7 @@
 /** Wraps state machines to observe what the replicas apply. */
 
 import { crc32 } from "node:zlib";
-import type { ApplyContext, MachineVersion, StateMachine } from "../../../machine/index.ts";
+import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
 import { OverQuota, UNLIMITED } from "../../../machine/quota.ts";
 import { ByteWriter } from "../../../platform/codec/bytes.ts";
 
@@ -63,14 +63,10 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       throw error;
     }
   };
-  const switchMachine = (entry: MachineVersion, { index }: ApplyContext, run: () => boolean | undefined): boolean => {
+  const switchMachine = (entry: object, { index }: ApplyContext, run: () => boolean | undefined): boolean => {
     beforeCommand(index);
     const hasEffect = run() === true;
-    observer.applied(
-      index,
-      new ByteWriter().text(entry.name).u32(entry.version).finish(),
-      Uint8Array.of(Number(hasEffect)),
-    );
+    observer.applied(index, new ByteWriter().text(JSON.stringify(entry)).finish(), Uint8Array.of(Number(hasEffect)));
     return hasEffect;
   };
   return overrideMachine(machine, {
@@ -102,7 +98,7 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
     },
     activate: (entry, context) => switchMachine(entry, context, () => machine.activate?.(entry, context)),
-    suspend: (entry, context) => switchMachine(entry, context, () => machine.suspend?.(entry, context)),
+    pin: (entry, context) => switchMachine(entry, context, () => machine.pin?.(entry, context)),
     snapshot: () => {
       observer.checkState(digestOf(machine));
       return split(machine.snapshot());

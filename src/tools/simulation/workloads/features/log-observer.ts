@@ -10,7 +10,6 @@ import { BUILT_IN_MACHINES } from "../../../../features/machines.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
-import { hasCode } from "../../../../platform/errors.ts";
 import {
   type CallResult,
   decodeCall,
@@ -18,7 +17,6 @@ import {
   decodeTypedChanges,
   encodeCall,
 } from "../../../../transport/protocol/machine-calls.ts";
-import type { Suspension } from "../../../../transport/protocol/machine-entries.ts";
 import { targetOf } from "../../../../transport/protocol/target.ts";
 import { overrideMachine } from "../../checkers/observed-machine.ts";
 import type { WorkloadContext } from "../../workload.ts";
@@ -47,7 +45,6 @@ const ROUNDING_MS = 1;
 
 export class LogObserver {
   readonly timers: TimerChecker;
-  onSuspended: (suspension: Suspension) => void = () => {};
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
@@ -114,21 +111,6 @@ export class LogObserver {
           const context = getContext(machine);
           return this.#isNew(context) ? this.#observeTimers(context) : context;
         }),
-      activate: (entry, context) => {
-        const last = this.#last;
-        try {
-          return machines.activate?.(entry, this.#isNew(context) ? this.#observeTimers(context) : context) === true;
-        } catch (error) {
-          // This replica has not applied the entry, so the next one is the first.
-          if (hasCode(error, "MACHINE_MISSING")) this.#last = last;
-          throw error;
-        }
-      },
-      suspend: (entry, context) => {
-        const hasEffect = machines.suspend?.(entry, context) === true;
-        if (this.#isNew(context) && hasEffect) this.onSuspended(entry);
-        return hasEffect;
-      },
       fire: (id, data, context, kind) => {
         if (!this.#isNew(context)) {
           machines.fire?.(id, data, context, kind);
@@ -141,7 +123,6 @@ export class LogObserver {
         this.#reportKeys(machines);
         const end = id.indexOf(":");
         const machine = id.slice(0, end);
-        if (machines.suspended?.().some(({ name }) => name === machine)) return;
         this.#report(machines, machine, { type: "timer", id: id.slice(end + 1) });
       },
     });
