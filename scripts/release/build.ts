@@ -25,7 +25,7 @@ const ENTRIES = Object.fromEntries(
   Object.values(jsr.exports).map((source) => [source.slice("./src/".length, -".ts".length), source]),
 );
 /** The package contains the parts of these that it uses. That loads faster, and an old Node can't `require` some. */
-const CONTAINED = ["chalk", "nanoid", "sorted-btree", "valibot"];
+const CONTAINED = ["@noble/hashes", "chalk", "nanoid", "sorted-btree", "valibot"];
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
   (name) => !CONTAINED.includes(name),
 );

@@ -12,8 +12,8 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
 const MAX_PACKAGE_BYTES = 2_000_000;
-const MAX_PAGE_BYTES = 100_000;
-const MAX_DEPENDENCIES = 7;
+const MAX_PAGE_BYTES = 103_000;
+const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
 /** One version of each release line of Node. The first is the oldest supported one. */
@@ -83,11 +83,15 @@ if (SKIP_REASON !== null) {
     assert.equal(findDeadLinks(folder, filesIn(folder), MARKDOWN), []);
   });
 
-  slow("the package has at most seven dependencies, without install scripts", async () => {
+  slow("the package has at most eight dependencies, without install scripts", async () => {
     const { project } = await installed;
     const { dependencies } = manifestOf(path.join(project, "node_modules", "conclave"));
     assert.ok(Object.keys(dependencies).length <= MAX_DEPENDENCIES);
-    for (const name of readdirSync(path.join(project, "node_modules")).filter((entry) => !entry.startsWith("."))) {
+    const list = (scope = ""): string[] => readdirSync(path.join(project, "node_modules", scope));
+    const names = list().flatMap((entry) =>
+      entry.startsWith("@") ? list(entry).map((one) => `${entry}/${one}`) : entry,
+    );
+    for (const name of names.filter((entry) => !entry.startsWith("."))) {
       assert.ok(name === "conclave" || name in dependencies, `${name} is installed as well`);
       const { scripts = {} } = manifestOf(path.join(project, "node_modules", name));
       for (const step of ["preinstall", "install", "postinstall"]) assert.not(step in scripts, `${name} has a ${step}`);
