@@ -16,8 +16,8 @@ import {
   type PlainObject,
   viewTypeIndex,
 } from "../../platform/codec/plain-value.ts";
-import { mixBits } from "../digest.ts";
 import { ABSENT, nodeOf } from "./draft-node.ts";
+import { mixBits } from "./seeded-random.ts";
 
 /** Part of the format of the log: other numbers give other hashes. */
 const Kind = { constant: 1, number: 2, bigint: 3, text: 4, date: 5, bytes: 6, object: 7, array: 8, map: 9, set: 10 };
