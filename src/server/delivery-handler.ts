@@ -174,7 +174,7 @@ export class DeliveryHandler {
         membership.handleNotMember(peer, message.index);
         return;
       case "peers":
-        membership.handlePeers(message.peers);
+        this.#parts.addresses.set(peer, message.peers);
         return;
       case "disk-full":
         if (peers.isMember(peer) !== false) admission.setDiskFull(peer.hello.name, message.isFull);

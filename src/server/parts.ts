@@ -12,6 +12,7 @@ import { StateRepair } from "./divergence/state-repair.ts";
 import { LeaderClocks } from "./leader-clocks.ts";
 import { MachineActivation } from "./machine-activation.ts";
 import { MachinePins } from "./machine-pins.ts";
+import { Addresses } from "./membership/addresses.ts";
 import { Conflicts } from "./membership/conflicts.ts";
 import { Joiner } from "./membership/joiner.ts";
 import { LeaderWait } from "./membership/leader-wait.ts";
@@ -70,16 +71,17 @@ export function createParts(context: NodeContext) {
   const quota = new QuotaKeeper(context);
 
   // The cluster.
-  const membership = new Membership(context);
+  const announcer = new Announcer(context);
+  const addresses = new Addresses(context, announcer);
+  const membership = new Membership(context, addresses);
   const watermarks = new Watermarks(context);
   const conflicts = new Conflicts(context, watermarks);
   const linkVerifier = new LinkVerifier(context, conflicts);
-  const discovery = context.discovery && new Discovery(context, context.discovery, conflicts, applier);
+  const discovery = context.discovery && new Discovery(context, context.discovery, addresses, conflicts, applier);
   const memberHealth = new MemberHealth(context, admission, machineActivation);
   const memberKeeper = new MemberKeeper(context, admission, membership, membershipChanges, memberHealth);
-  const departure = discovery && new Departure(context, membership, discovery);
-  const announcer = new Announcer(context);
-  const joiner = new Joiner(context, membership, announcer, discovery);
+  const departure = discovery && new Departure(context, membership, discovery, addresses);
+  const joiner = new Joiner(context, membership, addresses);
   const leaderWait = new LeaderWait(context, membership, discovery);
   const readiness = new Readiness(context, admission, applier, membership, discovery);
 
@@ -104,6 +106,7 @@ export function createParts(context: NodeContext) {
     machineActivation,
     machinePins,
     quota,
+    addresses,
     membership,
     watermarks,
     conflicts,

@@ -1,11 +1,9 @@
 /** A replica that stops may never return. So it asks the leader to remove it first, and to give its vote to another one. */
 
-import { hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { getConfiguration, getLeader, hasQuorum, isVoter } from "../../raft/index.ts";
-import { leaderUrlIn } from "../../transport/protocol/leader.ts";
-import { NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
-import { getLeaderView, type NodeContext } from "../context.ts";
+import type { NodeContext } from "../context.ts";
+import type { Addresses } from "../membership/addresses.ts";
 import type { Membership } from "../membership/membership.ts";
 import type { Discovery } from "./discovery.ts";
 
@@ -15,20 +13,23 @@ const MAX_LEAVE_MS = 20_000;
 const MAX_ISOLATED_MS = 1_000;
 const RETRY_MS = 20;
 
-type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "actor" | "onEvent">;
+type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "onEvent">;
 
 export class Departure {
   readonly #context: DepartureContext;
   readonly #membership: Pick<Membership, "state" | "handle">;
-  readonly #discovery: Pick<Discovery, "findsNewReplica" | "joinUrls">;
+  readonly #discovery: Pick<Discovery, "findsNewReplica">;
+  readonly #addresses: Addresses;
   readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
   constructor(
     context: DepartureContext,
     membership: Pick<Membership, "state" | "handle">,
-    discovery: Pick<Discovery, "findsNewReplica" | "joinUrls">,
+    discovery: Pick<Discovery, "findsNewReplica">,
+    addresses: Addresses,
   ) {
+    this.#addresses = addresses;
     this.#discovery = discovery;
     this.#context = context;
     this.#membership = membership;
@@ -43,9 +44,7 @@ export class Departure {
    * cases, another call tries again.
    */
   async leave(): Promise<void> {
-    const { raft } = this.#context;
     this.#membership.handle("leave");
-    if (getConfiguration(raft).members.length === 0) return;
     this.#leaving ??= this.#tryToLeave().then((hasLeft) => {
       if (hasLeft) this.#membership.handle("removed");
       else this.#leaving = null;
@@ -54,32 +53,26 @@ export class Departure {
   }
 
   async #tryToLeave(): Promise<boolean> {
-    const { clock, raft, peers, actor, onEvent } = this.#context;
+    const { clock, raft, peers, onEvent } = this.#context;
     const { id, electionTimeoutMinMs: timeoutMs } = raft.config;
     const { signal } = this.#stopped;
     const startMs = clock.nowMs();
     let connectedMs = startMs;
-    let redirect: string | null = null;
-    for (let attempt = 0; !signal.aborted; attempt++) {
+    while (!signal.aborted) {
       const isPresent = (voter: string): boolean => voter === id || peers.isLinked(voter);
       if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), isPresent)) connectedMs = clock.nowMs();
       if (clock.nowMs() - startMs > MAX_LEAVE_MS || clock.nowMs() - connectedMs > MAX_ISOLATED_MS) break;
-      // A replica that was just removed hears from no leader, and all members that it knows may have left, too.
-      const others = peers.all.length > 0 ? peers.all.map(({ url }) => url) : this.#discovery.joinUrls;
-      const other = others[attempt % others.length];
-      const url: string = redirect ?? getLeaderView(this.#context).leader?.url ?? other ?? this.#context.url;
-      try {
-        await actor
-          .ref(`${url}/${NODE_ACTOR}`, nodeProtocol)
-          .ask({ type: "leave", term: raft.term }, { timeoutMs, signal });
-        if (url !== this.#context.url) return true;
-        // This is the last voter. A new replica that has not found it yet may be the only one to keep the data.
-        if (!(await this.#discovery.findsNewReplica())) return false;
-        await sleep(clock, raft.config.heartbeatMs, signal);
-      } catch (error) {
-        redirect = hasCode(error, "NOT_LEADER") ? leaderUrlIn(error.details["view"]) : null;
-        await sleep(clock, RETRY_MS, signal);
-      }
+      // A replica with an empty log asks, too, because the leader may have its request to join.
+      const asked = this.#addresses.askLeader({ type: "leave", term: raft.term }, { timeoutMs, signal });
+      if (asked === null && getConfiguration(raft).members.length === 0) return false;
+      const isAnswered = await asked?.answer.then(
+        () => true,
+        () => false,
+      );
+      if (isAnswered && asked?.url !== this.#context.url) return true;
+      // This is the last voter. A new replica that has not found it yet may be the only one to keep the data.
+      if (isAnswered && !(await this.#discovery.findsNewReplica())) return false;
+      await sleep(clock, isAnswered ? raft.config.heartbeatMs : RETRY_MS, signal);
     }
     if (!signal.aborted && isVoter(getConfiguration(raft), id)) onEvent({ type: "vote-kept" });
     return false;

@@ -12,9 +12,10 @@ import { findMember, getConfiguration, getLeader } from "../../raft/index.ts";
 import { type Answer, normalUrl } from "../../transport/mailbox/index.ts";
 import { isForced, isSuccessor } from "../../transport/protocol/cluster-id.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
-import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../../transport/protocol/node.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { Applier } from "../applier.ts";
 import type { DiscoveryResources, NodeContext } from "../context.ts";
+import type { Addresses } from "../membership/addresses.ts";
 import type { Conflicts } from "../membership/conflicts.ts";
 import {
   describeFailures,
@@ -38,12 +39,13 @@ const FOUND_MS = SETTLED_MS + 2 * UNSETTLED_MS;
 
 type DiscoveryContext = Pick<
   NodeContext,
-  "clock" | "raft" | "identity" | "peers" | "url" | "health" | "actor" | "system" | "submit" | "onEvent"
+  "clock" | "raft" | "identity" | "peers" | "url" | "health" | "system" | "submit" | "onEvent"
 >;
 
 export class Discovery {
   readonly #context: DiscoveryContext;
   readonly #options: DiscoveryResources;
+  readonly #addressBook: Addresses;
   readonly #conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">;
   readonly #applier: Pick<Applier, "isPaused">;
   readonly #stopped = new AbortController();
@@ -63,11 +65,13 @@ export class Discovery {
   constructor(
     context: DiscoveryContext,
     options: DiscoveryResources,
+    addressBook: Addresses,
     conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">,
     applier: Pick<Applier, "isPaused">,
   ) {
     this.#context = context;
     this.#options = options;
+    this.#addressBook = addressBook;
     this.#conflicts = conflicts;
     this.#applier = applier;
   }
@@ -126,12 +130,10 @@ export class Discovery {
     };
   }
 
-  /** The URLs of replicas through which this one can join. */
-  get joinUrls(): string[] {
+  /** The replicas through which this one can join. */
+  get #members(): ReplicaDescription[] {
     const known = this.#context.identity.clusterId;
-    const members = this.#others.filter(({ clusterId }) => clusterId !== null && clusterId === (known ?? clusterId));
-    const led = members.filter(({ hasLeader }) => hasLeader);
-    return (led.length > 0 ? led : members).map(({ url }) => normalUrl(url));
+    return this.#others.filter(({ clusterId }) => clusterId !== null && clusterId === (known ?? clusterId));
   }
 
   /** The replicas that belong to another cluster. Those of an earlier generation are about to stop. */
@@ -181,6 +183,7 @@ export class Discovery {
     const asked = [...new Set([...addresses, ...finders])].filter((address) => !isKnown(address));
     const member = identity.clusterId === null ? null : url;
     for (const address of this.#findings.keys()) if (!asked.includes(address)) this.#findings.delete(address);
+    this.#addressBook.set("discovery", this.#members);
     await Promise.all(asked.map(async (address) => this.#handle(await describeReplicaAt(system, address, member))));
     this.#addresses = failure === null ? addresses : null;
     this.#lookupFailure = failure ?? "";
@@ -191,9 +194,10 @@ export class Discovery {
   }
 
   #handle(finding: Finding): void {
-    const { raft, identity, peers, actor, system, submit } = this.#context;
+    const { raft, identity, system, submit } = this.#context;
     if (this.#stopped.signal.aborted) return;
     this.#findings.set(finding.address, finding);
+    this.#addressBook.set("discovery", this.#members);
     const { replica } = finding;
     if (replica !== null && this.#isTwin(replica)) {
       // Each could lead alone. The original is the one whose URL is in its own log.
@@ -207,11 +211,7 @@ export class Discovery {
       if (raft.term === 0) system.joinExisting(clusterId);
       else if (isForced(clusterId)) this.#conflicts.stopAsSuperseded(id, url);
     } else if (getLeader(raft) === null) {
-      // The URLs in the log may all be out of date. Both sides use the link that this message opens.
-      const isMissing =
-        clusterId === own && findMember(getConfiguration(raft), id) !== undefined && !peers.isLinked(id);
-      if (isMissing) actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" });
-      submit({ type: "tick" }); // The next maintenance asks it to add this replica.
+      submit({ type: "tick" }); // The next maintenance dials it, or asks it to add this replica.
     }
   }
 
@@ -240,7 +240,7 @@ export class Discovery {
     const isAlone = (): boolean =>
       !this.#stopped.signal.aborted &&
       identity.clusterId === null &&
-      this.joinUrls.length === 0 &&
+      this.#members.length === 0 &&
       this.#foundBy === null;
     if (claim === undefined || this.#claim.state !== "open" || !isAlone()) return;
     this.#claim = { state: "asked" };

@@ -1,5 +1,5 @@
 /**
- * Keeps links to the members, and finds out whether this node has to join the cluster, may vote, or was removed. The
+ * Owns the state in `member-state.ts`: finds out whether this node has to join the cluster, may vote, or was removed. The
  * configurations in the log decide who is a member.
  */
 
@@ -20,9 +20,10 @@ import {
 import { REJOIN_ADVICE } from "../../storage/index.ts";
 import { DEFAULT_BACKOFF, type RedialDelays } from "../../transport/link/index.ts";
 import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
-import { MAX_PEERS, type MemberView, NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
+import type { MemberView } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Timing } from "../options.ts";
+import type { Addresses } from "./addresses.ts";
 import { getFirstTerm } from "./generation.ts";
 import { type MemberEvent, type MemberState, nextMemberState } from "./member-state.ts";
 import type { JoinRequest } from "./membership-changes.ts";
@@ -51,8 +52,7 @@ type MembershipContext = Omit<NodeContext, "health" | "replica" | "wal" | "store
 export class Membership {
   #state: MemberState;
   readonly #context: MembershipContext;
-  /** The links that are kept to members, by URL, with the functions that release them. */
-  readonly #links = new Map<string, () => void>();
+  readonly #addresses: Addresses;
   /** The initial members that have registered this node. */
   readonly #registeredBy = new Set<string>();
   /** The configured nodes that have asked to join the cluster that this node was bootstrapped for. */
@@ -73,7 +73,8 @@ export class Membership {
   #timer: Timer | null = null;
   #stopped = false;
 
-  constructor(context: MembershipContext) {
+  constructor(context: MembershipContext, addresses: Addresses) {
+    this.#addresses = addresses;
     this.#context = context;
     this.#state = context.identity.initialMembers.length === 1 ? "bootstrapping" : "first-start";
     if (!this.#awaitsCluster) this.handle("cluster-found");
@@ -129,17 +130,7 @@ export class Membership {
    * them.
    */
   updateLinks(): void {
-    const { raft, peers, actor } = this.#context;
-    const others = this.#possibleMembers.filter(({ id }) => id !== raft.config.id);
-    const wanted = new Set(others.map(({ url }) => normalUrl(url)));
-    wanted.delete(this.#context.url); // This node has got the address of a member that is gone.
-    for (const [url, release] of this.#links) {
-      if (wanted.has(url)) continue;
-      this.#links.delete(url);
-      release();
-      peers.removeUrl(url); // No delivery reports the end of a released link.
-    }
-    for (const url of wanted) if (!this.#links.has(url)) this.#links.set(url, actor.keepLink(url));
+    this.#addresses.keepLinks(this.#possibleMembers);
   }
 
   /** The members of the last committed configuration and of all later ones. */
@@ -313,12 +304,6 @@ export class Membership {
     if (denied.length * 2 > members.length) this.#markRemoved();
   }
 
-  /** Another node is connected to these. While there is no leader, the missing members among them are contacted. */
-  handlePeers(nodes: NodeContext["configured"]): void {
-    if (this.#hasLeader) return;
-    this.#connectToMissing(nodes.filter(({ id }) => this.others.some((member) => member.id === id)));
-  }
-
   /** Called when the leader, the members or the links have changed, and periodically. */
   maintain(): void {
     const { raft, clock, peers } = this.#context;
@@ -341,7 +326,7 @@ export class Membership {
 
   /** Without a leader for a while, this node may have been removed, or all members may have new addresses. */
   #searchLeader(nowMs: number): void {
-    const { raft, peers, configured } = this.#context;
+    const { raft, peers } = this.#context;
     const { maxMs } = getRetryTimeouts(raft.config);
     if (nowMs - this.#leaderLostMs < maxMs || nowMs - this.#askedMs < maxMs) return;
     this.#askedMs = nowMs;
@@ -350,29 +335,7 @@ export class Membership {
       this.#asked.add(peer);
       peers.send(peer, { type: "am-i-a-member" });
     }
-    this.#connectToMissing(configured);
-    this.#introducePeers();
-  }
-
-  /** A member that has moved may not know the newer members, which have its old URL. This node may reach both sides. */
-  #introducePeers(): void {
-    const { peers } = this.#context;
-    const all = peers.all.flatMap(({ hello: { name }, url }) => (url === null ? [] : [{ id: name, url }]));
-    if (all.length < 2) return;
-    for (const peer of peers.all) peers.send(peer, { type: "peers", peers: all.slice(0, MAX_PEERS) });
-  }
-
-  /**
-   * The URLs in the log may all be out of date, for example after a move to another subnet. Without a leader they cannot be
-   * corrected there, so members are also contacted at other URLs. Both sides then use the new link.
-   */
-  #connectToMissing(nodes: NodeContext["configured"]): void {
-    const { raft, peers, actor } = this.#context;
-    if (this.#own === undefined) return; // It has not joined yet.
-    for (const { id, url } of nodes) {
-      if (id === raft.config.id || peers.isLinked(id) || this.#links.has(url)) continue;
-      actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" });
-    }
+    this.#addresses.dialMissing();
   }
 
   /** Passes the events that follow from the log to the state. */

@@ -125,8 +125,11 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     rule: "Replicas that all return at new addresses find each other by their name.",
     ...RESTARTED,
     edits: [
-      { file: DISCOVERY, find: "if (isMissing) actor", replace: "if (false) actor" },
-      { file: DISCOVERY, find: "(led.length > 0 ? led : members)", replace: "led" },
+      {
+        file: "server/membership/addresses.ts",
+        find: "this.#discovered = nodes;",
+        replace: "this.#discovered = nodes.filter((node) => node.hasLeader);",
+      },
     ],
   },
   {

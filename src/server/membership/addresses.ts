@@ -1,0 +1,111 @@
+/**
+ * The address book of a node. The log has a URL for each member, at which a link is kept. These URLs may all be out of
+ * date, for example after a move to another subnet, and only a leader can correct them. So the options, handshakes,
+ * other nodes, discovery and the directories add candidates.
+ */
+
+import { hasCode } from "../../platform/errors.ts";
+import { findMember, getConfiguration, type Member } from "../../raft/index.ts";
+import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
+import { leaderUrlIn } from "../../transport/protocol/leader.ts";
+import { MAX_PEERS, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
+import type { Announcer } from "../announcer.ts";
+import { getLeaderView, type NodeContext } from "../context.ts";
+
+interface NodeAddress {
+  readonly id: string;
+  readonly url: string;
+  readonly hasLeader?: boolean;
+}
+
+type AddressContext = Pick<NodeContext, "raft" | "peers" | "url" | "configured" | "joinUrls" | "actor">;
+
+export class Addresses {
+  readonly #context: AddressContext;
+  readonly #announcer: Pick<Announcer, "getKnownUrls">;
+  /** The links that are kept to members, by URL, with the functions that release them. */
+  readonly #links = new Map<string, () => void>();
+  #discovered: readonly NodeAddress[] = [];
+  readonly #introduced = new WeakMap<Peer, readonly NodeAddress[]>();
+  /** The URL of the leader, if the last node that was asked has named one. */
+  #redirect: string | null = null;
+  #attempts = 0;
+
+  constructor(context: AddressContext, announcer: Pick<Announcer, "getKnownUrls">) {
+    this.#context = context;
+    this.#announcer = announcer;
+  }
+
+  /** Replaces the candidates from this source. */
+  set(source: "discovery" | Peer, nodes: readonly NodeAddress[]): void {
+    if (source === "discovery") this.#discovered = nodes;
+    else this.#introduced.set(source, nodes);
+  }
+
+  /** Keeps links to these members, and releases all others. */
+  keepLinks(members: readonly Member[]): void {
+    const { raft, peers, actor } = this.#context;
+    const wanted = new Set(members.flatMap(({ id, url }) => (id === raft.config.id ? [] : normalUrl(url))));
+    wanted.delete(this.#context.url); // This node has got the address of a member that is gone.
+    for (const [url, release] of this.#links) {
+      if (wanted.has(url)) continue;
+      this.#links.delete(url);
+      release();
+      peers.removeUrl(url); // No delivery reports the end of a released link.
+    }
+    for (const url of wanted) if (!this.#links.has(url)) this.#links.set(url, actor.keepLink(url));
+  }
+
+  /** Dials the members without a link at all their candidates. Called periodically while there is no leader. */
+  dialMissing(): void {
+    const { raft, peers, actor, configured } = this.#context;
+    const isMember = ({ id }: { id: string }): boolean => findMember(getConfiguration(raft), id) !== undefined;
+    const found = [...this.#discovered, ...peers.all.flatMap((peer) => this.#introduced.get(peer) ?? [])];
+    // The options may name members that were added while this node was away.
+    const nodes = [...found.filter(isMember), ...(isMember(raft.config) ? configured : [])];
+    const missing = nodes.filter(
+      ({ id, url }) => id !== raft.config.id && !peers.isLinked(id) && !this.#links.has(url),
+    );
+    for (const url of new Set(missing.map((node) => node.url))) {
+      actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" }); // Both sides use the new link.
+    }
+    // A member that has moved may not know the newer members, which have its old URL. This node may reach both sides.
+    const connected = this.#connected.slice(0, MAX_PEERS);
+    if (connected.length > 1) for (const peer of peers.all) peers.send(peer, { type: "peers", peers: connected });
+  }
+
+  /** Whether the last answer to `askLeader` has named another node as the leader. */
+  get isRedirected(): boolean {
+    return this.#redirect !== null;
+  }
+
+  /** Asks the leader once, or the next candidate if no leader is known. Returns null if there is no candidate. */
+  askLeader(
+    message: NodeMessage,
+    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+  ): { readonly url: string; readonly answer: Promise<unknown> } | null {
+    const url = this.#redirect ?? getLeaderView(this.#context).leader?.url ?? this.#nextCandidate();
+    this.#redirect = null;
+    if (url === undefined) return null;
+    const asked = this.#context.actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).ask(message, options);
+    const answer = asked.catch((error: unknown) => {
+      const leader = hasCode(error, "NOT_LEADER") ? leaderUrlIn(error.details["view"]) : null;
+      // The other node may not know yet that this one has stepped down.
+      if (leader !== this.#context.url) this.#redirect = leader;
+      throw error;
+    });
+    return { url, answer };
+  }
+
+  #nextCandidate(): string | undefined {
+    const { url: own, joinUrls } = this.#context;
+    const led = this.#discovered.filter(({ hasLeader }) => hasLeader);
+    const found = [...(led.length > 0 ? led : this.#discovered), ...this.#connected].map(({ url }) => normalUrl(url));
+    const urls = [...joinUrls, ...found, ...this.#announcer.getKnownUrls()].filter((url) => url !== own);
+    return urls[this.#attempts++ % urls.length];
+  }
+
+  get #connected(): NodeAddress[] {
+    return this.#context.peers.all.flatMap(({ hello: { name }, url }) => (url === null ? [] : [{ id: name, url }]));
+  }
+}
