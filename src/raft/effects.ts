@@ -45,6 +45,8 @@ export type RaftInput =
   | { readonly type: "link-up"; readonly peer: NodeId }
   /** The link to a server is lost. The links of a crashed process are lost at once, which allows an early election. */
   | { readonly type: "link-lost"; readonly peer: NodeId }
+  /** Replaces `Raft.ineligible`. A leader or candidate that is among these servers becomes a follower. */
+  | { readonly type: "ineligible"; readonly ids: readonly NodeId[] }
   /** Transfers leadership to `to`, or if null to the voter with the most complete log (thesis, section 3.10). */
   | { readonly type: "transfer"; readonly to: NodeId | null };
 
@@ -132,7 +134,7 @@ export type PreVoteReason = "election-timeout" | "leader-link-lost" | "split-vot
  * - `transferred`: it has transferred its leadership.
  * - `removed`: it is no longer a voter.
  */
-export type StepDownReason = "higher-term" | "quorum-lost" | "transferred" | "removed";
+export type StepDownReason = "higher-term" | "quorum-lost" | "transferred" | "removed" | "ineligible";
 
 /** An event for logs and monitoring. `term` is the term of the server that reports it, if not said otherwise. */
 export type RaftEvent =

@@ -31,7 +31,7 @@ import {
   randomElectionTimeoutMs,
   randomRetryTimeoutMs,
 } from "./state.ts";
-import { nextPriorityCheckMs } from "./transfer.ts";
+import { nextPriorityCheckMs, transferAtOnce } from "./transfer.ts";
 import { EntryKind, logIndex, NO_INDEX, type NodeId, type Term, term } from "./types.ts";
 
 /** The election deadline has passed. */
@@ -295,6 +295,22 @@ export function stepDown(raft: Raft, effects: Effects, reason: StepDownReason): 
   rejectPendingReads(raft, effects);
   effects.events.push({ type: "stepped-down", term: raft.term, reason });
   becomeFollower(raft);
+}
+
+/** See `Raft.ineligible`. A server that is eligible again, and has no leader, starts its election early. */
+export function handleIneligible(raft: Raft, effects: Effects, ids: ReadonlySet<NodeId>): void {
+  const { role, config } = raft;
+  const wasIneligible = raft.ineligible.has(config.id);
+  const isIneligible = ids.has(config.id);
+  raft.ineligible = ids;
+  if (role.name === "follower") {
+    if (wasIneligible && !isIneligible && role.leader === null) hastenElection(raft, role);
+  } else if (role.name !== "leader") {
+    if (isIneligible) becomeFollower(raft);
+  } else if (isIneligible) {
+    transferAtOnce(raft, effects, role);
+    stepDown(raft, effects, "ineligible");
+  } else if (role.transfer !== null && ids.has(role.transfer.to)) role.transfer.deadlineMs = raft.nowMs;
 }
 
 /**

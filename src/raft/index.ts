@@ -57,7 +57,7 @@ export { hasQuorum } from "./quorum.ts";
 export { getCompactableIndex, getSnapshotsToKeep } from "./snapshots.ts";
 export {
   type ConfigurationEntry,
-  canCampaign,
+  countsAsVoter,
   canKeepUp,
   canVote,
   createRaft,

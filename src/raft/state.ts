@@ -132,6 +132,11 @@ export interface Raft {
   isAdmitted: boolean;
   /** Servers to which a link is open. */
   readonly linked: Set<NodeId>;
+  /**
+   * Servers whose state machine is not fit to lead. Transfers skip them. If this server is among them, it does not
+   * campaign, but it still votes and stores entries.
+   */
+  ineligible: ReadonlySet<NodeId>;
   /** The time of the current step. */
   nowMs: number;
   /** The state of the random number generator. */
@@ -218,6 +223,7 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
     role: { name: "follower", leader: null, electionDeadlineMs: 0, preVoteReason: "election-timeout" },
     isAdmitted: recovered.isAdmitted,
     linked: new Set(),
+    ineligible: new Set(),
     nowMs,
     randomState: mixSeed(seed),
     // This server may have heard from a leader just before it restarted, and must not break that leader's lease.
@@ -319,12 +325,15 @@ export function canKeepUp(raft: Raft, leader: Leader, id: NodeId): boolean {
 export const canVote = (raft: Raft): boolean =>
   raft.isAdmitted || findMember(getConfiguration(raft), raft.config.id)?.incarnation === raft.config.incarnation;
 
+/** Returns whether this server may start an election. */
+export const canCampaign = (raft: Raft): boolean => countsAsVoter(raft) && !raft.ineligible.has(raft.config.id);
+
 /**
- * Returns whether this server may start an election: it is a voter in the last committed configuration or in a later
- * one. If the entry that removes its vote is not committed, this server may be the only one that has it, and then no
- * other server can be elected (thesis, section 4.2.2).
+ * Returns whether this server is a voter in the last committed configuration or in a later one. If the entry that
+ * removes its vote is not committed, this server may be the only one that has it, and then no other server can be
+ * elected (thesis, section 4.2.2).
  */
-export function canCampaign(raft: Raft): boolean {
+export function countsAsVoter(raft: Raft): boolean {
   const { id, incarnation } = raft.config;
   const committed = raft.configurations.findLastIndex(({ index }) => index <= raft.commitIndex);
   return raft.configurations.slice(Math.max(committed, 0)).some(({ configuration }) => {

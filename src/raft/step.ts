@@ -6,6 +6,7 @@ import {
   checkQuorum,
   followLeader,
   handleElectionTimeout,
+  handleIneligible,
   handleLinkLost,
   handleLinkUp,
   handleRequestVote,
@@ -149,6 +150,9 @@ function handleInput(raft: Raft, effects: Effects, input: RaftInput): void {
       forgetMessagesInFlight(raft, input.peer);
       if (getLeader(raft) === input.peer) rejectForwardedReads(raft, effects);
       handleLinkLost(raft, effects, input.peer);
+      return;
+    case "ineligible":
+      handleIneligible(raft, effects, new Set(input.ids));
       return;
     case "transfer":
       startTransfer(raft, effects, input.to);

@@ -21,7 +21,7 @@ export function startTransfer(raft: Raft, effects: Effects, to: NodeId | null): 
 
 /** Returns the voters that may take over. In a joint configuration those of the new set, which will remain voters. */
 const getCandidates = (raft: Raft): NodeId[] =>
-  (getVoterSets(getConfiguration(raft))[0] ?? []).filter((id) => id !== raft.config.id);
+  (getVoterSets(getConfiguration(raft))[0] ?? []).filter((id) => id !== raft.config.id && !raft.ineligible.has(id));
 
 function chooseTarget(raft: Raft, leader: Leader, to: NodeId | null): NodeId | undefined {
   const matchIndexOf = (id: NodeId): number => leader.followers.get(id)?.matchIndex ?? 0;

@@ -1,12 +1,12 @@
 /** The role of a node as users see it. */
 
-import { canCampaign, findMember, getConfiguration, type Raft } from "../raft/index.ts";
+import { countsAsVoter, findMember, getConfiguration, type Raft } from "../raft/index.ts";
 import type { NodeStatus } from "../transport/protocol/node.ts";
 
-/** A follower that cannot campaign is a learner, or has not joined its cluster yet. */
+/** A follower without a vote is a learner, or has not joined its cluster yet. */
 export function getRole(raft: Raft): NodeStatus["role"] {
   const { name } = raft.role;
-  if (name !== "follower" || canCampaign(raft)) return name;
+  if (name !== "follower" || countsAsVoter(raft)) return name;
   const { id, incarnation } = raft.config;
   const member = findMember(getConfiguration(raft), id);
   return member?.role === "learner" && member.incarnation === incarnation ? "learner" : "joining";

@@ -125,6 +125,13 @@ export const COMMANDS: Readonly<Record<string, GoldenCommand>> = {
       world.running(id).step({ type: "change", ticket: world.transcript.ticketFor("change"), changes });
     },
   },
+  ineligible: {
+    usage: "NODE [NODE ...]",
+    description: "tells the first server which servers must not lead",
+    run(world, [id = "", ...ids]) {
+      world.running(id).step({ type: "ineligible", ids });
+    },
+  },
   transfer: {
     usage: "NODE NODE|any",
     description: "asks the first server to transfer its leadership to the second",

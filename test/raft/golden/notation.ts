@@ -285,6 +285,8 @@ export function textOfInput(id: NodeId, input: RaftInput, nameOf: (ticket: numbe
       return `${id}: link to ${input.peer} is up`;
     case "link-lost":
       return `${id}: link to ${input.peer} is lost`;
+    case "ineligible":
+      return `${id}: ineligible are ${input.ids.join(",") || "none"}`;
     case "transfer":
       return `${id}: transfer to ${input.to ?? "any voter"}`;
   }

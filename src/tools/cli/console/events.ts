@@ -72,6 +72,7 @@ const VOTE_REJECTIONS = {
 const STEP_DOWN_REASONS = {
   "higher-term": "a newer term has begun",
   "quorum-lost": "no contact with a majority",
+  ineligible: "its state has diverged",
   transferred: "leadership was transferred",
   removed: "removed from the cluster",
 } as const;
