@@ -26,6 +26,8 @@ export interface PinResult {
 /** Each member writes a snapshot in this time. */
 const PIN_TIMEOUT_MS = 300_000;
 const STATUS_TIMEOUT_MS = 1_000;
+/** An adoption takes an election and a snapshot. */
+const ADOPTION_TIMEOUT_MS = 60_000;
 /** A report is about the present, so its request is not repeated. */
 const ONE_ATTEMPT = { repeatable: true, maxFailures: 1, timeoutMs: STATUS_TIMEOUT_MS };
 
@@ -151,6 +153,33 @@ export class ClusterAdmin {
   async compareStates(options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.compareStates", options, CALL_OPTIONS);
     await this.#options.requests.request({ type: "compare" }, { ...options, to: "leader", repeatable: true });
+  }
+
+  /**
+   * Continues with the replicated state of one node, which all others then copy. **Acknowledged outcomes that this node
+   * does not have are lost.** Use it only if the nodes ask for it: when the voters have diverged, and the last leader
+   * can't return. While there is a leader, only its state can be adopted. Default of `timeoutMs`: 60,000.
+   *
+   * @example
+   * ```ts
+   * await cluster.client.cluster.adoptState((await cluster.leader()).id);
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if another node leads; `TRANSFER_FAILED` if the node was not elected, for
+   * example because another one has a longer log; `UNKNOWN_OUTCOME`
+   */
+  async adoptState(id: string, options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.adoptState", options, CALL_OPTIONS);
+    const reports = await this.status();
+    const url = reports.find((report) => report.id === id)?.url;
+    if (url === undefined) {
+      throw invalidArgument(`This client knows no node ${JSON.stringify(id)}. Connect to the URL of that node.`);
+    }
+    const { timeoutMs = ADOPTION_TIMEOUT_MS, signal } = options;
+    await this.#options.requests.request(
+      { type: "adopt-state" },
+      { timeoutMs, signal, to: { url }, repeatable: false },
+    );
   }
 
   /**

@@ -2,7 +2,7 @@
 
 import console from "node:console";
 import {
-  describeKeptState,
+  describeAdoption,
   describeNondeterministic,
   describeOtherOutcomes,
   describeResumed,
@@ -31,7 +31,7 @@ export function warnOfFailures(event: NodeEvent): void {
     );
   else if (event.type === "outcomes-differ")
     report(`Machine "${event.machine}" has diverged.`, describeOtherOutcomes(event));
-  else if (event.type === "state-kept") report("Acknowledged outcomes were lost.", describeKeptState(event.index));
+  else if (event.type === "state-adopted") report(describeAdoption(event));
   else if (event.type === "quota-nearly-used") report(`The state of the cluster nears its quota. ${QUOTA_REMEDY}`);
   else if (event.type === "activation-failed") {
     report(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);

@@ -37,10 +37,11 @@ export type {
 export { Machines } from "./machines.ts";
 export {
   type CommandRun,
-  describeKeptState,
+  describeAdoption,
   describeNondeterministic,
   describeOtherOutcomes,
   describeResumed,
+  type EntryOutcomes,
   idOfRun,
   isIdOfRun,
   type ReplayOptions,

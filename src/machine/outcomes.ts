@@ -31,8 +31,9 @@ export interface CommandRun {
 /** The decisions of an operator about the replay of the log. */
 export interface ReplayOptions {
   /**
-   * After `MACHINE_CHANGED`, whose message has the value: lets the node start although an entry up to this index has
-   * another outcome than before. It copies the state of another node. If none has the acknowledged state, that is lost.
+   * After `MACHINE_CHANGED`, whose message has the value: lets the node start although the log now gives other outcomes
+   * than before. The node copies the state of the leader. The only member of a cluster continues with the new outcomes
+   * instead, and only if they begin at this index or before it: the acknowledged ones are then lost.
    */
   readonly acceptReplay?: number | undefined;
   /**
@@ -74,8 +75,8 @@ export class Outcomes {
   options: ReplayOptions = {};
   /** The commands that a later record in the log names as skipped. They need no option. */
   skippedByLeader: Pick<ReadonlySet<string>, "size" | "has"> = new Set();
-  /** The state is given up, so the rest of the replay may differ, too. The log may have grown since the refusal. */
-  #isAccepted = false;
+  /** A replay with other outcomes does not stop the node, because the state is going to be replaced or adopted. */
+  isReplayAccepted = false;
   /** The skipped commands without a record. */
   #skipped: CommandRun[] = [];
   /** The outcomes without a record, in the order of the log. This is the only part that is replicated. */
@@ -94,11 +95,6 @@ export class Outcomes {
   isUnchecked(machine?: string): boolean {
     if (this.firstPendingIndex > this.replayEnd) return false;
     return this.#pending.some((one) => this.#isReplayed(one) && (machine === undefined || one.machine === machine));
-  }
-
-  /** The cluster continues with this state. If an operator has accepted the replay, the rest of it needs no check. */
-  keepState(): void {
-    if (this.#isAccepted) this.replayEnd = 0;
   }
 
   /** Whether a command of the session may have failed, or was rejected, and no record says so yet. */
@@ -158,19 +154,24 @@ export class Outcomes {
    *
    * @throws ConclaveError `MACHINE_CHANGED` if they were replayed, and no operator has accepted that
    */
-  compare({ through, hashes }: OutcomeRecord, index: number): Applied {
-    const own = this.#pending.slice(0, this.#countThrough(through));
-    const recorded = new Map(hashes.map(({ index, machine, hash }) => [`${index} ${machine}`, hash]));
-    const differing = own.filter(({ index, machine, hash }) => (recorded.get(`${index} ${machine}`) ?? hash) !== hash);
+  compare(record: OutcomeRecord, index: number): Applied {
+    const { through } = record;
+    const differing = this.#findDiffering(record);
     const replayed = differing.find((one) => this.#isReplayed(one));
-    if (replayed !== undefined && !this.#isAccepted) {
+    if (replayed !== undefined && !this.isReplayAccepted) {
       if (replayed.index > (this.options.acceptReplay ?? 0)) throw this.#refuse(replayed, index);
-      this.#isAccepted = true;
+      this.isReplayAccepted = true;
     }
-    this.#pending.splice(0, own.length);
+    this.#pending.splice(0, this.#countThrough(through));
     this.#skipped = this.#skipped.filter((run) => run.index > through);
     for (const [session, failedIndex] of this.#failures) if (failedIndex <= through) this.#failures.delete(session);
     return { type: "outcomes-compared", differing: differing[0] ?? null };
+  }
+
+  /** Like `compare`, for a record that is not committed yet. It changes nothing, and leaves a refusal to `compare`. */
+  compareEarly(record: OutcomeRecord): EntryOutcomes | null {
+    const [first] = this.#findDiffering(record);
+    return first !== undefined && (this.isReplayAccepted || !this.#isReplayed(first)) ? first : null;
   }
 
   /** Returns the pending outcomes as they are now. Each piece starts with the tag. */
@@ -190,6 +191,12 @@ export class Outcomes {
     this.#failures.clear();
   }
 
+  #findDiffering({ through, hashes }: OutcomeRecord): EntryOutcomes[] {
+    const own = this.#pending.slice(0, this.#countThrough(through));
+    const recorded = new Map(hashes.map(({ index, machine, hash }) => [`${index} ${machine}`, hash]));
+    return own.filter(({ index, machine, hash }) => (recorded.get(`${index} ${machine}`) ?? hash) !== hash);
+  }
+
   #isReplayed({ index }: EntryOutcomes): boolean {
     return index > this.#restoredIndex && index <= this.replayEnd;
   }
@@ -206,7 +213,8 @@ export class Outcomes {
         ? 'Its code has changed: start the previous code, and put the change into the next "version" of the machine; ' +
           "in development, you can delete the data instead. If the code is the same, the machine is not " +
           "deterministic: correct it, and start with the option " +
-          `acceptReplay: ${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
+          `acceptReplay: ${Math.max(recordIndex, this.lastLogIndex)}. The node then copies the state of the leader. ` +
+          "If it is the only member, acknowledged outcomes are lost."
         : `A leader has completed it, so it can't be skipped: remove "${idOfRun(skipped)}" from the option skipCommands.`;
     return new ConclaveError(
       "MACHINE_CHANGED",
@@ -227,14 +235,14 @@ export function readOutcomes(reader: ByteReader, into: EntryOutcomes[]): void {
 /** The texts of events, for logs and warnings. */
 export const describeOtherOutcomes = (outcomes: Omit<EntryOutcomes, "hash">): string =>
   `OUTCOMES DIFFER: ${describeCommands(outcomes)} had another outcome on this node than on the leader. The machine is ` +
-  'not deterministic, or the nodes have different code for one "version". This node copies the state of another one.';
+  'not deterministic, or the nodes have different code for one "version". This node copies the state of the leader.';
 
 export const describeNondeterministic = ({ machine, command, index }: Omit<CommandRun, "position">): string =>
   `NOT DETERMINISTIC: ${describeCommands({ machine, commands: [command], index })} had two different outcomes for the ` +
   "same state. It must use only its state, its arguments and its context. Otherwise the next start can fail with MACHINE_CHANGED.";
 
-export const describeKeptState = (index: number): string =>
-  `No connected node has the state that the cluster has acknowledged at index ${index}. It continues with that of this node.`;
+export const describeAdoption = ({ index, from }: { readonly index: number; readonly from: string }): string =>
+  `An operator has chosen the state of ${from} at index ${index}. Acknowledged outcomes that differ from it are lost.`;
 
 export const describeResumed = (run: Omit<CommandRun, "position"> & { readonly id: string }): string =>
   `Running ${describeCommands({ ...run, commands: [shorten(run.command, MAX_NAME_LENGTH)] })}, which may not have ended ` +

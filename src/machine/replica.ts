@@ -15,7 +15,6 @@ import {
   type CommandBatch,
   decodePayload,
   type Outcome,
-  type OutcomeRecord,
   type Payload,
   timesOf,
 } from "../transport/protocol/entry.ts";
@@ -210,8 +209,12 @@ export class Replica {
     const decoded = this.#decode(index, payload);
     const times = timesOf(payload);
     if (decoded === null || times === null) return null;
-    // It may precede the first tick of its term, so it must not advance the time.
+    // These may precede the first tick of their term, so they must not advance the time.
     if (decoded.type === "record-outcomes") return this.outcomes.compare(decoded, index);
+    if (decoded.type === "adopt-state") {
+      this.outcomes.restore(index, []);
+      return { type: "state-adopted", node: decoded.node };
+    }
     this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
@@ -221,7 +224,11 @@ export class Replica {
     return applied;
   }
 
-  #applyPayload(index: number, decoded: Exclude<Payload, OutcomeRecord>, timeMs: number): Applied | null {
+  #applyPayload(
+    index: number,
+    decoded: Exclude<Payload, { type: "record-outcomes" | "adopt-state" }>,
+    timeMs: number,
+  ): Applied | null {
     switch (decoded.type) {
       case "commands":
         return this.#applyBatch(decoded);

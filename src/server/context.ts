@@ -22,6 +22,7 @@ import type { OutcomeRecords } from "./divergence/outcome-records.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./membership/peers.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
+import type { NodeState } from "./node-state.ts";
 import type { DiscoveryOptions, NodeOptions, SharedStorage } from "./options.ts";
 
 type NodeIdentityFile = Pick<
@@ -106,7 +107,7 @@ export interface NodeSystem {
 
 export interface NodeContext extends NodeResources {
   readonly peers: Peers;
-  readonly health: StateHealth;
+  readonly state: NodeState;
   /** Other actors, and the links to their processes. */
   readonly actor: Pick<ActorContext, "ref" | "keepLink" | "watch">;
   /** Passes an input to the core, in this turn or in the next one. */
@@ -122,28 +123,11 @@ export interface NodeContext extends NodeResources {
   readonly fail: (error: unknown) => void;
 }
 
-/** Whether the replicated state of this node can be used. Only `StateRepair` changes it. */
-export interface StateHealth {
-  /** The index at which the state was found to differ from the majority's; otherwise null. */
-  divergedAt: number | null;
-  /** The difference is one between the outcomes of commands and their record in the log. */
-  hasOtherOutcomes?: boolean;
-  /** The state is right again, but that is not recorded on the disk yet. After a crash it would be repaired again. */
-  isReplaced: boolean;
-  /** How many times the state was found to differ since the start. */
-  divergences: number;
-  /** Requests have to wait, because the only member records its last outcomes. */
-  pause: "stopping" | null;
-}
-
 /** Whether this node is the only member. After the loss of its data, it may see a configuration in which it once was. */
 export function isAlone(raft: Raft): boolean {
   const { members } = getConfiguration(raft);
   return members.length === 1 && members[0]?.id === raft.config.id && canVote(raft);
 }
-
-/** Whether snapshots of the state may be written. */
-export const isStateRight = ({ divergedAt, isReplaced }: StateHealth): boolean => divergedAt === null || isReplaced;
 
 /** Whether this node is one of the initial members of a cluster that was not bootstrapped, forced or restored. */
 export const isFounder = ({

@@ -9,12 +9,12 @@ import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/
 import { decodeMessage } from "../transport/protocol/raft-codec.ts";
 import type { NodeContext } from "./context.ts";
 import type { Discovery } from "./discovery/discovery.ts";
+import { announceState, handlePeerState } from "./eligibility.ts";
 import type { AdminEvent } from "./events.ts";
 import { isRoutineMessage } from "./maintenance.ts";
 import type { JoinRequest } from "./membership/membership-changes.ts";
 import { getRecording } from "./monitoring/recording.ts";
 import type { NodeParts } from "./parts.ts";
-import { replayUnchecked } from "./requests/admission.ts";
 
 /** A message of the node to itself, which starts a turn. */
 export interface WakeUp {
@@ -24,7 +24,9 @@ export interface WakeUp {
 export type NodeDelivery = Delivery<NodeMessage, NodeAnswer, WakeUp>;
 
 const isAdminRequest = (type: NodeMessage["type"]): boolean =>
-  ["change", "transfer", "revoke-secret", "pin-machine", "take-snapshot", "start-cluster"].includes(type);
+  ["change", "transfer", "adopt-state", "revoke-secret", "pin-machine", "take-snapshot", "start-cluster"].includes(
+    type,
+  );
 
 const mixedShapes = (): ConclaveError =>
   new ConclaveError(
@@ -102,6 +104,7 @@ export class DeliveryHandler {
     this.#parts.watermarks.handleLinkUp(peer);
     this.#parts.leaderClocks.sendTo(peer);
     machineActivation.handleLinkUp(peer);
+    announceState(this.#context, [peer]);
     stateCheck.sendAll(peer);
     if (admission.isDiskFull()) peers.send(peer, { type: "disk-full", isFull: true });
   }
@@ -182,8 +185,8 @@ export class DeliveryHandler {
       case "machines":
         machineActivation.handleVersions(peer, message.machines);
         return;
-      case "replay-checked":
-        machineActivation.handleReplayChecked(peer);
+      case "replica-state":
+        handlePeerState(this.#context, peer, message.state);
         return;
       case "state-digest":
         if (peers.isTrusted(peer)) stateCheck.handleDigest(peer.hello.name, message);
@@ -226,7 +229,7 @@ export class DeliveryHandler {
 
   /** @throws ConclaveError if the request is rejected; RangeError if it cannot be decoded */
   #handleRequest(message: NodeMessage, { name, peer }: Sender, answer: Answer<NodeAnswer>): void {
-    if (peer !== null) this.#recordAdminRequest(message, peer);
+    if (peer !== null && !this.#context.peers.isTrusted(peer)) this.#recordAdminRequest(message, peer);
     const { admission, proposals, sessions, reads, polls, membershipChanges, transfers } = this.#parts;
     const { membership, announcer, stateCheck } = this.#parts;
     switch (message.type) {
@@ -293,11 +296,11 @@ export class DeliveryHandler {
         return;
       case "compare":
         stateCheck.checkIdle();
-        // A member asks for its repair. If this leader is suspect, too, only a comparison can clear them.
-        if (peer !== null && this.#context.peers.isTrusted(peer)) admission.checkComparison(peer);
-        else admission.checkCommand(peer);
-        this.#parts.ticker.linkClocks();
+        admission.checkCommand(peer);
         proposals.propose({ type: "compare" }, answer, peer);
+        return;
+      case "adopt-state":
+        this.#parts.adoption.request(answer);
         return;
       case "revoke-secret": {
         admission.checkCommand(peer);
@@ -313,18 +316,12 @@ export class DeliveryHandler {
         this.#parts.machinePins.handleRequest(message, peer, answer);
         return;
       case "take-snapshot":
-        this.#takeSnapshot(peer, answer);
+        // The snapshot contains everything that any node has acknowledged before.
+        reads.catchUp(peer).then(() => this.#parts.snapshots.served.begin(peer, answer), answer.fail);
         return;
       case "record-backup":
         admission.checkCommand(peer);
         proposals.propose({ type: "record-backup" }, answer, peer);
-        return;
-      case "take-repair-snapshot":
-        if (peer === null || !this.#context.peers.isTrusted(peer)) {
-          throw new ConclaveError("FORBIDDEN", "Only a member may request the state of another one.");
-        }
-        if (message.agreedAt > 0) stateCheck.checkAgreed(message.agreedAt);
-        this.#takeSnapshot(peer, answer, true);
         return;
       case "read-snapshot":
         this.#readSnapshot(message.index, message.offset, peer, answer);
@@ -350,18 +347,6 @@ export class DeliveryHandler {
   #getDiscovery(): Discovery {
     if (this.#parts.discovery === null) throw mixedShapes();
     return this.#parts.discovery;
-  }
-
-  /**
-   * The snapshot contains everything that any node has acknowledged before. A repair does not wait until the replay is
-   * checked: that takes a record of the leader, which may be the node that asks.
-   */
-  #takeSnapshot(peer: Peer | null, answer: Answer<NodeAnswer>, isRepair = false): void {
-    const { reads, snapshots } = this.#parts;
-    reads.catchUp(peer).then(() => {
-      if (isRepair && this.#context.replica.outcomes.isUnchecked()) answer.fail(replayUnchecked());
-      else snapshots.served.begin(peer, answer);
-    }, answer.fail);
   }
 
   /** Nodes read several parts at a time if they need to, clients only one. */

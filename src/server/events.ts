@@ -30,7 +30,14 @@ export type MembershipEvent =
 export interface AdminEvent {
   readonly type: "admin-request";
   /** `change`: of the members. `take-snapshot`: for a backup. */
-  readonly request: "change" | "transfer" | "revoke-secret" | "pin-machine" | "take-snapshot" | "start-cluster";
+  readonly request:
+    | "change"
+    | "transfer"
+    | "adopt-state"
+    | "revoke-secret"
+    | "pin-machine"
+    | "take-snapshot"
+    | "start-cluster";
   readonly peer: string;
   /** The subject or id of the secret. */
   readonly caller: string;
@@ -51,7 +58,7 @@ export type SnapshotEvent =
   /** A snapshot on this node's disk, or a part that it has received, is damaged. */
   | { readonly type: "snapshot-damaged"; readonly index: number; readonly reason: string };
 
-/** See `state-check.ts` and `state-repair.ts`. */
+/** See the folder `divergence`. */
 export type StateEvent =
   | { readonly type: "states-agree"; readonly index: number; readonly nodes: readonly string[] }
   /** No majority has the same state. An operator has to decide which one is right. */
@@ -59,21 +66,19 @@ export type StateEvent =
   | { readonly type: "comparison-failed"; readonly index: number; readonly reason: string }
   /** `others`: the nodes that agree on another state; empty if the difference was found before the last start. */
   | { readonly type: "diverged"; readonly index: number; readonly others: readonly string[] }
-  /** Commands of a machine had other outcomes on this node than on the leader. The node copies the state of another one. */
+  /** Commands of a machine had other outcomes on this node than on the leader. The node copies the state of the leader. */
   | {
       readonly type: "outcomes-differ";
       readonly machine: string;
       readonly commands: readonly string[];
       readonly index: number;
     }
-  /** No connected node has the state that belongs to the recorded outcomes, so the leader has kept its own. */
-  | { readonly type: "state-kept"; readonly index: number }
+  /** An operator has decided that the cluster continues with the state of the node `from`. All other nodes copy it. */
+  | { readonly type: "state-adopted"; readonly index: number; readonly from: string }
   /** The repair is retried. */
   | { readonly type: "repair-delayed"; readonly reason: string }
   | { readonly type: "state-replaced"; readonly index: number; readonly from: string }
-  | { readonly type: "repaired"; readonly index: number }
-  /** The state agrees with the majority again without a repair, for example after a restart. */
-  | { readonly type: "agrees-again"; readonly index: number };
+  | { readonly type: "repaired"; readonly index: number };
 
 export type MachineEvent =
   /** All members read this protocol version. From now on, older releases cannot read the data. */

@@ -4,8 +4,6 @@
  * never connected to this leader, no machine is upgraded: its host may still have the previous program, and a rolling upgrade can be
  * undone until the last member is upgraded. But new machines start. A pinned machine keeps its version, see `machine-pins.ts`.
  *
- * Also tells which new replicas have checked their replay of the log: only those get a vote.
- *
  * Activates protocol versions in the same way, but only while all members are connected.
  */
 
@@ -40,9 +38,6 @@ export class MachineActivation {
   readonly #proposed = new Map<string, number>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
-  #isReplayChecked = false;
-  /** The other replicas that have checked their replay. */
-  readonly #checked = new WeakSet<Peer>();
 
   constructor(context: ActivationContext, parts: ActivationParts) {
     this.#context = context;
@@ -60,25 +55,6 @@ export class MachineActivation {
     if (!this.#connected.has(peer)) this.#sendVersions(peer);
     this.#connected.set(peer, new Map(machines.map((one) => [one.name, one])));
     this.checkAgain();
-  }
-
-  /** Called in every turn in which this replica has caught up. */
-  reportReplay(): void {
-    const { replica, peers } = this.#context;
-    if (this.#isReplayChecked || replica.outcomes.isUnchecked()) return;
-    this.#isReplayChecked = true;
-    for (const peer of peers.all) this.#sendReplayChecked(peer);
-  }
-
-  handleReplayChecked(peer: Peer): void {
-    this.#checked.add(peer);
-  }
-
-  /** Whether another replica may still stop with `MACHINE_CHANGED`. */
-  isReplaying(id: string): boolean {
-    const { replica, peers } = this.#context;
-    const peer = peers.get(id);
-    return replica.hasOutcomes && (peer === null || !this.#checked.has(peer));
   }
 
   handleLinkLost(peer: Peer): void {
@@ -161,11 +137,6 @@ export class MachineActivation {
       downgrades: [...downgrades],
     }));
     if (machines.length > 0) peers.send(peer, { type: "machines", machines });
-    this.#sendReplayChecked(peer);
-  }
-
-  #sendReplayChecked(peer: Peer): void {
-    if (this.#isReplayChecked) this.#context.peers.send(peer, { type: "replay-checked" });
   }
 
   /** Tries an activation on this node, so that one that fails does not take the time of all nodes. */

@@ -19,6 +19,7 @@ import {
 } from "../raft/index.ts";
 import type { NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
+import { announceState } from "./eligibility.ts";
 import type { NodeParts } from "./parts.ts";
 import { getRole } from "./role.ts";
 
@@ -116,7 +117,7 @@ export class Maintenance {
     if (situation.configuration !== before.configuration) this.#handleConfiguration();
     this.#maintain();
     if (this.#isPeriodicDue) this.#maintainPeriodically();
-    if (this.#canPropose) this.#propose();
+    if (situation.role === "leader") this.#propose();
     this.#settleRequests();
     return true;
   }
@@ -127,10 +128,6 @@ export class Maintenance {
     if (this.#situation.role !== "leader") proposals.abandon();
     membershipChanges.settle();
     transfers.settle(false);
-  }
-
-  get #canPropose(): boolean {
-    return this.#situation.role === "leader" && this.#context.health.divergedAt === null;
   }
 
   #handleLeadership(isLeader: boolean): void {
@@ -166,6 +163,7 @@ export class Maintenance {
     announcer.update();
     joiner.run();
     this.#parts.leaderWait.maintain();
+    this.#parts.adoption.maintain();
     stateRepair.maintain();
     this.#parts.outcomeCheck.maintain();
   }
@@ -173,13 +171,14 @@ export class Maintenance {
   #maintainPeriodically(): void {
     const { admission, sessions, snapshots, machineActivation, stateCheck } = this.#parts;
     this.#isPeriodicDue = false;
-    const canCommit = this.#canPropose && admission.canCommit;
+    const canCommit = this.#situation.role === "leader" && admission.canCommit;
     sessions.expire(canCommit);
     if (canCommit && admission.isDiskFull()) this.#transferToFreeDisk();
     machineActivation.resetProposals();
     this.#parts.quota.resetProposal();
     snapshots.maintain();
     stateCheck.maintain();
+    announceState(this.#context);
   }
 
   /** When this node's disk became full, those of the others may have been full as well. Its memory would fill with entries. */

@@ -31,13 +31,14 @@ import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/
 import type { AppliedEntry } from "./applier.ts";
 import type { NodeContext, NodeResources } from "./context.ts";
 import { DeliveryHandler, type NodeDelivery, type WakeUp } from "./delivery-handler.ts";
+import { announceState } from "./eligibility.ts";
 import { isRoutineInput, Maintenance } from "./maintenance.ts";
 import { Peers } from "./membership/peers.ts";
 import { getMetrics, type Measured } from "./monitoring/metrics.ts";
 import { getRecording, httpUrlOf } from "./monitoring/recording.ts";
+import { NodeState } from "./node-state.ts";
 import { createParts, type NodeParts } from "./parts.ts";
 import { addRevokedSecret, toEntry } from "./recovery.ts";
-import { stateDiverged } from "./requests/admission.ts";
 import { VERSION } from "./version.ts";
 
 const hasCommands = (delivery: NodeDelivery): boolean =>
@@ -61,7 +62,6 @@ export class NodeActor {
   #isAdvanceDue = true;
   #hasDelayedAdvance = false;
   #stoppedMs: number | null = null;
-  #stopped = false;
   #failure: ConclaveError | null = null;
 
   /** @param onFatal the node has stopped, because its disk has failed or it was removed from the cluster */
@@ -73,7 +73,7 @@ export class NodeActor {
       ...resources,
       actor,
       peers: new Peers(raft, (id) => identity.incarnationOf(id)),
-      health: { divergedAt: null, isReplaced: false, divergences: 0, pause: null },
+      state: new NodeState(resources.store.divergedAt, () => this.#handleStateChange()),
       submit: (input) => this.#submit(input),
       wake: () => this.#requestAdvance(),
       readLog: (from, through, maxBytes) => this.#readLog(from, through, maxBytes),
@@ -98,7 +98,8 @@ export class NodeActor {
     announcer.start();
     void this.#parts.discovery?.start();
     stallDetector.start();
-    stateRepair.resume();
+    stateRepair.start();
+    announceState(this.#context);
     this.#maintenance.start();
     this.#wake();
   }
@@ -110,12 +111,21 @@ export class NodeActor {
    */
   stop(failure: ConclaveError | null = null): void {
     if (this.#stopped) return;
-    this.#stopped = true;
+    this.#context.state.stepReplica({ type: "stop" });
     this.#failure = failure;
     this.#stoppedMs = this.#context.clock.timeMs();
     this.#tickAlarm.cancel();
     this.#maintenance.stop();
     for (const part of Object.values(this.#parts)) if (part !== null && "stop" in part) part.stop();
+  }
+
+  get #stopped(): boolean {
+    return this.#context.state.replica === "stopped";
+  }
+
+  /** From now on the node accepts no commands. So a diverged follower can complete its repair, and take over. */
+  beginClose(): void {
+    this.#context.state.stepReplica({ type: "close" });
   }
 
   get isLeader(): boolean {
@@ -249,7 +259,9 @@ export class NodeActor {
     this.#isAwake = false;
     const nowMs = clock.nowMs();
     try {
-      this.#carryOut(step(raft, inputs, nowMs));
+      const effects = step(raft, inputs, nowMs);
+      this.#assertAllowed(effects);
+      this.#carryOut(effects);
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
       const isKnown = hasCode(error, "MACHINE_CHANGED", "MACHINE_MISSING", "DATA_TOO_NEW");
@@ -259,15 +271,22 @@ export class NodeActor {
     }
   }
 
+  /** Checks a step against the table of the states, before any of its effects leaves the node. */
+  #assertAllowed({ events }: Effects): void {
+    const { raft, state } = this.#context;
+    if (raft.role.name !== "follower") state.assert("campaign");
+    if (events.some((event) => event.type === "vote-response-sent" && event.rejection === null)) state.assert("vote");
+    if (this.#parts.reads.hasWork) state.assert("answer");
+  }
+
   #carryOut(effects: Effects): void {
-    const { health, submit } = this.#context;
+    const { state, replica, submit } = this.#context;
     const { outbox, reads, applier, snapshots, readiness } = this.#parts;
     // The write has to start first, because the core already counts it as started.
     if (effects.persist !== null) this.#persist(effects.persist);
     if (this.#revokedSecrets.size > 0) this.#rejectRevokedSecrets();
     this.#passOutcomes(effects);
     if (this.#maintenance.run()) this.#isAdvanceDue = true;
-    if (health.divergedAt !== null) this.#rejectPending(health.divergedAt);
 
     if (effects.messages.length > 0) outbox.send(effects.messages);
     if (effects.messagesAfterPersist.length > 0) outbox.sendAfterPersist(effects.messagesAfterPersist);
@@ -281,7 +300,8 @@ export class NodeActor {
     if (isAdvancing) this.#advance(effects.persist !== null);
     if (reads.hasWork) reads.run();
     readiness.run();
-    if (this.#parts.discovery !== null && readiness.hasCaughtUp) this.#parts.machineActivation.reportReplay();
+    if (readiness.hasCaughtUp && applier.isCurrent && !replica.outcomes.isUnchecked())
+      state.stepReplica({ type: "caught-up" });
     this.#tickAlarm.setFor(effects.deadlineMs);
     this.#record();
     if (isAdvancing) this.#context.onTurn?.();
@@ -294,6 +314,7 @@ export class NodeActor {
       this.#context.onEvent(event);
       this.#isAdvanceDue = true;
       if (event.type === "leadership-transfer-failed") transfers.settle(true);
+      this.#parts.adoption.handleEvent(event);
     }
     if (effects.proposals.length > 0) proposals.handleOutcomes(effects.proposals);
     if (effects.changes.length > 0) membershipChanges.handleOutcomes(effects.changes);
@@ -323,7 +344,7 @@ export class NodeActor {
   }
 
   #record(): void {
-    const { raft, health, recorder } = this.#context;
+    const { raft, state, recorder } = this.#context;
     const { admission, applier } = this.#parts;
     const { term, log, durableIndex, commitIndex } = raft;
     recorder.recordState({
@@ -337,7 +358,7 @@ export class NodeActor {
       commitIndex,
       appliedIndex: applier.appliedIndex,
       isDiskFull: admission.isDiskFull(),
-      isDiverged: health.divergedAt !== null,
+      isDiverged: state.divergedAt !== null,
     });
   }
 
@@ -374,6 +395,10 @@ export class NodeActor {
   #handleApplied(appliedEntry: AppliedEntry): void {
     const { entry, applied } = appliedEntry;
     const { outcomeCheck, stateCheck, machineActivation } = this.#parts;
+    if (applied?.type === "state-adopted") {
+      stateCheck.reset();
+      this.#parts.adoption.handleApplied(entry, applied.node);
+    }
     outcomeCheck.handleApplied(appliedEntry);
     this.#parts.quota.handleApplied(applied);
     const { role } = this.#context.raft;
@@ -395,10 +420,14 @@ export class NodeActor {
     }
   }
 
-  /** Fails the requests that this node cannot answer with a wrong state. */
-  #rejectPending(divergedAt: number): void {
+  /** Tells the core and the other nodes, and fails the requests that the new state does not allow. */
+  #handleStateChange(): void {
+    if (this.#stopped) return;
+    const { state } = this.#context;
     const { proposals, reads, polls } = this.#parts;
-    const error = stateDiverged(divergedAt);
+    announceState(this.#context);
+    if (state.may("answer")) return;
+    const error = state.getRejection();
     reads.rejectAll(error);
     polls.rejectAll(error);
     // Another leader knows the outcome from its state.

@@ -6,6 +6,7 @@ import type { NodeContext } from "./context.ts";
 import { Departure } from "./discovery/departure.ts";
 import { Discovery } from "./discovery/discovery.ts";
 import { MemberKeeper } from "./discovery/member-keeper.ts";
+import { Adoption } from "./divergence/adoption.ts";
 import { OutcomeCheck } from "./divergence/outcome-check.ts";
 import { StateCheck } from "./divergence/state-check.ts";
 import { StateRepair } from "./divergence/state-repair.ts";
@@ -57,12 +58,20 @@ export function createParts(context: NodeContext) {
 
   // The replicated state.
   const applier = new Applier(context);
-  // The only dependency on a later part: a restored snapshot replaces the state that it knows.
-  const snapshots = new Snapshots(context, applier, (index) => {
-    context.rejectSecrets(replica.revokedSecrets);
-    stateCheck.handleRestored(index);
+  // The only dependencies on later parts: a snapshot of the leader replaces the state that they know.
+  const snapshots: Snapshots = new Snapshots(context, applier, {
+    onDiverged: (index) => {
+      stateRepair.diverge(index + 1); // Only a later snapshot repairs this node.
+      return stateRepair.markDisk();
+    },
+    onRestored: (index) => {
+      context.rejectSecrets(replica.revokedSecrets);
+      stateCheck.reset();
+      return stateRepair.handleRestored(index);
+    },
   });
   const stateRepair = new StateRepair(context, snapshots);
+  const adoption = new Adoption(context, { admission, proposals, snapshots, stateRepair });
   const stateCheck = new StateCheck(context, stateRepair);
   const outcomeCheck = new OutcomeCheck(context, { applier, proposals, snapshots, stateRepair });
   const ticker = new Ticker(context, proposals, leaderClocks);
@@ -99,6 +108,7 @@ export function createParts(context: NodeContext) {
     applier,
     snapshots,
     stateRepair,
+    adoption,
     stateCheck,
     outcomeCheck,
     leaderClocks,

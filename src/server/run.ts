@@ -283,6 +283,7 @@ async function startActor(
     stop,
     close: async () => {
       fileWatch?.cancel();
+      node.beginClose();
       await transfer();
       await node.recordOutcomes();
       stop();

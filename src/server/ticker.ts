@@ -14,7 +14,7 @@ const MIN_INTERVAL_MS = 5;
 const WALL_STEP_MS = 1_000;
 const FIRST_PROGRESS_MS = 1_000;
 
-type TickerContext = Pick<NodeContext, "clock" | "raft" | "replica" | "health" | "wake">;
+type TickerContext = Pick<NodeContext, "clock" | "raft" | "replica" | "wake">;
 
 export class Ticker {
   readonly #context: TickerContext;
@@ -35,10 +35,10 @@ export class Ticker {
 
   /** Called when entries were applied, at its alarm, and after an election before anything else is proposed. */
   run(): void {
-    const { clock, raft, replica, health } = this.#context;
+    const { clock, raft, replica } = this.#context;
     const { role, term } = raft;
-    if (role.name !== "leader" || role.transfer !== null || health.divergedAt !== null || this.#isPending) return;
-    if (replica.time.term !== term) this.linkClocks();
+    if (role.name !== "leader" || role.transfer !== null || this.#isPending) return;
+    if (replica.time.term !== term) this.#linkClocks(role.noopIndex);
     else if (replica.deadlines.size > 0) {
       const atMs = Math.max(this.#getNextMs(), this.#tickedMs + MIN_INTERVAL_MS);
       if (atMs <= clock.nowMs()) this.#tick([]);
@@ -46,17 +46,13 @@ export class Ticker {
     }
   }
 
-  /**
-   * Proposes the first tick of a term, which links the clock of its leader to that of the last one. `run` does nothing
-   * during a repair, so a leader has to call this before it proposes anything then.
-   */
-  linkClocks(): void {
+  /** Proposes the first tick of a term, which links the clock of its leader to that of the last one. */
+  #linkClocks(noopIndex: number): void {
     const { clock, raft, replica } = this.#context;
-    const { role, term } = raft;
-    if (role.name !== "leader" || replica.time.term === term || this.#isPending) return;
+    const { term } = raft;
     const { readings } = this.#leaderClocks;
     if (readings.length === 0 && replica.deadlines.size === 0) return;
-    this.#resumedMs = readings.every((reading) => reading.term === term) && role.noopIndex > 1 ? clock.nowMs() : null;
+    this.#resumedMs = readings.every((reading) => reading.term === term) && noopIndex > 1 ? clock.nowMs() : null;
     this.#tick(readings);
   }
 

@@ -99,7 +99,7 @@ test(
     await start("a", [corrected]);
     const options = acceptedIn(await refusalOf(hosts, "a"));
     for (let i = 0; i < 3; i++) await api.add({ euros: 1 }, LONG).then(() => sleep(100));
-    await start("a", [corrected], options);
+    await start("a", [corrected], { acceptReplay: Math.min(options.acceptReplay, 1) }); // As if a snapshot had passed it.
     await untilReady(hosts, "a");
   }),
 );
@@ -134,9 +134,10 @@ test(
     const onEvent = ({ type }: NodeEvent): void => {
       if (type === "snapshot-taken") image = hosts.imageOf("a");
     };
-    await start("a", [changed], { ...acceptedIn(await refusalOf(hosts, "a")), onEvent });
+    const accepted = acceptedIn(await refusalOf(hosts, "a"));
+    await start("a", [changed], { ...accepted, onEvent });
     await untilReady(hosts, "a");
-    await hosts.replaceDisk("a", image, { peers: peersOf("a"), machines: [changed] });
+    await hosts.replaceDisk("a", image, { peers: peersOf("a"), machines: [changed], ...accepted });
     await untilReady(hosts, "a");
   }),
 );

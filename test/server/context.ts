@@ -19,6 +19,7 @@ import type { NodeContext } from "../../src/server/context.ts";
 import type { NodeEvent } from "../../src/server/events.ts";
 import { Peers } from "../../src/server/membership/peers.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";
+import { NodeState } from "../../src/server/node-state.ts";
 import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import type { ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
@@ -110,7 +111,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       stopForGood: (failure) => void context.failures.push(failure),
     },
     peers: new Peers(raft, identity.incarnationOf),
-    health: { divergedAt: null, isReplaced: false, divergences: 0, pause: null },
+    state: new NodeState(null, () => {}),
     actor: {
       ref: () => {
         throw new Error("nothing is sent in this test");

@@ -39,7 +39,7 @@ const FOUND_MS = SETTLED_MS + 2 * UNSETTLED_MS;
 
 type DiscoveryContext = Pick<
   NodeContext,
-  "clock" | "raft" | "identity" | "peers" | "url" | "health" | "system" | "submit" | "onEvent"
+  "clock" | "raft" | "identity" | "peers" | "url" | "system" | "submit" | "onEvent"
 >;
 
 export class Discovery {
@@ -270,11 +270,11 @@ export class Discovery {
   }
 
   #whyNotForce(): string | null {
-    const { raft, health } = this.#context;
+    const { raft } = this.#context;
     const led = [this.#describe(), ...this.#others].find(({ hasLeader }) => hasLeader);
     if (led !== undefined) return `${led.id} at ${led.url} has a leader`;
     if (raft.log.lastIndex === 0) return "it has no data";
-    return health.divergedAt !== null || this.#applier.isPaused ? "its state is being replaced" : null;
+    return this.#applier.isPaused ? "its state is being replaced" : null;
   }
 
   /** Says what this replica waits for without a leader. @param missing the absent voters, if they are a majority */

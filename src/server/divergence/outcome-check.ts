@@ -4,12 +4,13 @@
  * without a record, and the next leader records its own outcomes for them.
  */
 
-import type { CommandRun } from "../../machine/index.ts";
+import type { CommandRun, EntryOutcomes } from "../../machine/index.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import { type Entry, getConfiguration, type Message } from "../../raft/index.ts";
+import { decodePayload } from "../../transport/protocol/entry.ts";
 import type { AppliedEntry, Applier } from "../applier.ts";
-import { isAlone, isStateRight, type NodeContext } from "../context.ts";
+import { isAlone, type NodeContext } from "../context.ts";
 import type { Proposals } from "../requests/proposals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import { OutcomeRecords } from "./outcome-records.ts";
@@ -53,7 +54,7 @@ export class OutcomeCheck {
   #proposedMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: NodeContext, parts: Parts) {
-    const { clock, raft, replica, wake, records = new OutcomeRecords() } = context;
+    const { clock, raft, replica, state, wake, records = new OutcomeRecords() } = context;
     this.#context = context;
     this.#parts = parts;
     this.#hasOutcomes = replica.hasOutcomes;
@@ -62,6 +63,9 @@ export class OutcomeCheck {
     this.#records = records;
     replica.outcomes.skippedByLeader = records.skipped;
     replica.outcomes.lastLogIndex = raft.log.lastIndex;
+    // A copy from the leader gives nothing up. So the index, which traffic would outdate, limits only the only member.
+    const canCopy = replica.outcomes.options.acceptReplay !== undefined && !isAlone(raft);
+    replica.outcomes.isReplayAccepted = canCopy || state.divergedAt !== null;
     replica.outcomes.onRun = (run, isSkipped) => this.#handleRun(run, isSkipped);
     const mayRerun = this.#hasOutcomes && raft.log.lastIndex > replica.appliedIndex;
     if (!mayRerun || getConfiguration(raft).members.length <= 1) return;
@@ -92,7 +96,7 @@ export class OutcomeCheck {
 
   /** Answers the proposal of an entry, now or after its record. */
   handleApplied(appliedEntry: AppliedEntry): void {
-    const { raft, replica, onEvent } = this.#context;
+    const { raft, replica } = this.#context;
     const { entry, applied, workMs } = appliedEntry;
     const isHeld =
       applied?.type === "outcomes" &&
@@ -101,14 +105,8 @@ export class OutcomeCheck {
       (applied.hasPendingFailure === true || workMs >= SLOW_MS);
     if (isHeld) this.#held.push(appliedEntry);
     else this.#parts.proposals.handleApplied(entry, applied, workMs);
-    if (applied?.type !== "outcomes-compared") return;
-    if (applied.differing === null) this.#answerHeld();
-    else {
-      const { machine, commands, index } = applied.differing;
-      if (this.#parts.stateRepair.startByOutcomes(index)) {
-        onEvent({ type: "outcomes-differ", machine, commands, index });
-      }
-    }
+    if (applied?.type === "outcomes-compared" && applied.differing !== null) this.#handleDifference(applied.differing);
+    else if (this.#held.length > 0) this.#answerHeld();
   }
 
   /** Called at every maintenance, which precedes the entries that its turn applies. */
@@ -122,10 +120,10 @@ export class OutcomeCheck {
 
   /** Called after entries were applied, if there is work. */
   run(): void {
-    const { replica, health } = this.#context;
+    const { replica } = this.#context;
     if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
-    // During a repair, a proposal fails at once although its entry remains.
-    const isUrgent = health.divergedAt === null && (this.#held.length > 0 || replica.outcomes.isUnchecked());
+    this.#compareEarly();
+    const isUrgent = this.#held.length > 0 || replica.outcomes.isUnchecked();
     if (!this.#propose(isUrgent ? 0 : INTERVAL_MS)) this.#alarm.setFor(this.#proposedMs + INTERVAL_MS);
   }
 
@@ -144,10 +142,9 @@ export class OutcomeCheck {
    * member accepts no further ones, and waits for all in its log: its next start would report them as endless.
    */
   async finish(): Promise<void> {
-    const { clock, raft, replica, health } = this.#context;
+    const { clock, raft, replica } = this.#context;
     const { appliedIndex, outcomes } = replica;
     const isLast = this.#hasOutcomes && isAlone(raft);
-    if (isLast) health.pause = "stopping";
     const isPending = (): boolean =>
       isLast
         ? replica.appliedIndex < raft.log.lastIndex || Number.isFinite(outcomes.firstPendingIndex)
@@ -166,10 +163,10 @@ export class OutcomeCheck {
 
   /** Records of earlier leaders have to be applied first. */
   get #canPropose(): boolean {
-    const { raft, replica, health } = this.#context;
+    const { raft, replica, state } = this.#context;
     const { role } = raft;
     if (role.name !== "leader" || role.transfer !== null || this.#stopped) return false;
-    return replica.appliedIndex >= role.noopIndex && isStateRight(health) && !this.#parts.applier.isPaused;
+    return replica.appliedIndex >= role.noopIndex && state.divergedAt === null && !this.#parts.applier.isPaused;
   }
 
   /** Proposes a record if one is due. Returns false if only the interval prevents that. */
@@ -186,6 +183,28 @@ export class OutcomeCheck {
     const record = replica.outcomes.getRecord(Math.ceil(limits.maxMessageBytes / HASH_BYTES));
     this.#parts.proposals.propose(record, { ok: end, fail: end });
     return true;
+  }
+
+  /**
+   * A follower does not wait until the newest record is committed. If the leader failed first, this node could be elected
+   * before it finds its difference. Its log would then be longer than that of the only node with the right state.
+   */
+  #compareEarly(): void {
+    const { raft, replica } = this.#context;
+    const { newest, through } = this.#records;
+    if (newest === null || replica.appliedIndex < through || this.#parts.applier.isPaused) return;
+    this.#records.newest = null;
+    if (raft.role.name === "leader" || raft.log.termAt(newest.index) !== newest.term) return;
+    const record = decodePayload(newest.payload);
+    const differing = record.type === "record-outcomes" ? replica.outcomes.compareEarly(record) : null;
+    if (differing !== null) this.#handleDifference(differing);
+  }
+
+  #handleDifference({ machine, commands, index }: EntryOutcomes): void {
+    const { state, onEvent } = this.#context;
+    if (state.divergedAt !== null) return;
+    onEvent({ type: "outcomes-differ", machine, commands, index });
+    this.#parts.stateRepair.diverge(index);
   }
 
   #answerHeld(): void {

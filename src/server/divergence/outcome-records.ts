@@ -8,6 +8,8 @@ import type { NodeEvent } from "../events.ts";
 export class OutcomeRecords {
   /** The last entry that a record covers. */
   through = 0;
+  /** The newest record, until `OutcomeCheck` has compared it. */
+  newest: Entry | null = null;
   /** The commands that a leader has skipped, each with the index of its record. */
   readonly skipped = new Map<string, number>();
 
@@ -18,11 +20,13 @@ export class OutcomeRecords {
   }
 
   /** Adds an entry of the log. It replaces those from its index on. */
-  add({ index, kind, payload }: Entry): void {
+  add(entry: Entry): void {
+    const { index, kind, payload } = entry;
     this.through = Math.min(this.through, index - 1);
     if (this.skipped.size > 0) for (const [id, at] of this.skipped) if (at >= index) this.skipped.delete(id);
     const head = kind === EntryKind.command ? recordHeadOf(payload) : null;
     if (head === null) return;
+    this.newest = entry;
     this.through = Math.max(this.through, head.through);
     for (const id of head.skipped) this.skipped.set(id, index);
   }

@@ -1,7 +1,7 @@
 /**
  * Checks that the nodes have the same replicated state. The leader writes an entry to the log. Each node computes a digest of
  * its state at that entry, in short slices, and sends it to the others. A node whose digest differs from that of a majority is
- * repaired (`state-repair.ts`). If no majority agrees, an operator has to decide which state is right.
+ * repaired (`state-repair.ts`). If no majority agrees, an operator has to decide which state is right (`adoption.ts`).
  */
 
 import { Digest } from "../../machine/index.ts";
@@ -42,12 +42,12 @@ interface Computation {
 
 type StateCheckContext = Pick<
   NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "peers" | "health" | "wake" | "onEvent"
+  "clock" | "limits" | "raft" | "replica" | "peers" | "state" | "wake" | "onEvent"
 >;
 
 export class StateCheck {
   readonly #context: StateCheckContext;
-  readonly #repair: Pick<StateRepair, "start" | "confirm" | "handleRestored">;
+  readonly #repair: Pick<StateRepair, "diverge">;
   /** The digests of each node, this one included, in the order of their indexes. */
   readonly #digests = new Map<string, StateDigest[]>();
   #computation: Computation | null = null;
@@ -65,14 +65,14 @@ export class StateCheck {
   #overdue: ReadonlySet<number> = new Set<number>();
   #stopped = false;
 
-  constructor(context: StateCheckContext, repair: Pick<StateRepair, "start" | "confirm" | "handleRestored">) {
+  constructor(context: StateCheckContext, repair: Pick<StateRepair, "diverge">) {
     this.#context = context;
     this.#repair = repair;
     this.#checkedMs = context.clock.nowMs();
   }
 
   get status(): NodeStatus["state"] {
-    if (this.#context.health.divergedAt !== null) return "diverged";
+    if (this.#context.state.divergedAt !== null) return "diverged";
     return this.#disputedIndex === null ? "sound" : "disputed";
   }
 
@@ -88,13 +88,6 @@ export class StateCheck {
   /** @throws ConclaveError `BUSY` while a check is in progress */
   checkIdle(): void {
     if (this.#computation !== null || this.#isProposed) throw busy("States are being compared.", BUSY_RETRY_MS);
-  }
-
-  /** @throws ConclaveError `BUSY` unless this node's state agreed with a majority at `index` or later */
-  checkAgreed(index: number): void {
-    if (this.#agreedIndex >= index && this.#disputedIndex === null) return;
-    const message = `It is not known whether this state agreed with a majority at index ${index} or later.`;
-    throw busy(message, BUSY_RETRY_MS);
   }
 
   handleApplied(entry: Entry, isCheck: boolean): void {
@@ -113,10 +106,13 @@ export class StateCheck {
     this.#compare(digest.index);
   }
 
-  /** The state was replaced by a snapshot of another node, so earlier digests of this node are void. */
-  handleRestored(index: number): void {
-    this.#reset();
-    this.#repair.handleRestored(index);
+  /** The state was replaced or adopted, so earlier digests of this node are void. */
+  reset(): void {
+    this.#digests.delete(this.#context.raft.config.id);
+    this.#agreedIndex = 0;
+    this.#disputedIndex = null;
+    this.#unpublished = null;
+    this.#cancel();
   }
 
   /** Sends the digests of this node over a new link. Those that were sent before may be lost. */
@@ -152,13 +148,6 @@ export class StateCheck {
   #sendToMembers(digest: StateDigest): void {
     const { raft, peers } = this.#context;
     for (const { id } of getConfiguration(raft).members) if (id !== raft.config.id) peers.sendTo(id, digest);
-  }
-
-  #reset(): void {
-    this.#digests.delete(this.#context.raft.config.id);
-    this.#agreedIndex = 0;
-    this.#unpublished = null;
-    this.#cancel();
   }
 
   #add(id: string, digest: StateDigest): void {
@@ -208,9 +197,9 @@ export class StateCheck {
 
   /** Nodes whose outcomes differ from the acknowledged ones must not form a majority against the leader. */
   #publish(own: StateDigest): void {
-    const { raft, replica, health } = this.#context;
+    const { raft, replica, state } = this.#context;
     this.#unpublished = replica.outcomes.firstPendingIndex <= own.index ? own : null;
-    if (this.#unpublished !== null || health.hasOtherOutcomes === true) return;
+    if (this.#unpublished !== null || state.divergedAt !== null) return;
     this.#add(raft.config.id, own);
     this.#sendToMembers(own);
     this.#compare(own.index);
@@ -253,14 +242,13 @@ export class StateCheck {
     this.#agreedIndex = index;
     if (this.#disputedIndex !== null && this.#disputedIndex <= index) this.#disputedIndex = null;
     this.#context.onEvent({ type: "states-agree", index, nodes });
-    this.#repair.confirm(index);
   }
 
   #handleDivergence(index: number, others: readonly string[]): void {
-    // The digests are kept during a repair, so that `maintain` finds the difference again if it remains.
-    if (this.#context.health.divergedAt !== null) return;
-    this.#reset();
-    this.#repair.start(index, others);
+    if (this.#context.state.divergedAt !== null) return;
+    this.reset();
+    this.#context.onEvent({ type: "diverged", index, others });
+    this.#repair.diverge(index);
   }
 }
 

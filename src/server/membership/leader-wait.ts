@@ -1,16 +1,20 @@
 /** Says what a node without a leader waits for, and what an operator can do: in an event, and in the errors of clients. */
 
 import { Alarm } from "../../platform/runtime/alarm.ts";
-import { getConfiguration, getLeader, hasQuorum, type Member } from "../../raft/index.ts";
+import { getConfiguration, getLeader, getVoters, hasQuorum, type Member } from "../../raft/index.ts";
 import { normalUrl } from "../../transport/mailbox/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { Discovery } from "../discovery/discovery.ts";
+import { explainDivergence } from "../divergence/adoption.ts";
 import type { Membership } from "./membership.ts";
 
 /** Elections, and nodes that start at the same time, take less. */
 const MIN_REPORT_MS = 5_000;
 
-type WaitContext = Pick<NodeContext, "clock" | "raft" | "peers" | "configured" | "joinUrls" | "system" | "onEvent">;
+type WaitContext = Pick<
+  NodeContext,
+  "clock" | "raft" | "peers" | "state" | "configured" | "joinUrls" | "system" | "onEvent"
+>;
 
 export class LeaderWait {
   readonly #context: WaitContext;
@@ -95,8 +99,9 @@ export class LeaderWait {
     }
     if (hasQuorum(configuration, isPresent)) {
       return (
+        explainDivergence(this.#context, getVoters(configuration)) ??
         "It reaches a majority, which has not elected one yet. Check their disks, and the links between them. " +
-        "Also read what they report: this node may have missed a change of the members."
+          "Also read what they report: this node may have missed a change of the members."
       );
     }
     return (

@@ -17,12 +17,12 @@ const FIRST_STABLE_MS = 3_000;
 
 export type Health = "proven" | "healthy" | "unhealthy";
 
-type HealthContext = Pick<NodeContext, "raft" | "peers" | "discovery">;
+type HealthContext = Pick<NodeContext, "raft" | "peers" | "state">;
 
 export class MemberHealth {
   readonly #context: HealthContext;
   readonly #admission: Pick<Admission, "isDiskFull">;
-  readonly #machines: Pick<MachineActivation, "canRunActive" | "isReplaying">;
+  readonly #machines: Pick<MachineActivation, "canRunActive">;
   readonly #startMs: number;
   /** The healthy members, by id. `link` is null for this node. */
   #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
@@ -30,7 +30,7 @@ export class MemberHealth {
   constructor(
     context: HealthContext,
     admission: Pick<Admission, "isDiskFull">,
-    machines: Pick<MachineActivation, "canRunActive" | "isReplaying">,
+    machines: Pick<MachineActivation, "canRunActive">,
   ) {
     this.#context = context;
     this.#admission = admission;
@@ -75,11 +75,10 @@ export class MemberHealth {
   }
 
   #canServe(id: string): boolean {
-    const { raft, peers, discovery } = this.#context;
+    const { raft, peers, state } = this.#context;
     if (this.#admission.isDiskFull(id)) return false;
-    if (id === raft.config.id) return true;
-    const isReplaying = discovery !== null && this.#machines.isReplaying(id);
-    return peers.isLinked(id) && this.#machines.canRunActive(id) && !isReplaying;
+    if (id === raft.config.id) return state.replica === "serving";
+    return peers.isLinked(id) && this.#machines.canRunActive(id) && peers.stateOf(id) === "serving";
   }
 
   /** A healthy member gets an election timeout to respond and to catch up, which each one needs after an election. */

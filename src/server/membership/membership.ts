@@ -47,7 +47,7 @@ export const getBackoff = (timing: Timing): RedialDelays => ({
   wrongClusterMs: (2 * getLoneStartDelayMs(timing)) / 3,
 });
 
-type MembershipContext = Omit<NodeContext, "health" | "replica" | "wal" | "store" | "readLog" | "limits">;
+type MembershipContext = Omit<NodeContext, "state" | "replica" | "wal" | "store" | "readLog" | "limits">;
 
 export class Membership {
   #state: MemberState;

@@ -8,6 +8,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { findMember, getConfiguration, type Raft, type RaftInput } from "../../raft/index.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
+import type { ReplicaState } from "../replica-state.ts";
 
 const ASK_TIMEOUT_MS = 5_000;
 
@@ -19,6 +20,7 @@ export class Peers {
   readonly #connected = new Map<string, Peer[]>();
   /** The processes that the core counts as connected, by the id of the member. */
   readonly #linked = new Map<string, Peer>();
+  readonly #states = new WeakMap<Peer, ReplicaState["name"]>();
 
   constructor(raft: Raft, incarnationOf: (id: string) => string | null) {
     this.#raft = raft;
@@ -37,6 +39,19 @@ export class Peers {
   /** The process to which messages for this node are sent: the member if it is connected, otherwise the newest of that name. */
   get(id: string): Peer | null {
     return this.#linked.get(id) ?? this.#connected.get(id)?.at(-1) ?? null;
+  }
+
+  /** The state that another node has last reported for its replica; null if it is not connected, or has sent none yet. */
+  stateOf(id: string): ReplicaState["name"] | null {
+    const peer = this.get(id);
+    return (peer && this.#states.get(peer)) ?? null;
+  }
+
+  /** Returns whether this is the first state that the process has reported. */
+  setState(peer: Peer, state: ReplicaState["name"]): boolean {
+    const isFirst = !this.#states.has(peer);
+    this.#states.set(peer, state);
+    return isFirst;
   }
 
   /** Adds a process. It replaces one with the same incarnation, which has died even if its link is not lost yet. */

@@ -26,7 +26,7 @@ import type { Membership } from "./membership.ts";
 /** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
 const LAG_MAX_MS = 2_000;
 
-type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "replica" | "peers" | "health">;
+type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "peers" | "state">;
 
 export class Readiness {
   readonly #context: ReadinessContext;
@@ -171,8 +171,8 @@ export class Readiness {
   }
 
   #whyNotServing(): string | null {
-    const { raft, replica, health } = this.#context;
-    if (health.divergedAt !== null) return "its state differs from that of the majority";
+    const { raft, state } = this.#context;
+    if (state.divergedAt !== null) return "its state has diverged";
     if (this.#admission.isDiskFull()) return "its disk is full";
     if (!this.#admission.canCommit) return "the disks of a majority are full";
     const { state } = this.#membership;
@@ -184,7 +184,7 @@ export class Readiness {
       this.#whyNoMember(getConfiguration(raft)) ??
       this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex)) ??
       this.#whyNotStarted() ??
-      (replica.outcomes.isUnchecked() ? "it has not checked its replay of the log yet" : null)
+      (state.may("ready") ? null : `it is ${state.replica}`)
     );
   }
 

@@ -85,7 +85,7 @@ export function getMetrics(context: NodeContext, parts: NodeParts, measured: Mea
     counter(
       "server_state_divergences_total",
       "How often the state of the node was found to differ from that of the majority.",
-      context.health.divergences,
+      context.state.divergences,
     ),
     gauge("server_sessions", "Open client sessions in the cluster.", status.sessions),
     gauge(

@@ -27,7 +27,6 @@ export const ANSWER_HEADROOM_BYTES = 1_024;
 
 const WINDOW_RETRY_MS = 100;
 const SLOW_DISK_RETRY_MS = 100;
-const PAUSE_RETRY_MS = 20;
 const JOINING_RETRY_MS = 250;
 const REPLAY_RETRY_MS = 20;
 /** A log on a full disk checks for space about as often. */
@@ -37,7 +36,7 @@ const MAX_LINK_RENEWALS = 1_000;
 /** An account pays for an entry when that is applied, so it must not have many before. */
 const MAX_ACCOUNT_ENTRIES = 32;
 
-type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "health">;
+type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "state">;
 
 export class Admission {
   readonly #context: AdmissionContext;
@@ -91,14 +90,7 @@ export class Admission {
   /** @throws ConclaveError `NOT_LEADER`, `DIVERGED`, `DISK_FULL`, `BUSY` */
   checkCommand(link: Origin): void {
     this.checkLeadership();
-    this.#checkState();
-    this.checkDisks();
-    this.commands.check(link);
-  }
-
-  /** Like `checkCommand`, but the state of this node may be wrong. */
-  checkComparison(link: Origin): void {
-    this.checkLeadership();
+    this.#context.state.check("propose");
     this.checkDisks();
     this.commands.check(link);
   }
@@ -106,7 +98,7 @@ export class Admission {
   /** Like `checkCommand`, but neither waiting commands nor a slow disk count. */
   checkRenewal(link: Origin): void {
     this.checkLeadership();
-    this.#checkState();
+    this.#context.state.check("propose");
     if (!this.canCommit) throw this.diskFullError();
     this.renewals.check(link);
   }
@@ -151,7 +143,7 @@ export class Admission {
    * @throws ConclaveError `DIVERGED`, `BUSY`
    */
   checkRead(): void {
-    this.#checkState();
+    this.#context.state.check("answer");
     // It has no state yet, so its answer would be wrong, and not just old.
     if (getRole(this.#context.raft) === "joining") {
       throw busy("This node has not joined its cluster yet.", JOINING_RETRY_MS);
@@ -210,12 +202,6 @@ export class Admission {
   completeWrite(bytes: number): void {
     this.#unwrittenBytes -= bytes;
   }
-
-  #checkState(): void {
-    const { divergedAt, pause } = this.#context.health;
-    if (divergedAt !== null) throw stateDiverged(divergedAt);
-    if (pause !== null) throw busy(`The node is ${pause}.`, PAUSE_RETRY_MS);
-  }
 }
 
 /** Clients count from 1, and have at least one unanswered command. Invalid numbers in the log would break their session. */
@@ -239,11 +225,5 @@ export const notLeader = (view: LeaderView): ConclaveError => {
 export const sessionExpired = (): ConclaveError =>
   new ConclaveError("SESSION_EXPIRED", "The session has ended because it was idle for too long.");
 
-export const replayUnchecked = (): ConclaveError =>
+const replayUnchecked = (): ConclaveError =>
   busy("This node has not checked its replay of the log yet.", REPLAY_RETRY_MS);
-
-export const stateDiverged = (index: number): ConclaveError =>
-  new ConclaveError(
-    "DIVERGED",
-    `At index ${index} the state of this node differed from the majority's, or its program lacked a machine. It rejects requests until it is repaired.`,
-  );

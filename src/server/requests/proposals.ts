@@ -161,6 +161,7 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
     case "ticked":
     case "outcomes-compared":
     case "comparing":
+    case "state-adopted":
     case "backup-recorded":
     case "leases-renewed":
       answer.ok({ type: "done" });

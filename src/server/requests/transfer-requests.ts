@@ -13,7 +13,7 @@ const RETRY_MS = 100;
 export class TransferRequests {
   readonly #context: Pick<NodeContext, "raft" | "submit">;
   readonly #admission: Admission;
-  #waiting: Answer<NodeAnswer>[] = [];
+  #waiting: { readonly to: string | null; readonly answer: Answer<NodeAnswer> }[] = [];
 
   constructor(context: Pick<NodeContext, "raft" | "submit">, admission: Admission) {
     this.#context = context;
@@ -37,16 +37,19 @@ export class TransferRequests {
       throw invalidArgument(`${to} is a learner and cannot lead. Promote it first.`);
     }
     if (this.#waiting.length >= MAX_REQUESTS) throw busy("Leadership is being transferred.", RETRY_MS);
-    this.#waiting.push(answer);
+    this.#waiting.push({ to, answer });
     submit({ type: "transfer", to });
   }
 
   /** Called at every maintenance, and after a failure. @param hasFailed the core has reported that the transfer has failed */
   settle(hasFailed: boolean): void {
-    const isLeader = this.#context.raft.role.name === "leader";
+    const { role, ineligible, linked } = this.#context.raft;
+    const isLeader = role.name === "leader";
     if (this.#waiting.length === 0 || (isLeader && !hasFailed)) return;
-    for (const answer of this.#waiting.splice(0)) {
+    for (const { to, answer } of this.#waiting.splice(0)) {
+      const unready = [...ineligible].find((id) => linked.has(id) && (to === null || id === to));
       if (!isLeader) answer.ok({ type: "done" });
+      else if (unready !== undefined) answer.fail(busy(`${unready} is not ready to lead.`, RETRY_MS));
       else {
         const message = "The other node is not connected, or was not elected in time.";
         answer.fail(new ConclaveError("TRANSFER_FAILED", message));

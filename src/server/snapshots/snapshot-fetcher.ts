@@ -29,6 +29,8 @@ export class SnapshotFetcher {
   readonly #context: FetcherContext;
   /** Whether a snapshot that ends at `index` is still needed. */
   readonly #isNeeded: (index: number) => boolean;
+  /** See `SnapshotListener.onDiverged`. */
+  readonly #onDiverged: (index: number) => Promise<void>;
   /** The requested fetch, and the one in progress. They differ until the next part of the latter has arrived. */
   #requested: Fetch | null = null;
   #current: Fetch | null = null;
@@ -36,7 +38,12 @@ export class SnapshotFetcher {
   #nextMs = 0;
   #stopped = false;
 
-  constructor(context: FetcherContext, isNeeded: (index: number) => boolean) {
+  constructor(
+    context: FetcherContext,
+    isNeeded: (index: number) => boolean,
+    onDiverged: (index: number) => Promise<void>,
+  ) {
+    this.#onDiverged = onDiverged;
     this.#context = context;
     this.#isNeeded = isNeeded;
   }
@@ -91,6 +98,7 @@ export class SnapshotFetcher {
     const { index, term } = snapshot;
     const first = await this.#request(from, index, 0);
     if (this.#isOver(source)) return null;
+    if (first.isDiverged) await this.#onDiverged(index);
     const file = await this.#context.store.receive({ index, term, bytes: first.total, id: first.source });
     try {
       return await this.#receive(file, source, first);

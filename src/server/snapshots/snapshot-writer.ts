@@ -15,8 +15,7 @@ import {
 } from "../../raft/index.ts";
 import type { SnapshotInfo } from "../../storage/index.ts";
 import type { Applier } from "../applier.ts";
-import { isStateRight, type NodeContext } from "../context.ts";
-import { stateDiverged } from "../requests/admission.ts";
+import type { NodeContext } from "../context.ts";
 
 /** A snapshot is written when the log after the last one has reached this share of its limit. */
 const LOG_SHARE = 0.75;
@@ -42,7 +41,7 @@ interface Request {
 
 type SnapshotWriterContext = Pick<
   NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "health" | "submit" | "wake" | "wal" | "store" | "onEvent"
+  "clock" | "limits" | "raft" | "replica" | "state" | "submit" | "wake" | "wal" | "store" | "onEvent"
 >;
 
 export class SnapshotWriter {
@@ -70,9 +69,12 @@ export class SnapshotWriter {
 
   /** Starts to write a snapshot if one is due. */
   run(): void {
-    const { wal, store, raft, replica, limits, health } = this.#context;
-    if (!isStateRight(health)) this.#rejectRequests(stateDiverged(health.divergedAt ?? 0));
-    if (this.#writing !== null || this.#stopped || replica.appliedIndex === 0 || !isStateRight(health)) return;
+    const { wal, store, raft, replica, limits, state } = this.#context;
+    if (!state.may("write-snapshot")) {
+      this.#rejectRequests(state.getRejection());
+      return;
+    }
+    if (this.#writing !== null || this.#stopped || replica.appliedIndex === 0) return;
     if (replica.outcomes.isUnchecked()) return;
     const maxWorkMs = MAX_WORK_MS + (store.latest?.bytes ?? 0) / BYTES_PER_WORK_MS;
     const isSlow = this.#applier.workMs - this.#lastWorkMs > maxWorkMs && replica.appliedIndex > raft.snapshot.index;
@@ -155,13 +157,13 @@ export class SnapshotWriter {
   }
 
   async #write(): Promise<void> {
-    const { clock, limits, raft, replica, health, wal, store, submit, onEvent } = this.#context;
+    const { clock, limits, raft, replica, state, wal, store, submit, onEvent } = this.#context;
     const requests = this.#requests.splice(0);
     const startMs = clock.nowMs();
-    const { divergences } = health;
+    const { divergences } = state;
     const checkState = (): void => {
       if (this.#stopped) throw stopped();
-      if (health.divergences !== divergences) throw stateDiverged(health.divergedAt ?? 0);
+      if (state.divergences !== divergences) throw state.getRejection();
     };
     let pieces: IterableIterator<Uint8Array> | null = null;
     try {
@@ -190,14 +192,14 @@ export class SnapshotWriter {
 
   /** @param check called before each piece */
   async *#inSlices(pieces: Iterable<Uint8Array>, check: () => void): AsyncGenerator<Uint8Array> {
-    const { clock, health } = this.#context;
+    const { clock } = this.#context;
     let workedMs = 0; // Without the time that the disk takes.
     let startMs = clock.nowMs();
     for (const piece of pieces) {
       workedMs += clock.nowMs() - startMs;
       check();
       yield piece;
-      if (workedMs >= MAX_SLICE_MS && health.pause !== "stopping") {
+      if (workedMs >= MAX_SLICE_MS) {
         await sleep(clock, PAUSE_MS);
         workedMs = 0;
       }

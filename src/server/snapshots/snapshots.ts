@@ -5,7 +5,6 @@ import { type Effects, type LogIndex, logIndex, type SnapshotSource } from "../.
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { Applier } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
-import { stateDiverged } from "../requests/admission.ts";
 import { ServedSnapshots } from "./served-snapshots.ts";
 import { SnapshotFetcher } from "./snapshot-fetcher.ts";
 import { SnapshotWriter } from "./snapshot-writer.ts";
@@ -22,10 +21,17 @@ interface Replacement {
   readonly resolve: (isReplaced: boolean) => void;
 }
 
+interface SnapshotListener {
+  /** The snapshot at `index`, which is about to be fetched, may have a wrong state. The fetch waits for the result. */
+  onDiverged(index: number): Promise<void>;
+  /** The state was replaced by that of another node. Nothing is applied until the result resolves. */
+  onRestored(index: number): Promise<void>;
+}
+
 export class Snapshots {
   readonly #context: NodeContext;
   readonly #applier: Applier;
-  readonly #onRestored: (index: number) => void;
+  readonly #listener: SnapshotListener;
   readonly #writer: SnapshotWriter;
   readonly #fetcher: SnapshotFetcher;
   readonly served: ServedSnapshots;
@@ -37,17 +43,16 @@ export class Snapshots {
   /** The index of the core's snapshot when a compaction was last requested. */
   #snapshotIndex: LogIndex;
 
-  /** @param onRestored the state was replaced by that of another node */
-  constructor(context: NodeContext, applier: Applier, onRestored: (index: number) => void) {
+  constructor(context: NodeContext, applier: Applier, listener: SnapshotListener) {
     const { raft } = context;
     this.#context = context;
     this.#applier = applier;
-    this.#onRestored = onRestored;
+    this.#listener = listener;
     this.#snapshotIndex = raft.snapshot.index;
     this.#writer = new SnapshotWriter(context, () => this.served.held, applier);
     const isNeeded = (index: number): boolean =>
       index > raft.commitIndex || index === this.#replacement?.source.snapshot.index;
-    this.#fetcher = new SnapshotFetcher(context, isNeeded);
+    this.#fetcher = new SnapshotFetcher(context, isNeeded, listener.onDiverged);
     this.served = new ServedSnapshots(context, {
       write: () => this.#writer.next(),
       read: (index, offset) => this.read(index, offset),
@@ -76,8 +81,9 @@ export class Snapshots {
    * @throws ConclaveError `COMPACTED`, `DISK_FAILED`, `INVALID_ARGUMENT`; `DIVERGED` if the snapshot may be wrong
    */
   async read(index: number, offset: number): Promise<NodeAnswer> {
-    const { store, raft, limits, health, submit, onEvent } = this.#context;
-    if (health.divergedAt !== null) throw stateDiverged(health.divergedAt);
+    const { store, raft, limits, state, submit, onEvent } = this.#context;
+    state.check("send-snapshot");
+    const isDiverged = state.divergedAt !== null;
     try {
       const { bytes, next, done } = await store.readChunks(
         index,
@@ -87,7 +93,7 @@ export class Snapshots {
       const info = store.all.find((one) => one.index === index);
       // Snapshots of the same state may differ in their bytes, so parts of different files must not be combined.
       const source = `${raft.config.incarnation}/${info?.checksum ?? 0}`;
-      return { type: "chunks", bytes, next: done ? null : next, total: info?.bytes ?? 0, source };
+      return { type: "chunks", bytes, next: done ? null : next, total: info?.bytes ?? 0, source, isDiverged };
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
       onEvent({ type: "snapshot-damaged", index, reason: messageOf(error) });
@@ -106,6 +112,7 @@ export class Snapshots {
    */
   async replaceState(source: SnapshotSource, isNeeded: () => boolean): Promise<boolean> {
     await this.#writer.idle(); // Otherwise a snapshot of the wrong state could be written last.
+    if (!isNeeded()) return false;
     return new Promise((resolve) => {
       const replacement = { source, isNeeded, isFetched: false, resolve };
       this.#replacement = replacement;
@@ -173,12 +180,18 @@ export class Snapshots {
 
   /** Nothing is applied until the snapshot is restored. */
   #restore(index: LogIndex, restore: () => Promise<void>): Promise<void> {
+    const { state, wake, fail } = this.#context;
     this.#applier.pause();
-    this.#restoring = this.#restoring.then(restore).then(() => {
-      this.#applier.resume();
-      this.#onRestored(index);
-      this.#context.wake();
-    }, this.#context.fail);
+    this.#restoring = this.#restoring
+      .then(async () => {
+        state.stepReplica({ type: "restore-started" });
+        await restore();
+        await this.#listener.onRestored(index);
+        state.stepReplica({ type: "restored" });
+        this.#applier.resume();
+        wake();
+      })
+      .catch(fail);
     return this.#restoring;
   }
 }

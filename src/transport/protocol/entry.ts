@@ -58,6 +58,8 @@ export type Payload =
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
   | { readonly type: "compare" }
+  /** The decision of an operator: the state that this node has after the entry is that of the cluster. */
+  | { readonly type: "adopt-state"; readonly node: string }
   /** A backup was saved at the time of this entry. */
   | { readonly type: "record-backup" }
   /** From now on no process may connect with the secret that has this id. */
@@ -97,6 +99,7 @@ const PayloadKind = {
   recordBackup: 11,
   recordOutcomes: 12,
   pin: 13,
+  adoptState: 14,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
@@ -155,6 +158,8 @@ export function encodePayload(payload: Payload): Uint8Array {
       return startPayload(PayloadKind.setQuota).u53(payload.bytes).u8(Number(payload.canRaise)).finish();
     case "compare":
       return startPayload(PayloadKind.compare).finish();
+    case "adopt-state":
+      return startPayload(PayloadKind.adoptState).text(payload.node).finish();
     case "record-backup":
       return startPayload(PayloadKind.recordBackup).finish();
     case "record-outcomes": {
@@ -260,6 +265,11 @@ export function decodePayload(bytes: Uint8Array): Payload {
     const id = reader.text();
     reader.end();
     return { type: "revoke-secret", id };
+  }
+  if (kind === PayloadKind.adoptState) {
+    const node = reader.text();
+    reader.end();
+    return { type: "adopt-state", node };
   }
   if (kind === PayloadKind.recordOutcomes) {
     const head = readRecordHead(reader);
@@ -390,6 +400,7 @@ export type Applied =
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
   /** `isComplete` is false while attachments of its leases are left for later entries. */
   | { readonly type: "secret-revoked"; readonly isComplete: boolean }
+  | { readonly type: "state-adopted"; readonly node: string }
   | { readonly type: "backup-recorded" }
   | { readonly type: "comparing" };
 

@@ -57,6 +57,8 @@ const controlAnswerSchema = v.variant("type", [
     /** The size of the snapshot, and the node that has written it. Chunks of different nodes do not fit together. */
     total: count,
     source: v.string(),
+    /** The sender is `adopting`, so the state in the snapshot may be wrong. */
+    isDiverged: v.exactOptional(v.boolean()),
   }),
   /** The answer of the state machine; null if it had none before the time was over. */
   v.object({ type: v.literal("polled"), result: v.nullable(bytes) }),
@@ -74,6 +76,8 @@ export type NodeAnswer =
   | v.InferOutput<typeof controlAnswerSchema>;
 
 const incarnation = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
+/** See `server/replica-state.ts`. */
+const REPLICA_STATES = ["replaying", "serving", "restoring", "diverged", "adopting", "stopping", "stopped"] as const;
 const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 
 /** The most state machines of a cluster, and the most versions of each that a node supports. */
@@ -164,19 +168,16 @@ const controlSchema = v.variant("type", [
     type: v.literal("machines"),
     machines: v.pipe(v.array(v.object({ name, versions, downgrades: versions })), v.maxLength(MAX_MACHINES)),
   }),
-  /** The sender has applied the log with the outcomes that it records. Sent then, and over later links. */
-  v.object({ type: v.literal("replay-checked") }),
+  /** The state of the sender's replica: over each new link, and after each change. */
+  v.object({ type: v.literal("replica-state"), state: v.picklist(REPLICA_STATES) }),
   /** The digest of the sender's state after the entry `index`. Only digests of the same form can be compared. */
   v.object({ type: v.literal("state-digest"), index: count, form: v.pipe(v.string(), v.maxLength(32)), digest }),
   /** Lets the members compare their states. Answered when the leader has applied the entry at which they do. */
   v.object({ type: v.literal("compare") }),
   /** Rejects a derived secret from now on. Answered when that is committed. */
   v.object({ type: v.literal("revoke-secret"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
-  /**
-   * From a member whose state has diverged, to one whose state was that of the majority at entry `agreedAt` or later: takes a
-   * snapshot, and keeps it like one for a backup. With 0, any state will do that is not known to be wrong.
-   */
-  v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count }),
+  /** The cluster continues with the state of this node. Answered when that decision is committed. */
+  v.object({ type: v.literal("adopt-state") }),
   /** Pins, removes or unpins a machine, see `Pin`. */
   v.object({ type: v.literal("pin-machine"), name, version: v.nullable(count) }),
   /** Changes the members. Answered when the change is complete. */
@@ -226,6 +227,7 @@ export const ANSWER_TYPES = {
   change: "done",
   transfer: "done",
   compare: "done",
+  "adopt-state": "done",
   "revoke-secret": "done",
   "pin-machine": "pinned",
   "take-snapshot": "snapshot",
@@ -255,6 +257,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   change: "admin",
   transfer: "admin",
   compare: "admin",
+  "adopt-state": "admin",
   "revoke-secret": "admin",
   "pin-machine": "admin",
   "take-snapshot": "admin",
@@ -276,9 +279,8 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   peers: "node",
   "disk-full": "node",
   machines: "node",
-  "replay-checked": "node",
+  "replica-state": "node",
   "state-digest": "node",
-  "take-repair-snapshot": "node",
 };
 
 /** The first byte of a message. Batches start with other kinds below 16, and Raft messages with `FIRST_RAFT_KIND` or above. */

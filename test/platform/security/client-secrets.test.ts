@@ -44,9 +44,8 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "disk-full", isFull: true },
   { type: "clocks", readings: [] },
   { type: "machines", machines: [] },
-  { type: "replay-checked" },
+  { type: "replica-state", state: "serving" },
   { type: "state-digest", index: 1, form: "1", digest: "x" },
-  { type: "take-repair-snapshot", agreedAt: 0 },
 ];
 
 test("a process with a client secret can't act as a node, whatever it says in its hello", () =>
@@ -140,6 +139,7 @@ test("a process with a read secret can't change anything with commands that it s
       { type: "keep-session", session: 1, secret: "" },
       { type: "renew-lease", id: "a" },
       { type: "compare" },
+      { type: "adopt-state" },
       { type: "take-snapshot" },
       { type: "read-snapshot", index: 1, offset: 0 },
       { type: "release-snapshot", index: 1 },

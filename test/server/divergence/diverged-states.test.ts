@@ -30,9 +30,6 @@ const counterOf = (id: string) =>
         state.value += by + (errors.get(id) ?? 0);
         return state.value;
       },
-      set(state, value: number) {
-        state.value = value;
-      },
       elapsedMs: (_state, _args: undefined, { elapsedMs }) => elapsedMs,
     },
     queries: { value: (state) => state.value },
@@ -191,7 +188,7 @@ test("a leader whose state has diverged transfers leadership, and each command s
     await states.checkAgreement();
   }));
 
-test("a diverged node rejects reads and backups until another node can send its state, also after a restart", () =>
+test("a diverged node rejects reads and backups until the leader can send its state, also after a restart", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     const diverged = otherThan(cluster, await cluster.leader());
@@ -241,61 +238,31 @@ async function checkRejectsReads(node: NodeRef): Promise<void> {
   assert.is(await codeOf(node.ask({ type: "take-snapshot" }, ASK)), "DIVERGED");
 }
 
-test("a restart repairs the state if no snapshot contains the wrong one", () =>
-  withCluster(3, async (states) => {
-    const { cluster, client } = states;
-    const diverged = otherThan(cluster, await cluster.leader());
-    await states.corrupt(diverged);
-    for (const id of cluster.ids) if (id !== diverged) states.fullDisks.add(id);
-    states.forgetEvents();
-    await client.cluster.compareStates();
-    await states.waitFor(diverged, "repair-delayed");
-    await cluster.stop(diverged);
-    await states.start(diverged);
-    await states.waitFor(diverged, "agrees-again");
-    assert.is(await states.value(diverged), 2);
-    assert.is(states.state(diverged), "sound");
-  }));
-
-test("nodes that all restart during a repair compare their states, although the leader is suspect, too", () =>
-  withCluster(3, async (states) => {
-    const { cluster } = states;
-    const value = await states.value("n1");
-    await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
-    const mark = `diverged-${"1".padStart(16, "0")}`;
-    for (const id of cluster.ids)
-      await (await realEnvironment.disk.open(path.join(cluster.folder, id, mark), "create")).close();
-    states.forgetEvents();
-    await Promise.all(cluster.ids.map((id) => states.start(id)));
-    assert.is(states.state("n1"), "diverged");
-    await eventually("all states to be sound", () => cluster.ids.every((id) => states.state(id) === "sound"));
-    assert.is(await states.value("n1"), value);
-  }));
-
-test("a comparison that a suspect leader starts does not make the elapsed time follow its wall clock", () =>
+test("nodes that have all diverged wait for an operator, and the adoption does not follow the wall clock", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     const hourMs = 3_600_000;
-    const { clock } = realEnvironment;
+    const { clock, disk } = realEnvironment;
     const leader = await cluster.leader();
+    states.fullDisks.add(leader); // No repair can end.
     for (const id of [...cluster.ids.filter((one) => one !== leader), leader]) {
-      const since = cluster.node(leader).status().lastIndex + 1;
-      const mark = `diverged-${String(since).padStart(16, "0")}`;
       await cluster.stop(id);
-      await (await realEnvironment.disk.open(path.join(cluster.folder, id, mark), "create")).close();
-      states.fullDisks.add(id); // The repair can't end.
+      await (await disk.open(path.join(cluster.folder, id, `diverged-${"1".padStart(16, "0")}`), "create")).close();
       await states.start(id, {}, { ...clock, timeMs: () => clock.timeMs() + hourMs });
-      await eventually("a new comparison", () =>
-        states.newEvents(id).some((event) => event.type === "states-agree" && event.index >= since),
-      );
+      await client.put("key", id).catch(() => {});
     }
+    assert.match(JSON.stringify(await states.waitFor(leader, "no-leader")), "adopt-state");
+    assert.is(await codeOf(client.cluster.adoptState(leader)), "DISK_FULL");
+    assert.is(states.state(leader), "diverged");
     states.fullDisks.clear();
+    await sleep(5_000);
+    await client.cluster.adoptState(leader);
     await eventually("all states to be sound", () => cluster.ids.every((id) => states.state(id) === "sound"));
     const elapsedMs = await client.machine(counter).elapsedMs(undefined);
     assert.ok(elapsedMs < hourMs, `${elapsedMs} ms have elapsed`);
   }));
 
-test("if no majority agrees, all nodes continue, and report it at every comparison", () =>
+test("if no majority agrees, all nodes report that at every comparison, until an operator adopts a state", () =>
   withCluster(2, async (states) => {
     const { cluster, client } = states;
     await states.checkAgreement();
@@ -310,7 +277,10 @@ test("if no majority agrees, all nodes continue, and report it at every comparis
       }
     }
     assert.equal([await states.value("n1"), await states.value("n2")], [2, 7]);
-    await client.machine(counter).set(0);
+    await client.cluster.transferLeadership("n1");
+    assert.is(await codeOf(client.cluster.adoptState("n2")), "INVALID_ARGUMENT");
+    await client.cluster.adoptState("n1");
+    assert.is(await states.value("n2"), 2);
     await states.checkAgreement();
     assert.equal(
       cluster.ids.map((id) => states.state(id)),
@@ -318,7 +288,7 @@ test("if no majority agrees, all nodes continue, and report it at every comparis
     );
   }));
 
-test("a process that is not a member cannot read a state, and its digests have no effect", () =>
+test("the digests of a process that is not a member have no effect", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     await states.checkAgreement();
@@ -326,8 +296,6 @@ test("a process that is not a member cannot read a state, and its digests have n
     const leader = await cluster.leader();
     const [a, b] = cluster.ids.filter((id) => id !== leader).map((id) => cluster.ref(outsider, id));
     if (a === undefined || b === undefined) throw new Error("the cluster has three nodes");
-    const read = a.ask({ type: "take-repair-snapshot", agreedAt: 1 }, ASK);
-    assert.is(await codeOf(read), "FORBIDDEN");
     assert.is(await codeOf(b.ask({ type: "compare" }, ASK)), "NOT_LEADER");
     // It has the name of a member, but another incarnation.
     const impostor = cluster.system(otherThan(cluster, leader), { url: "ws://127.0.0.1:2", incarnation: "another" });

@@ -228,42 +228,21 @@ test("followers with other outcomes name the command and copy the leader's state
     assert.equal(eventsOf(cluster, "command-resumed"), []);
   }));
 
+/** Runs the command that the nodes name. */
+async function adoptAsAdvised(cluster: InProcessCluster): Promise<void> {
+  const findId = (): string | undefined =>
+    /adopt-state (\w+)/.exec(JSON.stringify(eventsOf(cluster, "no-leader")))?.[1];
+  await eventually("the advice", () => findId() !== undefined);
+  await (await cluster.client()).cluster.adoptState(findId() ?? "");
+}
+
 /** Returns a command that has another outcome at each run. */
 function createDrifting(): Pay {
   let runs = 0;
   return extended((state) => void Object.assign(state, { cents: state.cents - ++runs }));
 }
 
-test("a leader with other outcomes does not wait for the state of a node that waits for its snapshot", () =>
-  withBank(3, async (cluster) => {
-    const api = (await cluster.client()).machine(bank);
-    await api.pay(1);
-    await sleep(100);
-    await cluster.stop("n3");
-    await api.pay(1);
-    await sleep(100);
-    const system = cluster.system();
-    for (const id of ["n1", "n2"]) await cluster.ref(system, id).ask({ type: "take-snapshot" }, { timeoutMs: 5_000 });
-    await api.pay(1);
-    await sleep(100);
-    const drifting = createDrifting();
-    await Promise.all(["n1", "n2"].map((id) => cluster.stop(id)));
-    await Promise.all(["n1", "n2"].map((id) => start(cluster, id, drifting)));
-    const acceptReplay = Number(/acceptReplay: (\d+)/.exec(await takeRefusal(cluster))?.[1]);
-    await Promise.all(["n1", "n2"].map((id) => cluster.stop(id)));
-    const isKept = (): boolean => eventsOf(cluster, "state-kept").length > 0;
-    // As with a large snapshot, n3 has not received it when the leader finds the difference.
-    const rename: Disk["rename"] = (from, to) =>
-      to.endsWith(".snap") && !isKept() ? Promise.reject(new Error("Not yet.")) : realEnvironment.disk.rename(from, to);
-    const environment = { ...realEnvironment, disk: { ...realEnvironment.disk, rename } };
-    await start(cluster, "n3", drifting, { acceptReplay, environment });
-    await Promise.all(["n1", "n2"].map((id) => start(cluster, id, drifting, { acceptReplay })));
-    cluster.fatal.all.length = 0;
-    await eventually("the leader to keep its state", isKept);
-    assert.is(new Set(await balancesOf(cluster)).size, 1);
-  }));
-
-test("a leader keeps its state before its replay is checked, if that needs a node that waits for its snapshot", () =>
+test("a state is adopted although the majority needs a node that waits for a snapshot of it", () =>
   withBank(3, async (cluster) => {
     const client = await cluster.client();
     const api = client.machine(bank);
@@ -280,13 +259,13 @@ test("a leader keeps its state before its replay is checked, if that needs a nod
     await Promise.all(["n2", "n1"].map((id) => cluster.stop(id)));
     const drifting = createDrifting();
     await Promise.all(["n2", "n3"].map((id) => start(cluster, id, drifting, { acceptReplay: 1_000 })));
-    await eventually("the leader to keep its state", () => eventsOf(cluster, "state-kept").length > 0);
+    await adoptAsAdvised(cluster);
     await api.pay(2, { timeoutMs: 60_000 });
     assert.is(new Set(await balancesOf(cluster)).size, 1);
   }));
 
 for (const nodes of [1, 3]) {
-  test(`acceptReplay starts ${nodes} nodes of a machine that is not deterministic with equal states, once`, () =>
+  test(`${nodes} nodes of a machine that is not deterministic give outcomes up only once for each decision`, () =>
     withBank(nodes, async (cluster) => {
       const api = (await cluster.client()).machine(bank);
       await api.pay(1);
@@ -296,14 +275,16 @@ for (const nodes of [1, 3]) {
       const acceptReplay = Number(/acceptReplay: (\d+)/.exec(await takeRefusal(cluster))?.[1]);
       await restart(cluster, drifting, { acceptReplay });
       cluster.fatal.all.length = 0;
-      await eventually("the leader to keep its state", () => eventsOf(cluster, "state-kept").length > 0);
+      if (nodes > 1) await adoptAsAdvised(cluster);
+      await eventually("the decision in the log", () => eventsOf(cluster, "state-adopted").length > 0);
       const balances = await balancesOf(cluster);
       assert.is(new Set(balances).size, 1);
       await restart(cluster, original);
       assert.equal(await balancesOf(cluster), balances);
       await api.pay(1);
       await restart(cluster, drifting, { acceptReplay });
-      await takeRefusal(cluster);
+      if (nodes === 1) await takeRefusal(cluster);
+      else assert.is(await codeOf(api.cents()), "NO_LEADER");
     }));
 
   test(`${nodes} nodes name a command that has not ended before they run it again, and can skip it`, () =>

@@ -35,14 +35,8 @@ function bench(members: readonly string[] = ["n1", "n2", "n3"]) {
   });
   const [n2, n3] = [createPeer("n2"), createPeer("n3")];
   for (const peer of [n2, n3]) context.peers.add(peer);
-  const repairs: { readonly index: number; readonly others: readonly string[] }[] = [];
-  const confirmed: number[] = [];
-  const restored: number[] = [];
-  const check = new StateCheck(context, {
-    start: (index, others) => void repairs.push({ index, others }),
-    confirm: (index) => void confirmed.push(index),
-    handleRestored: (index) => void restored.push(index),
-  });
+  const repairs: number[] = [];
+  const check = new StateCheck(context, { diverge: (index) => void repairs.push(index) });
   const apply = (payload: Uint8Array, isCheck: boolean): void => {
     const index = logIndex(context.replica.appliedIndex + 1);
     context.replica.apply(index, payload);
@@ -59,8 +53,6 @@ function bench(members: readonly string[] = ["n1", "n2", "n3"]) {
     events: context.events,
     check,
     repairs,
-    confirmed,
-    restored,
     /** The digests that were sent to each of the other members. */
     sent,
     sentToN3: n3.messages,
@@ -149,19 +141,18 @@ test("during a check, further ones are skipped, and requests for one are rejecte
 });
 
 test("a state that a majority has is confirmed, and a node with another state is repaired", () => {
-  const { check, getDigest, events, confirmed, repairs } = bench();
+  const { check, getDigest, events, repairs } = bench();
   const first = getDigest();
   check.handleDigest("n3", withOtherState(first));
   assert.equal(events, []);
   check.handleDigest("n2", first);
   assert.equal(events, [{ type: "states-agree", index: 1, nodes: ["n1", "n2"] }]);
-  assert.equal([confirmed, repairs], [[1], []]);
-  check.checkAgreed(1);
+  assert.equal(repairs, []);
 
   const second = getDigest();
   for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(second));
-  assert.equal(repairs, [{ index: 2, others: ["n2", "n3"] }]);
-  assert.is(events.length, 1);
+  assert.equal(repairs, [2]);
+  assert.equal(events.slice(1), [{ type: "diverged", index: 2, others: ["n2", "n3"] }]);
 });
 
 test("digests that arrive before this node has applied the check are compared afterwards", () => {
@@ -170,18 +161,7 @@ test("digests that arrive before this node has applied the check are compared af
   for (const id of ["n2", "n3"]) check.handleDigest(id, { type: "state-digest", index: 1, form, digest: "another" });
   assert.equal(repairs, []);
   applyCheck();
-  assert.equal(repairs, [{ index: 1, others: ["n2", "n3"] }]);
-});
-
-test("a state that differs again before its repair is complete is repaired again afterwards", () => {
-  const { context, check, getDigest, repairs } = bench();
-  context.health.divergedAt = 1;
-  const digest = getDigest();
-  for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(digest));
-  assert.equal([repairs, check.status], [[], "diverged"]);
-  context.health.divergedAt = null;
-  check.maintain();
-  assert.equal(repairs, [{ index: 1, others: ["n2", "n3"] }]);
+  assert.equal(repairs, [1]);
 });
 
 test("digests of snapshots in different formats are not compared", () => {
@@ -202,7 +182,6 @@ test("a check at which no majority can agree is reported at once, and the state 
     assert.equal(events.at(-1), { type: "states-differ", index, groups: [["n1"], ["n2"], ["n3"]] });
     assert.is(check.status, "disputed");
   }
-  assert.throws(() => check.checkAgreed(1), /not known/);
   check.handleDigest("n2", getDigest());
   assert.is(check.status, "sound");
   assert.equal(events.at(-1), { type: "states-agree", index: 3, nodes: ["n1", "n2"] });
@@ -247,16 +226,15 @@ test("the last four digests are kept, and sent over each new link", () => {
 
 test("after the state was replaced, earlier digests of it are not used, and a digest in progress is cancelled", () => {
   const one = bench();
-  const { clock, check, getDigest, applyCheck, repairs, restored } = one;
+  const { clock, check, getDigest, applyCheck, repairs } = one;
   one.pieces = 10;
   const own = getDigest();
   check.handleDigest("n2", own);
   one.pieceMs = 1;
   applyCheck();
   assert.is(clock.timers, 1);
-  check.handleRestored(2);
-  assert.equal([clock.timers, restored], [0, [2]]);
-  assert.throws(() => check.checkAgreed(1), /not known/);
+  check.reset();
+  assert.is(clock.timers, 0);
   const reconnected = createPeer("n2");
   check.sendAll(reconnected);
   assert.equal(reconnected.messages, []);

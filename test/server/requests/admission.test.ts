@@ -38,12 +38,6 @@ test("only the leader accepts commands, and others name it", () => {
   assert.throws(() => admission.checkCommand(null), /n2 is the leader/);
 });
 
-test("a node whose state has diverged accepts neither commands nor reads", () => {
-  const { health, admission, command } = bench();
-  health.divergedAt = 7;
-  assert.equal([command(), codeOf(() => admission.checkRead())], ["DIVERGED", "DIVERGED"]);
-});
-
 test("the renewals of one connection can't fill the backlog of commands, although each may need an entry", () => {
   const { admission, limits } = bench();
   const link = createPeer("a");

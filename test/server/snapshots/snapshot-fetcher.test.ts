@@ -41,7 +41,11 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
   });
   context.peers.add(peer);
   context.peers.update();
-  const fetcher = new SnapshotFetcher(context, () => true);
+  const fetcher = new SnapshotFetcher(
+    context,
+    () => true,
+    async () => {},
+  );
   const fetch = (): Promise<boolean> => new Promise((resolve) => fetcher.fetch(source, resolve));
   return { context, disk, fetcher, fetch, requests };
 }

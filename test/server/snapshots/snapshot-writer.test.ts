@@ -73,7 +73,7 @@ function bench(maxLogBytes = MAX_LOG_BYTES) {
       keepOnly: () => Promise.resolve(),
     },
   });
-  const { raft, replica, health, events } = created;
+  const { raft, replica, events } = created;
   const context: NodeContext = {
     ...created,
     submit: (input) => {
@@ -105,7 +105,7 @@ function bench(maxLogBytes = MAX_LOG_BYTES) {
   const setFounders = (configuration: Configuration): void => {
     raft.configurations = [{ index: logIndex(0), configuration }];
   };
-  return Object.assign(state, { clock: created.clock, raft, health, events, writer, append, setFounders });
+  return Object.assign(state, { clock: created.clock, raft, node: created.state, events, writer, append, setFounders });
 }
 
 test("a snapshot is written when the log has reached three quarters of its limit, which it never exceeds", async () => {
@@ -209,16 +209,15 @@ test("no snapshot is written, even on request, while the members are not known",
 
 test("no snapshot is written of a wrong state, and one in progress fails if the state turns out to be wrong", async () => {
   const one = bench();
-  one.health.divergedAt = 1;
+  one.node.stepReplica({ type: "differs", index: 1 });
   await one.append(200);
   assert.equal([one.written, one.events], [[], []]);
-  one.health.divergedAt = null;
+  one.node.stepReplica({ type: "repaired" });
   one.isDiskBlocked = true;
   const started = codeOf(one.writer.next());
   await one.append(1);
   const waiting = codeOf(one.writer.next());
-  one.health.divergedAt = 201;
-  one.health.divergences++;
+  one.node.stepReplica({ type: "differs", index: 201 });
   one.writer.run();
   assert.is(await waiting, "DIVERGED");
   one.isDiskBlocked = false;
@@ -226,7 +225,7 @@ test("no snapshot is written of a wrong state, and one in progress fails if the 
   await one.writer.idle();
   assert.equal(one.written, []);
   assert.is(one.events.at(-1)?.type, "snapshot-failed");
-  one.health.divergedAt = null;
+  one.node.stepReplica({ type: "repaired" });
   await one.append(100);
   assert.ok(one.written.length > 0);
 });

@@ -245,6 +245,18 @@ const compare: ConsoleCommand = {
   },
 };
 
+const adoptState: ConsoleCommand = {
+  name: "adopt-state",
+  usage: "adopt-state NODE",
+  help: "continue with the state of this node after a divergence; other outcomes are lost",
+  words: [1, 1],
+  run: async ({ words: [id = ""] }, { client, signal, print }) => {
+    await client.cluster.adoptState(id, { signal });
+    print(`the cluster continues with the state of ${id}`);
+    return {};
+  },
+};
+
 const revokeSecret: ConsoleCommand = {
   name: "revoke-secret",
   usage: "revoke-secret (ID | SECRET)",
@@ -283,6 +295,7 @@ export const CLUSTER_COMMANDS: readonly ConsoleCommand[] = [
   ...MEMBERSHIP_COMMANDS,
   transferLeader,
   compare,
+  adoptState,
   revokeSecret,
   backup,
 ];

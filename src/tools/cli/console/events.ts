@@ -1,7 +1,7 @@
 /** The log level and message of every event. `events.md` lists them all; a test keeps it up to date. */
 
 import {
-  describeKeptState,
+  describeAdoption,
   describeNondeterministic,
   describeOtherOutcomes,
   describeResumed,
@@ -80,6 +80,7 @@ const STEP_DOWN_REASONS = {
 const ADMIN_REQUESTS = {
   change: "membership change",
   transfer: "leadership transfer",
+  "adopt-state": "adoption of its state",
   "revoke-secret": "revocation of a secret",
   "pin-machine": "pinning, unpinning or removal of a machine",
   "take-snapshot": "backup",
@@ -252,21 +253,23 @@ function describe(event: ProcessEvent): LogMessage {
       return debug(`${nodes(event.nodes)} have the same state at index ${event.index}`);
     case "outcomes-differ":
       return error(describeOtherOutcomes(event));
-    case "state-kept":
-      return error(describeKeptState(event.index));
+    case "state-adopted":
+      return warn(describeAdoption(event));
     case "states-differ": {
       const groups = event.groups.map((ids) => `[${nodes(ids)}]`).join(", ");
       return error(
-        `STATES DIFFER at index ${event.index}, and no majority agrees: ${groups}. An operator has to decide which is right.`,
+        `STATES DIFFER at index ${event.index}, and no majority agrees: ${groups}. Let a node with the right state lead, and run "adopt-state" with its id.`,
       );
     }
     case "comparison-failed":
       return warn(`could not compute the digest of the state at index ${event.index}: ${event.reason}`);
     case "diverged": {
-      const majority =
-        event.others.length === 0 ? "the majority agrees" : `${event.others.map(node).join(" and ")} agree`;
+      const cause =
+        event.others.length === 0
+          ? "found before this start"
+          : `${event.others.map(node).join(" and ")} agree, this node does not`;
       return error(
-        `STATE DIVERGED at index ${event.index}: ${majority}, this node does not. Refusing reads until repaired. Likely cause: a non-deterministic state machine, or faulty memory.`,
+        `STATE DIVERGED at index ${event.index}: ${cause}. Refusing reads until repaired. Likely cause: a non-deterministic state machine, or faulty memory.`,
       );
     }
     case "repair-delayed":
@@ -275,8 +278,6 @@ function describe(event: ProcessEvent): LogMessage {
       return info(`replaced the state with that of ${node(event.from)} at index ${event.index}`);
     case "repaired":
       return info(`state repaired at index ${event.index}, serving reads again`);
-    case "agrees-again":
-      return info(`state agrees with the majority again at index ${event.index}, serving reads again`);
 
     case "quota-changed":
       return info(`the quota of the state is ${byteSize(event.quotaBytes)}`);

@@ -76,7 +76,6 @@ export class EventChecker {
         report("divergence-detection", `${id} repairs its state, but would continue with the wrong one after a crash`);
       }
     }
-    if (event.type === "agrees-again") replicas.repaired(id);
     if (event.type === "comparison-failed") {
       report("divergence-detection", `${id} cannot compare states: ${event.reason}`);
     }

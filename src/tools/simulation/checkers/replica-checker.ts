@@ -47,11 +47,6 @@ export class ReplicaChecker {
     this.#diverged.add(id);
   }
 
-  /** The nodes have found that a replica agrees with the majority again. */
-  repaired(id: string): void {
-    this.#diverged.delete(id);
-  }
-
   get isAnyDiverged(): boolean {
     return this.#diverged.size > 0;
   }

@@ -37,14 +37,14 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "server/divergence/state-repair.ts",
-        find: "await this.#markDiverged(since);",
-        replace: "",
+        find: "await store.markDiverged(state.divergedAt);",
+        replace: "return;",
       },
     ],
   },
   {
     name: "diverged-state-kept",
-    rule: "A diverged replica takes over the state of a node that agrees with the majority.",
+    rule: "A diverged replica takes over the state of the leader.",
     profile: "diverging",
     caughtBy: ["divergence-detection"],
     edits: [

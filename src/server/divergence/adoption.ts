@@ -1,0 +1,152 @@
+/**
+ * The remedy for a cluster in which no node with the right state can lead: an operator chooses a node, and the cluster
+ * adopts its state. That node campaigns, and writes the decision to the log. Every other node that applies the entry has
+ * diverged, and copies the chosen state. So a node that returns later with the old state can't split the cluster.
+ */
+
+import { busy, ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import { countsAsVoter, type Entry, getLeader, type RaftEvent } from "../../raft/index.ts";
+import type { Answer } from "../../transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import { isAlone, type NodeContext } from "../context.ts";
+import type { Admission } from "../requests/admission.ts";
+import type { Proposals } from "../requests/proposals.ts";
+import type { Snapshots } from "../snapshots/snapshots.ts";
+import type { StateRepair } from "./state-repair.ts";
+
+/** The decision expires after this many election timeouts. Later, a node with the right state may have returned. */
+const ELECTION_TIMEOUTS = 3;
+const RETRY_MS = 250;
+
+interface Parts {
+  readonly admission: Admission;
+  readonly proposals: Proposals;
+  readonly snapshots: Snapshots;
+  readonly stateRepair: StateRepair;
+}
+
+interface Attempt {
+  readonly answer: Answer<NodeAnswer>;
+  /** The term for which this node was elected; null until then. */
+  term: number | null;
+}
+
+export class Adoption {
+  readonly #context: NodeContext;
+  readonly #parts: Parts;
+  readonly #alarm: Alarm;
+  /** Null unless the replica is `adopting`. */
+  #attempt: Attempt | null = null;
+
+  constructor(context: NodeContext, parts: Parts) {
+    this.#context = context;
+    this.#parts = parts;
+    this.#alarm = new Alarm(context.clock, () => this.#abort(notAdopted("No majority has elected the node.")));
+  }
+
+  stop(): void {
+    this.#alarm.cancel();
+    this.#attempt = null;
+  }
+
+  /** Handles the request of an operator. @throws ConclaveError `INVALID_ARGUMENT`, `BUSY`, `DISK_FULL` */
+  request(answer: Answer<NodeAnswer>): void {
+    const { clock, raft, state } = this.#context;
+    const { id, electionTimeoutMaxMs } = raft.config;
+    const leader = getLeader(raft);
+    if (this.#attempt !== null) throw busy("The state of this node is being adopted.", RETRY_MS);
+    if (leader === id) {
+      this.#parts.admission.checkCommand(null);
+      this.#parts.proposals.propose({ type: "adopt-state", node: id }, answer);
+      return;
+    }
+    if (leader !== null) throw invalidArgument(`${leader} leads, so only the state of ${leader} can be adopted.`);
+    if (!countsAsVoter(raft)) throw invalidArgument(`${id} has no vote, so it can't lead. Choose a voter.`);
+    if (state.replica !== "diverged") {
+      throw invalidArgument(`${id} has not diverged, so it leads as soon as its log can win an election.`);
+    }
+    this.#begin(answer);
+    this.#alarm.setFor(clock.nowMs() + ELECTION_TIMEOUTS * electionTimeoutMaxMs);
+  }
+
+  /** Called at every maintenance. */
+  maintain(): void {
+    const { raft, replica, state, fail } = this.#context;
+    const attempt = this.#attempt;
+    const leader = getLeader(raft);
+    if (attempt === null) {
+      // The only member has no other state to choose, so the option `acceptReplay` is the operator's decision.
+      const isAccepted = state.divergedAt !== null && state.divergedAt <= (replica.outcomes.options.acceptReplay ?? 0);
+      if (isAccepted && isAlone(raft)) this.#begin({ ok: () => {}, fail });
+    } else if (attempt.term !== null) {
+      if (raft.term === attempt.term && leader !== null) return;
+      this.#abort(new ConclaveError("UNKNOWN_OUTCOME", "The node has lost its leadership. Check the status."));
+    } else if (leader === raft.config.id) void this.#record(attempt);
+    else if (leader !== null) this.#abort(notAdopted(`${leader} was elected first, and repairs the other nodes.`));
+  }
+
+  /** Raft elects only a node that has all committed entries. */
+  handleEvent(event: RaftEvent): void {
+    if (event.type !== "vote-response-received" || event.rejection !== "outdated-log") return;
+    if (this.#attempt?.term !== null || this.#context.raft.role.name === "leader") return;
+    this.#abort(notAdopted(`${event.from} has a longer log: run "adopt-state ${event.from}".`));
+  }
+
+  /** The decision is applied. Only the process that has proposed it is sure to have the chosen state. */
+  handleApplied({ index, term }: Entry, node: string): void {
+    const { raft, onEvent } = this.#context;
+    onEvent({ type: "state-adopted", index, from: node });
+    if (raft.role.name !== "leader" || raft.term !== term) this.#parts.stateRepair.diverge(index);
+  }
+
+  #begin(answer: Answer<NodeAnswer>): void {
+    this.#attempt = { answer, term: null };
+    this.#context.state.stepReplica({ type: "adoption-started" });
+  }
+
+  /** Writes the decision to the log, and the state to a snapshot, because a replay could give another state. */
+  async #record(attempt: Attempt): Promise<void> {
+    const { raft } = this.#context;
+    const { proposals, snapshots, stateRepair } = this.#parts;
+    const isCurrent = (): boolean => this.#attempt === attempt;
+    attempt.term = raft.term;
+    this.#alarm.cancel();
+    try {
+      await new Promise((ok, fail) => proposals.propose({ type: "adopt-state", node: raft.config.id }, { ok, fail }));
+      const index = await snapshots.take();
+      if (isCurrent()) await stateRepair.finish(index, isCurrent);
+      if (!isCurrent()) return;
+      this.#attempt = null;
+      attempt.answer.ok({ type: "done" });
+    } catch (error) {
+      if (isCurrent()) this.#abort(error instanceof ConclaveError ? error : notAdopted(messageOf(error)));
+    }
+  }
+
+  #abort(error: ConclaveError): void {
+    const attempt = this.#attempt;
+    this.stop();
+    this.#context.state.stepReplica({ type: "adoption-failed" });
+    attempt?.answer.fail(error);
+  }
+}
+
+const notAdopted = (reason: string): ConclaveError =>
+  new ConclaveError("TRANSFER_FAILED", `The state was not adopted. ${reason}`);
+
+/** Says what a node without a leader waits for if voters have diverged. Returns null if none has. */
+export function explainDivergence(
+  { raft, peers, state }: Pick<NodeContext, "raft" | "peers" | "state">,
+  voters: readonly string[],
+): string | null {
+  const diverged = voters.filter((id) => (id === raft.config.id ? state.replica : peers.stateOf(id)) === "diverged");
+  if (diverged.length === 0) return null;
+  const remedy = isAlone(raft)
+    ? `Start it with the option acceptReplay: ${Math.max(raft.log.lastIndex, state.divergedAt ?? 0)}`
+    : `Start the last leader with its data and its code. If that does not help, run "conclave client adopt-state ${diverged[0]}"`;
+  return (
+    `The state of ${diverged.join(" and ")} has diverged, and a diverged node never leads. ${remedy}. ` +
+    "The cluster then continues with that state, and acknowledged outcomes can be lost."
+  );
+}

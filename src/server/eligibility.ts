@@ -1,0 +1,24 @@
+/** Exchanges the states of the replicas between the nodes, and tells the core which nodes must not lead. */
+
+import type { Peer } from "../transport/mailbox/index.ts";
+import type { NodeContext } from "./context.ts";
+import { ALLOWED } from "./node-state.ts";
+import type { ReplicaState } from "./replica-state.ts";
+
+/** Sends the state of this replica to other nodes. A message can be lost, so maintenance repeats it. */
+export function announceState(context: NodeContext, to: readonly Peer[] = context.peers.all): void {
+  for (const peer of to) context.peers.send(peer, { type: "replica-state", state: context.state.replica });
+  submitIneligible(context);
+}
+
+export function handlePeerState(context: NodeContext, peer: Peer, state: ReplicaState["name"]): void {
+  // The peer has dropped the first message if it still had a link to the last process of this node.
+  if (context.peers.setState(peer, state)) announceState(context, [peer]);
+  else submitIneligible(context);
+}
+
+function submitIneligible({ raft, peers, state, submit }: NodeContext): void {
+  const isReady = (id: string): boolean => ALLOWED[peers.stateOf(id) ?? "replaying"].includes("ready");
+  const others = peers.all.map(({ hello }) => hello.name).filter((id) => !isReady(id));
+  submit({ type: "ineligible", ids: state.may("campaign") ? others : [raft.config.id, ...others] });
+}

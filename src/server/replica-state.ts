@@ -1,0 +1,60 @@
+/** The states of a node's replica, and their transitions. `node-state.ts` owns the state, and says what each allows. */
+
+export type ReplicaState =
+  /** It applies the log after a start or a snapshot, and has not caught up with a leader yet. */
+  | { readonly name: "replaying" }
+  /** It has caught up, with the outcomes that the log records. */
+  | { readonly name: "serving" }
+  /** It loads a snapshot of the leader, because its log was too far behind. */
+  | { readonly name: "restoring" }
+  /** Its state is wrong since the entry `index`. It waits for a copy from the leader. */
+  | { readonly name: "diverged"; readonly index: number }
+  /** It had diverged, and an operator has chosen its state for the whole cluster. See `divergence/adoption.ts`. */
+  | { readonly name: "adopting"; readonly index: number }
+  /** The node is being closed. It completes the commands that it has accepted. */
+  | { readonly name: "stopping" }
+  | { readonly name: "stopped" };
+
+export type ReplicaEvent =
+  | { readonly type: "caught-up" }
+  | { readonly type: "restore-started" }
+  | { readonly type: "restored" }
+  /** The state differs from that of the cluster at the entry `index`. */
+  | { readonly type: "differs"; readonly index: number }
+  | { readonly type: "adoption-started" }
+  | { readonly type: "adoption-failed" }
+  /** The disk has a snapshot with the right state, and no longer marks the node as diverged. */
+  | { readonly type: "repaired" }
+  | { readonly type: "close" }
+  | { readonly type: "stop" };
+
+/** @param divergedAt the index in the mark on the disk; null if there is none */
+export const initialReplicaState = (divergedAt: number | null): ReplicaState =>
+  divergedAt === null ? { name: "replaying" } : { name: "diverged", index: divergedAt };
+
+/** Returns the state after an event: the same object if the event changes nothing. */
+export function nextReplicaState(state: ReplicaState, event: ReplicaEvent): ReplicaState {
+  const { name } = state;
+  if (name === "stopped") return state;
+  switch (event.type) {
+    case "caught-up":
+      return name === "replaying" ? { name: "serving" } : state;
+    case "restore-started":
+      return name === "replaying" || name === "serving" ? { name: "restoring" } : state;
+    case "restored":
+      return name === "restoring" ? { name: "replaying" } : state;
+    case "differs":
+      if (name === "adopting" || (name === "diverged" && state.index >= event.index)) return state;
+      return { name: "diverged", index: event.index };
+    case "adoption-started":
+      return name === "diverged" ? { name: "adopting", index: state.index } : state;
+    case "adoption-failed":
+      return name === "adopting" ? { name: "diverged", index: state.index } : state;
+    case "repaired":
+      return name === "diverged" || name === "adopting" ? { name: "replaying" } : state;
+    case "close":
+      return name === "replaying" || name === "serving" ? { name: "stopping" } : state;
+    case "stop":
+      return { name: "stopped" };
+  }
+}
