@@ -284,7 +284,7 @@ export class Machines implements StateMachine {
     } finally {
       if (context !== undefined && this.#checksOutcomes(name)) {
         const hash = machine instanceof TypedMachine && machine.version === version ? machine.hashState() : 0;
-        context.outcomes?.add({ machine: name, command: "", index: context.index, position: 0 }, hash, true);
+        context.outcomes?.add({ machine: name, command: "", index: context.index, position: 0 }, hash);
       }
     }
   }

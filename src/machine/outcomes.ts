@@ -4,7 +4,7 @@
  * leader writes its hashes into the log soon after (`server/divergence/outcome-check.ts`). A replica keeps its own until it applies
  * that record, and then compares them.
  *
- * A command without a record was not completed by a leader, or only just. If the last process has hung or died in a
+ * A command without a record was not acknowledged. If the last process has hung or died in a
  * command, it is one of these. So they are reported before they run again, and an operator can skip one.
  */
 
@@ -83,8 +83,8 @@ export class Outcomes {
   #pending: EntryOutcomes[] = [];
   /** The index of the snapshot from which the state comes. Other code may have computed the outcomes up to it. */
   #restoredIndex = 0;
-  /** By session: the last entry without a record in which one of its commands has failed or was rejected. */
-  readonly #failures = new Map<number, number>();
+  /** By session: the last entry without a record in which one of its commands has run. */
+  readonly #sessions = new Map<number, number>();
 
   /** The first entry whose outcomes have no record; Infinity if there is none. */
   get firstPendingIndex(): number {
@@ -97,9 +97,9 @@ export class Outcomes {
     return this.#pending.some((one) => this.#isReplayed(one) && (machine === undefined || one.machine === machine));
   }
 
-  /** Whether a command of the session may have failed, or was rejected, and no record says so yet. */
-  hasPendingFailure(session: number): boolean {
-    return this.firstPendingIndex <= this.#restoredIndex || this.#failures.has(session);
+  /** Whether a command of the session may have an outcome without a record. A retry would be answered with it. */
+  awaitsRecord(session: number): boolean {
+    return this.firstPendingIndex <= this.#restoredIndex || this.#sessions.has(session);
   }
 
   /** Called before a command runs. Returns false if it has to fail instead. */
@@ -125,8 +125,8 @@ export class Outcomes {
   }
 
   /** Adds the outcome of a command. */
-  add({ machine, command, index }: CommandRun, hash: number, isDone: boolean): void {
-    if (!isDone && this.session !== 0) this.#failures.set(this.session, index);
+  add({ machine, command, index }: CommandRun, hash: number): void {
+    if (this.session !== 0) this.#sessions.set(this.session, index);
     const pending = this.#pending;
     let at = pending.length - 1;
     while (pending[at]?.index === index && pending[at]?.machine !== machine) at--;
@@ -164,7 +164,7 @@ export class Outcomes {
     }
     this.#pending.splice(0, this.#countThrough(through));
     this.#skipped = this.#skipped.filter((run) => run.index > through);
-    for (const [session, failedIndex] of this.#failures) if (failedIndex <= through) this.#failures.delete(session);
+    for (const [session, lastIndex] of this.#sessions) if (lastIndex <= through) this.#sessions.delete(session);
     return { type: "outcomes-compared", differing: differing[0] ?? null };
   }
 
@@ -188,7 +188,7 @@ export class Outcomes {
     this.#pending = [...pending];
     this.#restoredIndex = index;
     this.#skipped = [];
-    this.#failures.clear();
+    this.#sessions.clear();
   }
 
   #findDiffering({ through, hashes }: OutcomeRecord): EntryOutcomes[] {

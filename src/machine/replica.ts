@@ -425,7 +425,7 @@ export class Replica {
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
     const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;
     if (outcomes === null) return { type: "session-unknown" };
-    if (!this.outcomes.hasPendingFailure(batch.session)) return { type: "outcomes", outcomes };
-    return { type: "outcomes", outcomes, hasPendingFailure: true };
+    if (!this.outcomes.awaitsRecord(batch.session)) return { type: "outcomes", outcomes };
+    return { type: "outcomes", outcomes, awaitsRecord: true };
   }
 }

@@ -41,9 +41,6 @@ import { createParts, type NodeParts } from "./parts.ts";
 import { addRevokedSecret, toEntry } from "./recovery.ts";
 import { VERSION } from "./version.ts";
 
-const hasCommands = (delivery: NodeDelivery): boolean =>
-  delivery.type === "message" && delivery.message.type === "commands";
-
 export class NodeActor {
   readonly #context: NodeContext;
   readonly #actor: ActorContext<WakeUp>;
@@ -148,7 +145,6 @@ export class NodeActor {
 
   /** Starts to transfer leadership. `isLeader` shows when that is done. */
   transfer(): void {
-    this.#parts.outcomeCheck.proposeNow();
     this.#submit({ type: "transfer", to: null });
   }
 
@@ -248,10 +244,9 @@ export class NodeActor {
       return;
     }
     const { clock, raft } = this.#context;
-    const { applier, outcomeCheck, stallDetector } = this.#parts;
+    const { applier, stallDetector } = this.#parts;
     this.#isAwake = true;
     if (stallDetector.hasStalled()) this.#inputs.unshift({ type: "stalled" });
-    if (outcomeCheck.hasWork && batch.some(hasCommands)) outcomeCheck.proposeWithCommands();
     for (const delivery of batch) if (this.#deliveries.handle(delivery)) this.#maintenance.request();
     this.#inputs.push({ type: "applied", index: applier.appliedIndex });
     const inputs = this.#inputs;

@@ -15,7 +15,6 @@ export class CommandOutcome {
   readonly #isTrial: boolean;
   /** That of a failure, until the command has ended in another way. */
   hash = FAILED;
-  isDone = false;
   /** The hash of all that the command has done so far. */
   #partial = 0;
   readonly #cryptoCalls = countCryptoCalls();
@@ -50,7 +49,6 @@ export class CommandOutcome {
   /** Returns the encoded result. */
   end(result: Uint8Array): Uint8Array {
     const code = failureCodeOf(result);
-    this.isDone = code === null;
     this.hash = code === null ? this.#partial : hashValue(code);
     return result;
   }
@@ -86,7 +84,7 @@ export function runWithOutcome(outcomes: Outcomes, command: CommandRun, run: Run
     if (error instanceof OverQuota) trial = null; // A trial ends before it asks the quota.
     throw error;
   } finally {
-    outcomes.add(command, outcome.hash, outcome.isDone);
+    outcomes.add(command, outcome.hash);
     if (trial !== null && trial.hash !== outcome.hash) outcomes.onTrialDiffers?.(command);
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The node's part in checking the outcomes of users' commands, see `machine/outcomes.ts`. The leader records its outcomes in
- * the log. Most answers do not wait for that, which would double their latency. So a crash can leave the last commands
- * without a record, and the next leader records its own outcomes for them.
+ * the log, one record at a time, and answers a command only when its record is committed. So the log has every outcome
+ * that was acknowledged. After a crash, the next leader records its own outcomes for the commands that were not.
  */
 
 import type { CommandRun, EntryOutcomes } from "../../machine/index.ts";
@@ -16,12 +16,8 @@ import type { Snapshots } from "../snapshots/snapshots.ts";
 import { OutcomeRecords } from "./outcome-records.ts";
 import type { StateRepair } from "./state-repair.ts";
 
-/** The shortest time between two records. */
-const INTERVAL_MS = 20;
-/** The same for a record that shares its write to the disk with a command. */
-const SHARED_INTERVAL_MS = 5;
-/** The answer to a slower entry waits for its record: an operator could take the command for an endless one. */
-const SLOW_MS = 100;
+/** The time in which a leader usually writes the record of a command. */
+const RECORD_MS = 40;
 /** More than a hash needs in a record, with the longest name of a machine. */
 const HASH_BYTES = 256;
 const FINISH_POLL_MS = 2;
@@ -50,8 +46,6 @@ export class OutcomeCheck {
   /** The entries whose answers wait for their record, in the order of the log. */
   readonly #held: AppliedEntry[] = [];
   #isProposed = false;
-  #stopped = false;
-  #proposedMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: NodeContext, parts: Parts) {
     const { clock, raft, replica, state, wake, records = new OutcomeRecords() } = context;
@@ -96,13 +90,8 @@ export class OutcomeCheck {
 
   /** Answers the proposal of an entry, now or after its record. */
   handleApplied(appliedEntry: AppliedEntry): void {
-    const { raft, replica } = this.#context;
     const { entry, applied, workMs } = appliedEntry;
-    const isHeld =
-      applied?.type === "outcomes" &&
-      raft.role.name === "leader" &&
-      replica.outcomes.firstPendingIndex <= entry.index &&
-      (applied.hasPendingFailure === true || workMs >= SLOW_MS);
+    const isHeld = applied?.type === "outcomes" && applied.awaitsRecord && this.#context.raft.role.name === "leader";
     if (isHeld) this.#held.push(appliedEntry);
     else this.#parts.proposals.handleApplied(entry, applied, workMs);
     if (applied?.type === "outcomes-compared" && applied.differing !== null) this.#handleDifference(applied.differing);
@@ -120,44 +109,26 @@ export class OutcomeCheck {
 
   /** Called after entries were applied, if there is work. */
   run(): void {
-    const { replica } = this.#context;
     if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
     this.#compareEarly();
-    const isUrgent = this.#held.length > 0 || replica.outcomes.isUnchecked();
-    if (!this.#propose(isUrgent ? 0 : INTERVAL_MS)) this.#alarm.setFor(this.#proposedMs + INTERVAL_MS);
-  }
-
-  /** Called before commands of clients are proposed, if there is work. */
-  proposeWithCommands(): void {
-    this.#propose(SHARED_INTERVAL_MS);
-  }
-
-  /** Called before this node gives up its leadership. */
-  proposeNow(): void {
-    this.#propose(0);
+    this.#propose();
   }
 
   /**
-   * Waits until the commands that this leader has applied have a record, but at most for an election timeout. The only
-   * member accepts no further ones, and waits for all in its log: its next start would report them as endless.
+   * Waits until the commands in the log of a leader that stops have a record, but at most for an election timeout. Its
+   * next start would report them as endless.
    */
   async finish(): Promise<void> {
     const { clock, raft, replica } = this.#context;
-    const { appliedIndex, outcomes } = replica;
-    const isLast = this.#hasOutcomes && isAlone(raft);
+    const { lastIndex } = raft.log;
     const isPending = (): boolean =>
-      isLast
-        ? replica.appliedIndex < raft.log.lastIndex || Number.isFinite(outcomes.firstPendingIndex)
-        : outcomes.firstPendingIndex <= appliedIndex;
+      (isAlone(raft) && replica.appliedIndex < lastIndex) || replica.outcomes.firstPendingIndex <= lastIndex;
     const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
-    while (isPending() && this.#canPropose && clock.nowMs() < endMs) {
-      this.proposeNow();
+    while (this.#hasOutcomes && isPending() && this.#canPropose && clock.nowMs() < endMs)
       await sleep(clock, FINISH_POLL_MS);
-    }
   }
 
   stop(): void {
-    this.#stopped = true;
     this.#alarm.cancel();
   }
 
@@ -165,24 +136,20 @@ export class OutcomeCheck {
   get #canPropose(): boolean {
     const { raft, replica, state } = this.#context;
     const { role } = raft;
-    if (role.name !== "leader" || role.transfer !== null || this.#stopped) return false;
-    return replica.appliedIndex >= role.noopIndex && state.divergedAt === null && !this.#parts.applier.isPaused;
+    if (role.name !== "leader" || role.transfer !== null) return false;
+    return replica.appliedIndex >= role.noopIndex && state.may("answer") && !this.#parts.applier.isPaused;
   }
 
-  /** Proposes a record if one is due. Returns false if only the interval prevents that. */
-  #propose(intervalMs: number): boolean {
-    const { clock, limits, replica } = this.#context;
-    if (this.#isProposed || !Number.isFinite(replica.outcomes.firstPendingIndex) || !this.#canPropose) return true;
-    const nowMs = clock.nowMs();
-    if (nowMs < this.#proposedMs + intervalMs) return false;
+  /** Proposes a record if one is due. */
+  #propose(): void {
+    const { limits, replica } = this.#context;
+    if (this.#isProposed || !Number.isFinite(replica.outcomes.firstPendingIndex) || !this.#canPropose) return;
     const end = (): void => {
       this.#isProposed = false;
     };
     this.#isProposed = true;
-    this.#proposedMs = nowMs;
     const record = replica.outcomes.getRecord(Math.ceil(limits.maxMessageBytes / HASH_BYTES));
     this.#parts.proposals.propose(record, { ok: end, fail: end });
-    return true;
   }
 
   /**
@@ -209,7 +176,8 @@ export class OutcomeCheck {
 
   #answerHeld(): void {
     const { firstPendingIndex } = this.#context.replica.outcomes;
-    const count = this.#held.findLastIndex(({ entry }) => entry.index < firstPendingIndex) + 1;
+    const first = this.#held.findIndex(({ entry }) => entry.index >= firstPendingIndex);
+    const count = first === -1 ? this.#held.length : first;
     for (const { entry, applied, workMs } of this.#held.splice(0, count)) {
       this.#parts.proposals.handleApplied(entry, applied, workMs);
     }
@@ -221,7 +189,7 @@ export class OutcomeCheck {
     const nowMs = clock.nowMs();
     if (raft.role.name !== "leader" && this.#records.through < this.#startIndex && nowMs < untilMs) {
       const hasCaughtUp = raft.log.lastIndex >= this.#leaderCommit;
-      this.#pausedUntilMs = hasCaughtUp ? Math.min(untilMs, nowMs + 2 * INTERVAL_MS) : untilMs;
+      this.#pausedUntilMs = hasCaughtUp ? Math.min(untilMs, nowMs + RECORD_MS) : untilMs;
       this.#alarm.setFor(this.#pausedUntilMs);
       return;
     }

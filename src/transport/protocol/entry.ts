@@ -379,8 +379,8 @@ export type Outcome =
 
 /** The result of applying a payload. */
 export type Applied =
-  /** `hasPendingFailure`: see `Outcomes.hasPendingFailure`. */
-  | { readonly type: "outcomes"; readonly outcomes: readonly Outcome[]; readonly hasPendingFailure?: true }
+  /** `awaitsRecord`: see `Outcomes.awaitsRecord`. */
+  | { readonly type: "outcomes"; readonly outcomes: readonly Outcome[]; readonly awaitsRecord?: true }
   | {
       readonly type: "outcomes-compared";
       readonly differing: (OutcomeHash & { readonly commands: readonly string[] }) | null;

@@ -108,7 +108,7 @@ test("a single node refuses code that changes any outcome, and starts again with
     assert.equal([await outcomeOf(api.pay(0)), await outcomeOf(api.pay(500))], ["MACHINE_FAILED", "TOO_MUCH"]);
     await sleep(100);
     await api.pay(5);
-    await api.pay(1); // Its record is written when the node closes.
+    await api.pay(1);
     for (const [name, pay] of Object.entries(CHANGES)) {
       await restart(cluster, pay);
       assert.match(await takeRefusal(cluster), /command "pay" of machine "bank" at index \d+ .*next "version"/, name);
@@ -180,18 +180,16 @@ test("until its replay is checked, a node writes no snapshot and answers queries
     assert.equal(eventsOf(cluster, "snapshot-taken"), []);
   }));
 
-test("a rejection is answered only when its record is committed", () =>
+test("a success and a rejection are answered only when their record is committed", () =>
   withBank(1, async (cluster) => {
     const api = (await cluster.client()).machine(bank);
     await api.pay(1);
-    await sleep(100);
-    const { commitIndex } = cluster.node("n1").status();
-    await api.pay(1);
-    await outcomeOf(api.pay(500));
-    const answered = cluster.node("n1").status().commitIndex;
-    await sleep(100);
-    assert.ok(answered > commitIndex + 2);
-    assert.is(cluster.node("n1").status().commitIndex, answered);
+    for (const cents of [1, 500]) {
+      await sleep(100);
+      const { commitIndex } = cluster.node("n1").status();
+      await outcomeOf(api.pay(cents));
+      assert.is(cluster.node("n1").status().commitIndex, commitIndex + 2);
+    }
   }));
 
 test("the only node records the outcomes of all commands before it stops under load", () =>

@@ -28,10 +28,10 @@ export const OUTCOME_MUTANTS: readonly Mutant[] = [
     find: "if (replica.outcomes.isUnchecked()) return;",
     replace: "",
   }),
-  mutant("rejection-answered-before-record", "A rejection is answered only when its record is committed.", {
+  mutant("answered-before-record", "A command is answered only when its record is committed.", {
     file: "server/divergence/outcome-check.ts",
-    find: "applied.hasPendingFailure === true ||",
-    replace: "",
+    find: "applied.awaitsRecord",
+    replace: "false",
   }),
   mutant("resumed-command-not-named", "A node that starts names each command without a record before it runs it.", {
     file: "server/divergence/outcome-check.ts",

@@ -22,7 +22,8 @@ const define = (isChanged: (index: number, isMarked: boolean) => boolean) =>
     commands: {
       add(state, isMarked: boolean, context) {
         if (isChanged(context.index, isMarked)) context.clearTimer("unused");
-        return ++state.count;
+        state.count++;
+        return context.index;
       },
       reject(_state, _args: null, { index }) {
         throw new Rejection("REJECTED", index);
@@ -35,6 +36,9 @@ const original = define(() => false);
 
 export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts, report, isRecorded }) => {
   let lastIndex = 0;
+  const checkRecorded = (index: number): void => {
+    if (!isRecorded(index)) report("outcomes-kept", `entry ${index} is answered before its record is committed`);
+  };
   return {
     createMachines: () => {
       const end = lastIndex;
@@ -53,15 +57,13 @@ export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts,
       const options = { timeoutMs: prng.between(100, 2_000) };
       const choice = prng.next();
       try {
-        if (choice < 0.4) await api.add(prng.chance(MARKED_SHARE), options);
+        if (choice < 0.4) checkRecorded(await api.add(prng.chance(MARKED_SHARE), options));
         else if (choice < 0.55) await api.reject(null, options);
         else await api.count(undefined, { ...options, consistency: "stale", node: prng.pick(nodes) });
       } catch (error) {
         if (hasCode(error, "DIVERGED", "MACHINE_INACTIVE")) return;
         if (!(error instanceof Rejection)) throw error;
-        if (!isRecorded(Number(error.details))) {
-          report("outcomes-kept", `the rejection in entry ${error.details} is answered before its record is committed`);
-        }
+        checkRecorded(Number(error.details));
       }
     },
   };
