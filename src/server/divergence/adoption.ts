@@ -42,7 +42,7 @@ export class Adoption {
   constructor(context: NodeContext, parts: Parts) {
     this.#context = context;
     this.#parts = parts;
-    this.#alarm = new Alarm(context.clock, () => this.#abort(notAdopted("No majority has elected the node.")));
+    this.#alarm = new Alarm(context.clock, () => this.#abort("No majority has elected the node."));
   }
 
   stop(): void {
@@ -81,16 +81,16 @@ export class Adoption {
       if (isAccepted && isAlone(raft)) this.#begin({ ok: () => {}, fail });
     } else if (attempt.term !== null) {
       if (raft.term === attempt.term && leader !== null) return;
-      this.#abort(new ConclaveError("UNKNOWN_OUTCOME", "The node has lost its leadership. Check the status."));
+      this.#abort("The node has lost its leadership.");
     } else if (leader === raft.config.id) void this.#record(attempt);
-    else if (leader !== null) this.#abort(notAdopted(`${leader} was elected first, and repairs the other nodes.`));
+    else if (leader !== null) this.#abort(`${leader} was elected first, and repairs the other nodes.`);
   }
 
   /** Raft elects only a node that has all committed entries. */
   handleEvent(event: RaftEvent): void {
     if (event.type !== "vote-response-received" || event.rejection !== "outdated-log") return;
     if (this.#attempt?.term !== null || this.#context.raft.role.name === "leader") return;
-    this.#abort(notAdopted(`${event.from} has a longer log: run "adopt-state ${event.from}".`));
+    this.#abort(`${event.from} has a longer log: run "adopt-state ${event.from}".`);
   }
 
   /** The decision is applied. Only the process that has proposed it is sure to have the chosen state. */
@@ -120,20 +120,19 @@ export class Adoption {
       this.#attempt = null;
       attempt.answer.ok({ type: "done" });
     } catch (error) {
-      if (isCurrent()) this.#abort(error instanceof ConclaveError ? error : notAdopted(messageOf(error)));
+      if (isCurrent()) this.#abort(messageOf(error));
     }
   }
 
-  #abort(error: ConclaveError): void {
+  #abort(reason: string): void {
     const attempt = this.#attempt;
     this.stop();
     this.#context.state.stepReplica({ type: "adoption-failed" });
-    attempt?.answer.fail(error);
+    attempt?.answer.fail(
+      new ConclaveError("TRANSFER_FAILED", `The adoption has failed, and can be repeated. ${reason}`),
+    );
   }
 }
-
-const notAdopted = (reason: string): ConclaveError =>
-  new ConclaveError("TRANSFER_FAILED", `The state was not adopted. ${reason}`);
 
 /** Says what a node without a leader waits for if voters have diverged. Returns null if none has. */
 export function explainDivergence(

@@ -252,7 +252,7 @@ test("nodes that have all diverged wait for an operator, and the adoption does n
       await client.put("key", id).catch(() => {});
     }
     assert.match(JSON.stringify(await states.waitFor(leader, "no-leader")), "adopt-state");
-    assert.is(await codeOf(client.cluster.adoptState(leader)), "DISK_FULL");
+    assert.is(await codeOf(client.cluster.adoptState(leader)), "TRANSFER_FAILED");
     assert.is(states.state(leader), "diverged");
     states.fullDisks.clear();
     await sleep(5_000);

@@ -282,7 +282,7 @@ for (const nodes of [1, 3]) {
       await api.pay(1);
       await restart(cluster, drifting, { acceptReplay });
       if (nodes === 1) await takeRefusal(cluster);
-      else assert.is(await codeOf(api.cents()), "NO_LEADER");
+      else assert.is(await codeOf(sleep(5_000).then(() => api.cents())), "NO_LEADER");
     }));
 
   test(`${nodes} nodes name a command that has not ended before they run it again, and can skip it`, () =>
