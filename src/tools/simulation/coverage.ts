@@ -46,6 +46,8 @@ export const NO_COVERAGE = {
   /** Replicas whose state was found to differ from that of a majority. */
   divergences: 0,
   repairs: 0,
+  /** Times that a node has applied the decision of an operator for the state of one node. */
+  adoptions: 0,
   /** Times that faults were postponed, because an election or a call was late. */
   livenessWaits: 0,
   /** Runs that ended early, because the faults had left no majority that could continue. */
@@ -63,6 +65,7 @@ const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof
   "leadership-transfer-started": "leadershipTransfers",
   "states-agree": "comparisons",
   diverged: "divergences",
+  "state-adopted": "adoptions",
   repaired: "repairs",
   "snapshot-taken": "snapshotsTaken",
   "snapshot-installed": "snapshotsInstalled",

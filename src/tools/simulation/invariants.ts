@@ -127,7 +127,8 @@ export const INVARIANTS = {
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
   "outcomes-kept":
-    "No node answers from a replay that differs from the recorded outcomes, or saves it. Rejections are recorded before they are answered, and commands without a record are named before they run again.",
+    "Outcomes are recorded before they are answered, and ready nodes keep them until an operator adopts a state. No node answers from a replay that differs from them, or saves it. Commands without a record are named before they run again.",
+  "ready-states-equal": "Ready nodes have equal states, also if they run different code, and after an adoption.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",

@@ -250,7 +250,7 @@ class Simulation {
     this.#options.onTrace?.({ atMs: this.#scheduler.nowMs, process, type: "event", kind });
     if (process === "") return;
     this.#raftChecker.check(process);
-    this.#cluster.readinessChecker.check(process);
+    this.#cluster.checkReadiness(process);
     if (this.#isCalm) this.#checkStableLeader();
   }
 

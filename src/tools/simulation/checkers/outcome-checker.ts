@@ -12,9 +12,13 @@ import type { RaftChecker } from "./raft-checker.ts";
 /** The only machine whose code differs between nodes. */
 export const EDITED_MACHINE = "edited";
 
+export const isEdited = (machine: StateMachine): boolean =>
+  machine.supported?.().some(({ name }) => name === EDITED_MACHINE) === true;
+
 /** One process of a node. */
 interface Run {
-  readonly acceptsReplay: boolean;
+  /** An operator has allowed other outcomes than the recorded ones. `HistoryChecker` still applies. */
+  acceptsReplay: boolean;
   /** The end of its log at its start, and how much of that was committed. */
   lastIndex: number;
   committedIndex: number;
@@ -44,7 +48,7 @@ export class OutcomeChecker {
     this.#report = report;
   }
 
-  /** Whether a committed record covers the entry. */
+  /** Whether a committed record or adoption covers the entry. */
   isRecorded(index: number): boolean {
     this.#readRecords();
     return index <= this.#recordedIndex;
@@ -53,6 +57,14 @@ export class OutcomeChecker {
   /** Returns the option `acceptReplay` for the next start of a node. */
   getAcceptedIndex(id: string): number | undefined {
     return this.#refused.has(id) ? Number.MAX_SAFE_INTEGER : undefined;
+  }
+
+  /** An operator has chosen the state of this node, whatever its replay has given. */
+  handleChoice(id: string): void {
+    const run = this.#runs.get(id);
+    if (run === undefined) return;
+    run.acceptsReplay = true;
+    run.replayed.clear();
   }
 
   /** Returns true if the node had a reason to stop with this error. */
@@ -72,7 +84,7 @@ export class OutcomeChecker {
     const acceptsReplay = this.#refused.delete(id);
     const run: Run = { acceptsReplay, lastIndex: 0, committedIndex: 0, replayed: new Map(), resumedIndex: 0 };
     this.#runs.set(id, run);
-    if (machine.supported?.().some(({ name }) => name === EDITED_MACHINE)) this.#raftChecker.hasEditedCode = true;
+    if (isEdited(machine)) this.#raftChecker.hasEditedCode = true;
     return overrideMachine(machine, {
       apply: (command, context) => {
         const result = machine.apply(command, context);
@@ -132,7 +144,8 @@ export class OutcomeChecker {
   #readRecords(): void {
     while (this.#readIndex < this.#raftChecker.committedIndex) {
       const payload = this.#raftChecker.getCommittedPayload(++this.#readIndex);
-      const record = payload !== null && recordHeadOf(payload) !== null ? decodePayload(payload) : null;
+      const record = payload === null ? null : decodePayload(payload);
+      if (record?.type === "adopt-state") this.#recordedIndex = this.#readIndex;
       if (record?.type !== "record-outcomes") continue;
       for (const { index, machine, hash } of record.hashes) {
         if (machine === EDITED_MACHINE && index > this.#recordedIndex) this.#recorded.set(index, hash);

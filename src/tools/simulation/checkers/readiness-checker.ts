@@ -8,7 +8,6 @@ import type { RaftChecker } from "./raft-checker.ts";
 
 /** A process that has not been ready yet. */
 interface Starting {
-  page: Page | undefined;
   /** The highest commit index at its start, and the term of the node that had it. */
   readonly committed: { readonly index: number; readonly term: number };
 }
@@ -20,6 +19,7 @@ export class ReadinessChecker {
   readonly #raftChecker: RaftChecker;
   readonly #report: ReportViolation;
   readonly #starting = new Map<string, Starting>();
+  readonly #pages = new Map<string, Page | undefined>();
 
   constructor(hosts: ReadonlyMap<string, Host>, raftChecker: RaftChecker, report: ReportViolation) {
     this.#hosts = hosts;
@@ -33,23 +33,27 @@ export class ReadinessChecker {
     for (const { raft } of this.#hosts.values()) {
       if (raft !== null && raft.commitIndex > committed.index) committed = { index: raft.commitIndex, term: raft.term };
     }
-    const starting: Starting = { page: undefined, committed };
+    const starting: Starting = { committed };
+    this.#pages.delete(id);
     this.#starting.set(id, starting);
     const { connect, listen } = environment.network;
     const listenForPage: typeof listen = (options, accept) => {
-      starting.page = options.pages?.["/readyz"];
+      this.#pages.set(id, options.pages?.["/readyz"]);
       return listen(options, accept);
     };
     return { ...environment, network: { connect, listen: listenForPage } };
+  }
+
+  isReady(id: string): boolean {
+    const answer = this.#pages.get(id)?.answer(REQUEST);
+    return answer !== undefined && !(answer instanceof Promise) && answer.status !== 503;
   }
 
   /** Called after each event of a process. */
   check(id: string): void {
     const starting = this.#starting.get(id);
     const host = this.#hosts.get(id);
-    if (starting?.page === undefined || host?.raft == null) return;
-    const answer = starting.page.answer(REQUEST);
-    if (answer instanceof Promise || answer.status === 503) return;
+    if (starting === undefined || host?.raft == null || !this.isReady(id)) return;
     this.#starting.delete(id);
     const { raft, durableLog } = host;
     const { configuration } = this.#raftChecker;

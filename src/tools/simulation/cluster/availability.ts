@@ -1,6 +1,6 @@
 /** Determines whether the cluster has to work now: whether a majority is running, and its nodes reach each other. */
 
-import { findMember, getConfiguration, type Member } from "../../../raft/index.ts";
+import { countsAsVoter, findMember, getConfiguration, type Member, type Raft } from "../../../raft/index.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ExpectedEndState } from "./expected-end-state.ts";
@@ -30,7 +30,28 @@ export class Availability {
 
   /** Returns healthy nodes that reach each other and are enough to elect a leader, or null. */
   findMajority(): readonly string[] | null {
-    if (this.#raftChecker.replicas.isAnyDiverged || !this.#endState.canContinueWithout(null)) return null;
+    return this.#raftChecker.replicas.isAnyDiverged || this.findStateToAdopt() !== null ? null : this.#findConnected();
+  }
+
+  /** The running nodes that know that they have diverged. */
+  get diverged(): readonly string[] {
+    return [...this.#hosts.values()].flatMap(({ id, node }) => (node?.status().state === "diverged" ? id : []));
+  }
+
+  /** Returns the voter that an operator has to choose, if a majority is connected in which only diverged ones have the longest log. */
+  findStateToAdopt(): string | null {
+    const { diverged } = this;
+    const connected = diverged.length === 0 ? [] : (this.#findConnected() ?? []);
+    const rank = ({ config }: Raft): number => Number(diverged.includes(config.id));
+    const [best] = connected
+      .flatMap((id) => this.#hosts.get(id)?.raft ?? [])
+      .filter(countsAsVoter)
+      .sort((a, b) => b.log.lastTerm - a.log.lastTerm || b.log.lastIndex - a.log.lastIndex || rank(a) - rank(b));
+    return best !== undefined && rank(best) === 1 ? best.config.id : null;
+  }
+
+  #findConnected(): readonly string[] | null {
+    if (!this.#endState.canContinueWithout(null)) return null;
     const { network, timing, clockRates } = this.#context;
     // Otherwise each new leader steps down before its first heartbeat is answered (paper, 5.6).
     if (network.maxRoundTripMs * clockRates.max >= timing.electionTimeoutMinMs) return null;

@@ -7,6 +7,7 @@ import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
+import { HistoryChecker } from "../checkers/history-checker.ts";
 import { OutcomeChecker } from "../checkers/outcome-checker.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import { ReadinessChecker } from "../checkers/readiness-checker.ts";
@@ -61,6 +62,7 @@ export class SimulatedCluster {
   readonly disks = new DiskFaults((id) => this.#getHost(id));
   readonly eventChecker: EventChecker;
   readonly outcomeChecker: OutcomeChecker;
+  readonly historyChecker: HistoryChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly wrongDisks: WrongDisks;
   readonly #context: ClusterContext;
@@ -94,10 +96,13 @@ export class SimulatedCluster {
     });
     this.readinessChecker = new ReadinessChecker(this.#hosts, raftChecker, report);
     this.outcomeChecker = new OutcomeChecker(raftChecker, report);
+    this.historyChecker = new HistoryChecker(raftChecker, report);
     this.#starter = new NodeStarter(context, {
       ...options,
       eventChecker: this.eventChecker,
       outcomeChecker: this.outcomeChecker,
+      historyChecker: this.historyChecker,
+      onDiverged: () => this.operator.watchDivergence(),
       readinessChecker: this.readinessChecker,
       getJoinUrls: (id) => this.endState.nodes.filter((other) => other !== id).map((other) => this.getUrl(other)),
       onLeader: (id) => this.#bootstrap?.checkLeader(id),
@@ -409,6 +414,13 @@ export class SimulatedCluster {
     if (this.#getHost(id).node?.status().state !== "sound") return false;
     this.#getHost(id).appliesTwice = true;
     return true;
+  }
+
+  /** Called after each event of a process. */
+  checkReadiness(id: string): void {
+    this.readinessChecker.check(id);
+    const node = this.historyChecker.isActive ? this.#hosts.get(id)?.node : null;
+    if (node != null && this.readinessChecker.isReady(id)) this.historyChecker.check(id, node.status().appliedIndex);
   }
 
   /** Asks the leader, if there is one, to compare the states of all nodes. */

@@ -7,6 +7,7 @@ import type { Raft } from "../../../raft/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import { Recorder } from "../../../server/monitoring/recorder.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
+import type { HistoryChecker } from "../checkers/history-checker.ts";
 import { observeReplica } from "../checkers/observed-machine.ts";
 import { EDITED_MACHINE, type OutcomeChecker } from "../checkers/outcome-checker.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
@@ -29,6 +30,7 @@ export interface NodeStarterOptions {
   readonly raftChecker: RaftChecker;
   readonly eventChecker: EventChecker;
   readonly outcomeChecker: OutcomeChecker;
+  readonly historyChecker: HistoryChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly getActors: GetActors;
   getQuota(id: string): number | undefined;
@@ -36,6 +38,7 @@ export interface NodeStarterOptions {
   getJoinUrls(id: string): readonly string[];
   onEvent(id: string, event: NodeEvent): void;
   onLeader(id: string): void;
+  onDiverged(): void;
   onMoment(moment: CriticalMoment, id: string): void;
   /** Called with the client that `join` has returned. */
   onClientStart(client: SimulatedClient): void;
@@ -102,10 +105,12 @@ export class NodeStarter {
       if (recorder !== undefined) onNodeStart?.(recorder, raft);
     };
     const hooks = { limits, recorder, onStart, quotaBytes: this.#options.getQuota(host.id) };
-    const { outcomeChecker } = this.#options;
+    const { outcomeChecker, historyChecker } = this.#options;
     const acceptReplay = outcomeChecker.getAcceptedIndex(host.id);
+    if (acceptReplay !== undefined && this.#options.raftChecker.configuration?.members.length === 1)
+      historyChecker.chosen.add(host.id);
     const observed = this.#observeMachine(host, process, outcomeChecker.observe(host.id, machine));
-    joinWithHooks({ ...options, acceptReplay }, { ...hooks, machine: observed }).then(
+    joinWithHooks({ ...options, acceptReplay }, { ...hooks, machine: historyChecker.observe(host.id, observed) }).then(
       async (node) => {
         if (!process.isAlive) return;
         host.node = node;
@@ -211,6 +216,7 @@ export class NodeStarter {
     }
     this.#options.eventChecker.check(id, event);
     this.#options.outcomeChecker.check(id, event);
+    if (["diverged", "outcomes-differ", "state-adopted"].includes(event.type)) this.#options.onDiverged();
     if (event.type === "leader-elected") {
       raftChecker.checkEvent(id, event);
       this.#options.onLeader(id);

@@ -4,13 +4,19 @@ import { Client } from "../../../features/client.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { type Configuration, getConfiguration, isJoint, type Raft } from "../../../raft/index.ts";
 import { type MembershipChange, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../../transport/protocol/node.ts";
+import type { HistoryChecker } from "../checkers/history-checker.ts";
+import type { OutcomeChecker } from "../checkers/outcome-checker.ts";
 import type { Prng } from "../engine/prng.ts";
+import type { Availability } from "./availability.ts";
 import type { ExpectedEndState } from "./expected-end-state.ts";
 import { createActorSystem, startClientProcess } from "./external-clients.ts";
 import { CLUSTER, type ClusterContext } from "./settings.ts";
 
 /** The part of a simulated cluster that the operator uses. */
 export interface ManagedCluster {
+  readonly availability: Availability;
+  readonly historyChecker: HistoryChecker;
+  readonly outcomeChecker: OutcomeChecker;
   readonly ids: readonly string[];
   readonly leader: string | null;
   readonly rafts: ReadonlyMap<string, Raft>;
@@ -32,6 +38,9 @@ const MAX_PRIORITY = 2;
 /** How often a change concerns the leader, in addition to a random choice among all voters. */
 const LEADER_SHARE = 0.3;
 
+/** The time between two looks at a diverged node, in election timeouts. */
+const WATCH_TIMEOUTS = 2;
+
 const CHANGES = [
   "join",
   "add",
@@ -48,6 +57,7 @@ export class Operator {
   readonly #context: ClusterContext;
   readonly #cluster: ManagedCluster;
   #pendingChanges = 0;
+  #isWatching = false;
 
   constructor(context: ClusterContext, cluster: ManagedCluster) {
     this.#context = context;
@@ -58,13 +68,30 @@ export class Operator {
     return this.#pendingChanges > 0;
   }
 
-  /** Asks a node to transfer its leadership, or to compare the states of all nodes. Ignores the answer. */
-  request(id: string, message: Extract<NodeMessage, { type: "transfer" | "compare" }>): void {
+  /** Asks a node for an administrative action. Ignores the answer. */
+  request(id: string, message: Extract<NodeMessage, { type: "transfer" | "compare" | "adopt-state" }>): void {
     const { report } = this.#context;
     const process = startClientProcess(this.#context, "operator");
     const node = createActorSystem(process, report).ref(`${this.#cluster.getUrl(id)}/${NODE_ACTOR}`, nodeProtocol);
     const exit = (): void => process.kill(true);
     node.ask(message, { timeoutMs: REQUEST_TIMEOUT_MS }).then(exit, exit);
+  }
+
+  /** Looks at the cluster for as long as a node has diverged, and adopts a state if no other node can lead. */
+  watchDivergence(): void {
+    if (this.#isWatching) return;
+    const { scheduler, timing } = this.#context;
+    const { availability, historyChecker, outcomeChecker } = this.#cluster;
+    this.#isWatching = true;
+    scheduler.schedule(WATCH_TIMEOUTS * timing.electionTimeoutMaxMs, "workload", null, () => {
+      this.#isWatching = false;
+      if (availability.diverged.length > 0) this.watchDivergence();
+      const id = this.#cluster.leader === null ? availability.findStateToAdopt() : null;
+      if (id === null) return;
+      historyChecker.chosen.add(id);
+      outcomeChecker.handleChoice(id);
+      this.request(id, { type: "adopt-state" });
+    });
   }
 
   /** Starts a random change, and returns its description, or null if it is not possible now. */

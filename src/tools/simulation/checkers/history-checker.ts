@@ -1,0 +1,137 @@
+/**
+ * Checks that ready nodes have equal states, and that acknowledged outcomes stay, while nodes run different code.
+ *
+ * The changed code leaves no trace in the state of its machine, so that all other checks still apply. This checker adds
+ * the trace: the history of outcomes from which a state has resulted, which snapshots carry from node to node.
+ */
+
+import type { StateMachine } from "../../../machine/index.ts";
+import { ByteReader, ByteWriter } from "../../../platform/codec/bytes.ts";
+import { decodePayload, type OutcomeHash } from "../../../transport/protocol/entry.ts";
+import { describeCall } from "../../../transport/protocol/target.ts";
+import type { ReportViolation } from "../invariants.ts";
+import { overrideMachine } from "./observed-machine.ts";
+import { EDITED_MACHINE, isEdited } from "./outcome-checker.ts";
+import type { RaftChecker } from "./raft-checker.ts";
+
+/** The outcomes of one entry, and those before it. Equal histories are the same object. */
+interface History {
+  readonly id: number;
+  readonly index: number;
+  readonly hash: number;
+  readonly before: History | null;
+}
+
+/** An entry that settles the history up to `through`. */
+interface Settlement {
+  readonly index: number;
+  readonly through: number;
+  /** Null if an operator has adopted a state, which replaces all earlier outcomes. */
+  readonly hashes: readonly OutcomeHash[] | null;
+  /** The first ready node that has applied the entry. */
+  first?: { readonly id: string; readonly history: History };
+}
+
+const EMPTY: History = { id: 0, index: 0, hash: 0, before: null };
+
+function historyThrough(history: History, index: number): History {
+  let found = history;
+  while (found.index > index) found = found.before ?? EMPTY;
+  return found;
+}
+
+export class HistoryChecker {
+  readonly #raftChecker: RaftChecker;
+  readonly #report: ReportViolation;
+  readonly #histories = [EMPTY];
+  readonly #byContent = new Map<string, History>();
+  readonly #replicas = new Map<string, { history: History; checkedIndex: number }>();
+  readonly #settlements: Settlement[] = [];
+  /** The nodes whose state an operator has chosen. */
+  readonly chosen = new Set<string>();
+  #readIndex = 0;
+
+  constructor(raftChecker: RaftChecker, report: ReportViolation) {
+    this.#raftChecker = raftChecker;
+    this.#report = report;
+  }
+
+  get isActive(): boolean {
+    return this.#replicas.size > 0;
+  }
+
+  /** Returns the machine of a node that starts, with its history as the first piece of each snapshot. */
+  observe(id: string, machine: StateMachine): StateMachine {
+    if (!isEdited(machine)) return machine;
+    const replica = { history: EMPTY, checkedIndex: 0 };
+    this.#replicas.set(id, replica);
+    return overrideMachine(machine, {
+      apply: (command, context) => {
+        const result = machine.apply(command, context);
+        if (describeCall(command).machine !== EDITED_MACHINE) return result;
+        const { hashes = [] } = context.outcomes?.getRecord(Number.POSITIVE_INFINITY) ?? {};
+        const own = hashes.findLast((one) => one.index === context.index && one.machine === EDITED_MACHINE);
+        if (own !== undefined) replica.history = this.#extend(replica.history, own);
+        return result;
+      },
+      snapshot: () => [new ByteWriter().u32(replica.history.id).finish(), ...machine.snapshot()],
+      restore: async (pieces) => {
+        const iterator = pieces[Symbol.asyncIterator]();
+        const history = this.#histories[new ByteReader((await iterator.next()).value).u32()] ?? EMPTY;
+        await machine.restore({ [Symbol.asyncIterator]: () => iterator });
+        Object.assign(replica, { history, checkedIndex: 0 });
+      },
+    });
+  }
+
+  /** Called after each event of a node that is ready. */
+  check(id: string, appliedIndex: number): void {
+    const replica = this.#replicas.get(id);
+    if (replica === undefined || replica.checkedIndex === appliedIndex) return;
+    this.#readSettlements();
+    const applied = this.#settlements.filter(({ index }) => index <= appliedIndex);
+    const lastAdoption = applied.findLastIndex(({ hashes }) => hashes === null);
+    for (const settlement of applied.slice(Math.max(0, lastAdoption))) {
+      if (settlement.index > replica.checkedIndex) this.#compare(id, replica.history, settlement);
+    }
+    replica.checkedIndex = appliedIndex;
+  }
+
+  #compare(id: string, current: History, settlement: Settlement): void {
+    const history = historyThrough(current, settlement.through);
+    for (const { index, hash } of settlement.hashes ?? []) {
+      const own = historyThrough(history, index);
+      if (own.index !== index || own.hash === hash) continue; // The entry that creates the machine has no command.
+      this.#report("outcomes-kept", `${id} is ready with another outcome of entry ${index} than the acknowledged one`);
+    }
+    settlement.first ??= { id, history };
+    if (settlement.first.history === history) return;
+    const nodes = `${settlement.first.id} and ${id}`;
+    this.#report("ready-states-equal", `${nodes} were ready with different states at entry ${settlement.through}`);
+  }
+
+  #extend(current: History, { index, hash }: OutcomeHash): History {
+    const before = historyThrough(current, index - 1);
+    const key = `${before.id} ${index} ${hash}`;
+    const history = this.#byContent.get(key) ?? { id: this.#histories.length, index, hash, before };
+    this.#histories[history.id] = history;
+    this.#byContent.set(key, history);
+    return history;
+  }
+
+  #readSettlements(): void {
+    while (this.#readIndex < this.#raftChecker.committedIndex) {
+      const index = ++this.#readIndex;
+      const bytes = this.#raftChecker.getCommittedPayload(index);
+      const payload = bytes === null ? null : decodePayload(bytes);
+      if (payload?.type === "record-outcomes") {
+        const hashes = payload.hashes.filter(({ machine }) => machine === EDITED_MACHINE);
+        this.#settlements.push({ index, through: payload.through, hashes });
+      } else if (payload?.type === "adopt-state") {
+        this.#settlements.push({ index, through: index, hashes: null });
+        if (this.chosen.has(payload.node)) continue;
+        this.#report("outcomes-kept", `entry ${index} adopts the state of ${payload.node} without an operator`);
+      }
+    }
+  }
+}
