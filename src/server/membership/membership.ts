@@ -7,7 +7,7 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import {
   type Configuration,
-  canCampaign,
+  countsAsVoter,
   findMember,
   getConfiguration,
   getConfigurationAt,
@@ -199,7 +199,7 @@ export class Membership {
     if (discovery !== null && this.#own === undefined) return identity.clusterId === null;
     // After the loss of its disk, a node may fetch a snapshot from the time when it was alone.
     const hasFirstMembers = (this.others.length === 0) === (this.#state === "bootstrapping");
-    return this.isUnregistered && hasFirstMembers && !canCampaign(raft);
+    return this.isUnregistered && hasFirstMembers && !countsAsVoter(raft);
   }
 
   /**

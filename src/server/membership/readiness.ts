@@ -175,9 +175,9 @@ export class Readiness {
     if (state.divergedAt !== null) return "its state has diverged";
     if (this.#admission.isDiskFull()) return "its disk is full";
     if (!this.#admission.canCommit) return "the disks of a majority are full";
-    const { state } = this.#membership;
-    if (state === "leaving" || state === "removed") return "it leaves the cluster";
-    if (state === "first-start" && this.#discovery?.seesNoCluster) return null;
+    const member = this.#membership.state;
+    if (member === "leaving" || member === "removed") return "it leaves the cluster";
+    if (member === "first-start" && this.#discovery?.seesNoCluster) return null;
     return (
       this.#whyNoLeader() ??
       this.#whyBehind() ??
