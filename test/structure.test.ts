@@ -106,6 +106,7 @@ const isAllowedPackage = (file: string, name: string): boolean =>
 const BLOCKING = /\b(?!(?:trace|hkdf|generateKeyPair|query|request)Sync\b)\w+Sync\b|\bAtomics\.wait\b/;
 /** The files that may block, each with the beginnings of the paths that may import it. */
 const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
+  "join/thread/exit.ts": ["join/thread/start.ts"], // Only while the process exits.
   "platform/runtime/direct-disk.ts": ["tools/cli/", "join/thread/conclave-thread.ts"],
   // test/join/stalled-disk.test.ts checks that `join` and `connect` use its other function.
   "platform/security/secret-files.ts": ["platform/security/", "join/environment.ts"],

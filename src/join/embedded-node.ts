@@ -54,8 +54,14 @@ export async function startOnThisThread(
     getDirectoryListener: () => () => {},
     onFatal,
   });
-  // Clients in other processes can no longer connect, so this node must not lead.
-  onServerClose = () => node.transferLeadership();
-  const { url, status, leave, close } = node;
-  return { url, status, leave, close, network: loopback.forClient(environment.network) };
+  let leaving = Promise.resolve();
+  // Clients in other processes can no longer connect, so this node must not lead. To leave, it needs its links.
+  onServerClose = () => leaving.then(node.transferLeadership);
+  const leaveAtExit = (): boolean => !node.keepsVote();
+  const leave = (): Promise<boolean> => {
+    leaving = node.leave();
+    return leaving.then(leaveAtExit);
+  };
+  const { url, status, settle, close } = node;
+  return { url, status, settle, leave, leaveAtExit, close, network: loopback.forClient(environment.network) };
 }

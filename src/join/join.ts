@@ -2,21 +2,23 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { connect, type NodeStatus } from "../client.ts";
+import { type Client, connect, type NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async-context.ts";
-import { onStopSignal } from "../platform/runtime/signals.ts";
+import type { Environment } from "../platform/runtime/environment.ts";
 import { warn } from "../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
+import type { EmbeddedNode } from "./node-interface.ts";
 import { joinOneHost } from "./one-host/join.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
+import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
 
 /**
@@ -28,7 +30,8 @@ import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
  * of them runs it, and the others take over when that ends.
  *
  * With `discover`, the node is one of several identical replicas. `join` then resolves once it has caught up, or has
- * warned that it finds no leader. It gives its vote away when it is closed, and at SIGTERM and SIGINT.
+ * warned that it finds no leader. It gives its vote away when it is closed, at SIGTERM and SIGINT, and, if it has
+ * a thread, when the process exits.
  *
  * With `storage`, all processes with the same database share one node, as on one host, and need no disks.
  *
@@ -88,7 +91,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
       resolve(reason);
     };
   });
-  const node = await startEmbeddedNode({
+  const starting = startEmbeddedNode({
     options,
     hooks,
     config,
@@ -100,25 +103,15 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
       stop(error);
     },
   });
-  const { url } = node;
-  const client = await connect({
-    directories: config.directories.map((directory) => directory.url),
-    nodes: [url, ...config.nodes.map((member) => member.url)],
-    ownNode: url,
-    cluster: config.cluster,
-    maxKeyBytes: config.limits.maxKeyBytes,
-    maxValueBytes: config.limits.maxValueBytes,
-    maxMessageBytes: config.limits.maxMessageBytes,
-    environment: { ...environment, network: node.network },
-    actors: options.actors,
-    zone: options.zone,
-    ttlMs: options.ttlMs,
-  });
+  let client: Client | undefined;
   let closing: Promise<void> | null = null;
   const close = async (): Promise<void> => {
-    await client.close();
-    await node.close();
-    stopListening();
+    try {
+      await client?.close();
+      await (await starting).close();
+    } finally {
+      listeners?.remove();
+    }
     stop(null);
   };
   const closeOnce = (): Promise<void> => {
@@ -126,8 +119,17 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     closing ??= close();
     return closing;
   };
-  const isInRealProcess = hooks.discovery !== undefined && options.environment === undefined;
-  const stopListening = isInRealProcess ? onStopSignal({ onHandled: node.leave, beforeEnd: closeOnce }) : () => {};
+  const listeners = leaveAtStop(starting, closeOnce, options, hooks);
+  let node: EmbeddedNode;
+  try {
+    node = await starting;
+    await node.settle();
+    if (listeners?.isEnding()) await new Promise(() => {}); // Without the listeners, the process would have ended.
+    client = await connectTo(node, options, config, environment);
+  } catch (error) {
+    await closeOnce().catch(() => {});
+    throw error;
+  }
   /** While a node closes it may still lead, but its program should no longer act as the leader. */
   const status = (): NodeStatus => {
     const last = node.status();
@@ -144,4 +146,25 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
   };
+}
+
+function connectTo(
+  { url, network }: EmbeddedNode,
+  options: JoinOptions,
+  config: Config,
+  environment: Environment,
+): Promise<Client> {
+  return connect({
+    directories: config.directories.map((directory) => directory.url),
+    nodes: [url, ...config.nodes.map((member) => member.url)],
+    ownNode: url,
+    cluster: config.cluster,
+    maxKeyBytes: config.limits.maxKeyBytes,
+    maxValueBytes: config.limits.maxValueBytes,
+    maxMessageBytes: config.limits.maxMessageBytes,
+    environment: { ...environment, network },
+    actors: options.actors,
+    zone: options.zone,
+    ttlMs: options.ttlMs,
+  });
 }

@@ -25,7 +25,11 @@ export interface EmbeddedNode {
   /** The network for the program's client. It reaches this node without a socket. */
   readonly network: Network;
   status(): NodeStatus;
-  /** See `RunningNode`. */
-  leave(): Promise<void>;
+  /** See `StartedNode`. */
+  settle(): Promise<void>;
+  /** See `RunningNode`. Returns false if the replica keeps its vote. */
+  leave(): Promise<boolean>;
+  /** Like `leave`, but blocks the program's thread. So a node on that thread can't act, and only gives the answer. */
+  leaveAtExit(): boolean;
   close(): Promise<void>;
 }

@@ -11,6 +11,7 @@ import { invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
+import type { StopActions } from "../platform/runtime/signals.ts";
 import type { SecurityOptions } from "../platform/security/create-security.ts";
 import { TLS_OPTIONS } from "../platform/security/encryption.ts";
 import { redact } from "../platform/security/redact.ts";
@@ -126,6 +127,8 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
 /** @internal Lets the simulator observe a node, and gives tests settings that programs cannot choose. */
 export interface JoinHooks
   extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "awaitsReadiness" | "discovery" | "shared"> {
+  /** Replaces the signals and the exit of the real process. */
+  readonly onProcessStop?: (actions: StopActions) => () => void;
   /** Replaces the port of the URL. */
   readonly port?: number;
   /** Replaces all state machines. */

@@ -5,7 +5,7 @@ import { type Config, hostOf, portOf } from "../platform/config/index.ts";
 import { deriveLimits, type Limits } from "../platform/limits.ts";
 import type { Network } from "../platform/runtime/environment.ts";
 import type { DirectoryOptions } from "../server/directory/index.ts";
-import { type NodeOptions, type RunningNode, resolveAddress, startNode } from "../server/index.ts";
+import { type NodeOptions, resolveAddress, type StartedNode, startNode } from "../server/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { closeAll, startDirectories } from "./directories.ts";
 
@@ -47,7 +47,7 @@ export interface ConfiguredNodeOptions
 }
 
 /** A node that closes its directories with itself. */
-export interface ConfiguredNode extends RunningNode {
+export interface ConfiguredNode extends StartedNode {
   readonly url: string;
 }
 

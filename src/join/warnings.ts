@@ -22,7 +22,8 @@ const BLOCKED =
 export function warnOfFailures(event: NodeEvent): void {
   const report = (text: string, detail?: string): void => warn(event.type, text, detail);
   if (event.type === "machine-failed") report(`A state machine has failed: ${event.error}`);
-  // A process warning is printed later, and the command may never end.
+  // A process warning is printed later. By then the process may have exited, or hang in the command.
+  else if (event.type === "vote-kept") console.warn(`ConclaveWarning: ${VOTE_KEPT}`);
   else if (event.type === "command-resumed") console.warn(`ConclaveWarning: ${describeResumed(event)}`);
   else if (event.type === "command-not-deterministic")
     report(
@@ -38,7 +39,6 @@ export function warnOfFailures(event: NodeEvent): void {
   } else if (event.type === "join-rejected") report(`${event.by} does not let this node join: ${event.reason}`);
   else if (event.type === "no-leader") report(event.reason);
   else if (event.type === "second-cluster") report(describeSecondCluster(event));
-  else if (event.type === "vote-kept") report(VOTE_KEPT);
   else if (event.type === "backup-restored") report(describeRestored(event));
   else if (event.type === "restore-skipped") report(`${event.file} is not restored: ${event.reason}`);
   else if (event.type === "stalled" && event.lagMs > MAX_BLOCK_MS)

@@ -168,8 +168,8 @@ export const describeRestored = (event: {
   `continue from ${event.index}.`;
 
 export const VOTE_KEPT =
-  "This replica stops without giving its vote away, because it has reached no leader. Keep its data: the cluster may " +
-  "need it for a majority.";
+  "This replica stops without giving its vote away: it has reached no leader, or its process exits too early. Keep its " +
+  "data, and start it again if the cluster has no leader. Let the program await node.close() before it exits.";
 
 /** Creates an `INVALID_ARGUMENT` error. */
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>

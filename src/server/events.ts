@@ -21,7 +21,7 @@ export type MembershipEvent =
   | { readonly type: "no-leader"; readonly reason: string }
   /** A replica of another cluster answers under the name in `discover`. The two clusters share nothing. */
   | { readonly type: "second-cluster"; readonly id: string; readonly url: string }
-  /** This replica stops, and has reached no leader that could give its vote to another one. */
+  /** This replica stops with its vote: it has reached no leader, or its process exits and its node has no thread. */
   | { readonly type: "vote-kept" }
   /** The node was removed from the cluster, and stops. */
   | { readonly type: "removed" };

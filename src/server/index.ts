@@ -6,4 +6,4 @@ export { bootstrapNode, forceStoppedNode } from "./membership/bootstrap.ts";
 export { resolveAddress } from "./membership/resolve-address.ts";
 export type { NodeOptions, Timing } from "./options.ts";
 export type { RunningNode } from "./run.ts";
-export { startNode } from "./start.ts";
+export { type StartedNode, startNode } from "./start.ts";

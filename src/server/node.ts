@@ -153,6 +153,10 @@ export class NodeActor {
     await this.#parts.outcomeCheck.finish();
   }
 
+  get keepsVote(): boolean {
+    return this.#parts.departure?.keepsVote ?? false;
+  }
+
   /** See `Departure.leave`. */
   async leave(): Promise<void> {
     await this.#parts.departure?.leave();

@@ -40,6 +40,8 @@ export interface RunningNode {
   transferLeadership(): Promise<void>;
   /** A replica gives its vote away, and leaves the cluster. Other nodes do nothing. */
   leave(): Promise<void>;
+  /** Whether this is a running replica that has a vote, and other members that would miss it. */
+  keepsVote(): boolean;
   /** Leaves, transfers leadership if this node has it, closes all connections, and closes the log. */
   close(): Promise<void>;
 }
@@ -278,6 +280,7 @@ async function startActor(
     status: () => node.status(),
     transferLeadership: transfer,
     leave: () => node.leave(),
+    keepsVote: () => node.keepsVote,
     hasSettled: () => node.hasSettled,
     replica,
     stop,

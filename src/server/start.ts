@@ -16,6 +16,16 @@ import { type Restarts, type RunningNode, startRun, undoFirstStart } from "./run
 const MAX_SETTLE_MS = 300_000;
 const SETTLE_POLL_MS = 20;
 
+export interface StartedNode extends RunningNode {
+  /**
+   * Waits until a replica is ready, has reported that it has no leader, or leaves. Without a readiness probe, a
+   * deployment stops old replicas as soon as the programs of the new ones answer.
+   *
+   * @throws ConclaveError the failure of a replica that stops before that
+   */
+  settle(): Promise<void>;
+}
+
 /**
  * Starts a node from parts that `join` or the command line has chosen and checked.
  *
@@ -23,7 +33,7 @@ const SETTLE_POLL_MS = 20;
  * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
  * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be restored
  */
-export async function startNode(given: NodeOptions): Promise<RunningNode> {
+export async function startNode(given: NodeOptions): Promise<StartedNode> {
   const onEvent = harmless(given.onEvent);
   let isRunning = false;
   const disk = waitForDescriptors(given.shared?.disk ?? given.environment.disk, {
@@ -31,7 +41,7 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     canWait: () => isRunning,
     onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
   });
-  /** The failures of a replica that waits to become ready. The start rejects with the first one. */
+  /** The failures of a replica that waits to become ready. `settle` rejects with the first one. */
   let startFailures: ConclaveError[] | null = given.discovery === undefined ? null : [];
   const onFatal = (error: ConclaveError): void => void (startFailures?.push(error) ?? given.onFatal(error));
   let options: NodeOptions = { ...given, environment: { ...given.environment, disk }, onEvent, onFatal };
@@ -63,12 +73,14 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
       await foundAlone().catch(undoFirstStart(identity));
     }
     let isClosed = false;
+    let isLeaving = false;
     let restart: Promise<void> | null = null;
     const restartAfter = (change: () => Promise<void>): void => {
       if (isClosed) return;
       restart ??= change()
         .then(async () => {
           running = await startRun(options, identity, restarts);
+          if (isLeaving) void running.leave();
         })
         .catch(options.onFatal)
         .finally(() => {
@@ -109,35 +121,39 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     };
     let running = await startRun(options, identity, restarts);
     isRunning = true;
-    // Without a readiness probe, a deployment stops old replicas as soon as the programs of the new ones answer.
-    const { awaitsReadiness = () => options.discovery !== undefined } = options;
-    const endMs = clock.nowMs() + MAX_SETTLE_MS;
-    const isSettling = (): boolean => awaitsReadiness() && (restart !== null || !running.hasSettled());
-    while (clock.nowMs() < endMs && isSettling()) await sleep(clock, SETTLE_POLL_MS);
-    if (startFailures !== null && restart === null && running.status().role === "stopped") {
+    const close = async (): Promise<void> => {
+      if (isClosed) return;
       isClosed = true;
-      await running.close().catch(() => {}); // It reports some failures only after it has recorded them.
-      throw startFailures[0];
-    }
-    startFailures = null;
+      isRunning = false;
+      try {
+        await restart;
+        await running.leave();
+        await running.close();
+      } finally {
+        await lock.release();
+      }
+    };
     return {
       status: () => running.status(),
       transferLeadership: () => running.transferLeadership(),
+      keepsVote: () => running.keepsVote(),
+      settle: async () => {
+        const { awaitsReadiness = () => options.discovery !== undefined } = options;
+        const endMs = clock.nowMs() + MAX_SETTLE_MS;
+        const isSettling = (): boolean => awaitsReadiness() && (restart !== null || !running.hasSettled());
+        while (clock.nowMs() < endMs && !isLeaving && isSettling()) await sleep(clock, SETTLE_POLL_MS);
+        if (startFailures !== null && !isClosed && restart === null && running.status().role === "stopped") {
+          await close().catch(() => {}); // It reports some failures only after it has recorded them.
+          throw startFailures[0];
+        }
+        startFailures = null;
+      },
       leave: async () => {
+        isLeaving = true;
         await restart;
         return running.leave();
       },
-      close: async () => {
-        isClosed = true;
-        isRunning = false;
-        try {
-          await restart;
-          await running.leave();
-          await running.close();
-        } finally {
-          await lock.release();
-        }
-      },
+      close,
     };
   } catch (error) {
     await lock.release();

@@ -1,10 +1,12 @@
 /** The Next.js application of the guide, with both bundlers and without any configuration for Conclave. */
 
-import { existsSync, rmSync } from "node:fs";
+import { cpSync, existsSync, rmSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { createProject } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
+import { deploy, OPTIONS } from "./blue-green.ts";
 import { binOf, post, programOf, start } from "./guide.ts";
 import { installProject, removeAll, writeFiles } from "./project.ts";
 
@@ -159,6 +161,51 @@ test.slow(
     assert.is(code, 1);
     assert.match(output, "await connection()");
     assert.not(existsSync(path.join(project, ".conclave")));
+  },
+  LONG,
+);
+
+const REPLICA = `
+  import { join } from "conclave";
+
+  export const { client } = await (globalThis.node ??= join({ ...${OPTIONS}, thread: !process.env.NEXT_MANUAL_SIG_HANDLE }));
+  console.log("joined");`;
+
+async function buildReplica(files: Readonly<Record<string, string>> = {}): Promise<string> {
+  const project = await resetProject();
+  writeFiles(project, { "lib/conclave.js": REPLICA, ...files });
+  const { code, output } = await build(project, "--turbopack");
+  assert.is(code, 0, output);
+  return project;
+}
+
+async function checkDeployment(project: string, args: readonly string[], extraEnv = {}): Promise<void> {
+  const ports = await freePorts(3);
+  const { blue, checkHandOver } = await deploy(project, 3, (env) =>
+    start(process.execPath, args, project, { ...ENV, ...env, ...extraEnv, PORT: `${ports.pop()}` }),
+  );
+  await Promise.all(blue.map((running) => running.kill("SIGTERM")));
+  await checkHandOver();
+}
+
+test.slow(
+  "replicas under next start give their votes away: with a thread, or with NEXT_MANUAL_SIG_HANDLE",
+  async () => {
+    const project = await buildReplica();
+    const args = [binOf(project, "next"), "start", "--hostname", "127.0.0.1"];
+    await checkDeployment(project, args);
+    await checkDeployment(project, args, { NEXT_MANUAL_SIG_HANDLE: "true" });
+  },
+  LONG,
+);
+
+test.slow(
+  "replicas in a copy of the standalone output give their votes away, with the configuration of the guide",
+  async () => {
+    const project = await buildReplica({ "next.config.js": programOf("next.config.js") });
+    const image = createProject("image");
+    cpSync(path.join(project, ".next", "standalone"), image, { recursive: true, verbatimSymlinks: true });
+    await checkDeployment(project, [path.join(image, "server.js")]);
   },
   LONG,
 );

@@ -16,7 +16,7 @@ import { VERSION } from "../../server/version.ts";
 import { startOnThisThread } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
 import type { EmbeddedNode } from "../node-interface.ts";
-import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
+import { LeaveResult, type ProgramFunctions, type ThreadData, type ThreadFunctions } from "./protocol.ts";
 
 const data: ThreadData = workerData;
 if (parentPort === null || data.version !== VERSION) throw new Error(`its file is that of version ${VERSION}`);
@@ -72,7 +72,13 @@ const functions: ThreadFunctions = {
   ...sockets.functions,
   start,
   accept: (end) => loopback.accept(sockets.attach(end)),
-  leave: async () => node?.leave(),
+  settle: async () => node?.settle().finally(shareStatus),
+  leave: async () => node?.leave() ?? true,
+  leaveAndNotify: async (result) => {
+    const hasLeft = await functions.leave().catch(() => false);
+    Atomics.store(result, 0, hasLeft ? LeaveResult.left : LeaveResult.voteKept);
+    Atomics.notify(result, 0);
+  },
   close: async () => node?.close().finally(shareStatus),
 };
 parentPort.on("message", bridge.serve(functions));

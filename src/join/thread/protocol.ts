@@ -36,10 +36,15 @@ export type ProgramFunctions = SocketFunctions & {
   trace(context: TraceContexts["conclave.apply"], error: SentError | undefined): void;
 };
 
+export const LeaveResult = { pending: 0, left: 1, voteKept: 2 } as const;
+
 export type ThreadFunctions = SocketFunctions & {
   /** @returns the URL of the node */
   start(): Promise<string>;
   accept(end: SocketEnd): void;
-  leave(): Promise<void>;
+  settle(): Promise<void>;
+  leave(): Promise<boolean>;
+  /** Answers with a `LeaveResult` in shared memory, because the program's thread is blocked. */
+  leaveAndNotify(result: Int32Array): void;
   close(): Promise<void>;
 };

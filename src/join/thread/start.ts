@@ -18,6 +18,7 @@ import { listSecurityFiles } from "../../platform/security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
 import { harmless } from "../../transport/mailbox/index.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions } from "../node-interface.ts";
+import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
 
 /** The node uses these options synchronously, and they can't be copied. */
@@ -102,7 +103,10 @@ async function startNodeIn(
     await lock?.then((held) => held.release()).catch(() => {});
     return null;
   });
-  const end = (): Promise<unknown> => Promise.all([worker.terminate(), ended]);
+  const end = (): Promise<unknown> => {
+    hasEnded = true;
+    return Promise.all([worker.terminate(), ended]);
+  };
   const getCrash = (): ConclaveError =>
     new ConclaveError("ACTOR_FAILED", `The thread of the node has ended: ${messageOf(cause)}. Start the node again.`, {
       cause,
@@ -144,7 +148,11 @@ async function startNodeIn(
     url,
     network: { listen: network.listen, connect },
     status: () => (failure === null ? status.read() : { ...status.read(), role: "stopped", leader: null, failure }),
-    leave: async () => void (await Promise.race([bridge.ask("leave"), ended])),
+    settle: async () => {
+      if ((await Promise.race([bridge.ask("settle"), ended])) === null && !isClosed) throw getCrash();
+    },
+    leave: async () => (await Promise.race([bridge.ask("leave"), ended])) ?? true,
+    leaveAtExit: () => hasEnded || leaveAtExit(bridge),
     close: async () => {
       isClosed = true;
       try {

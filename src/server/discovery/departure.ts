@@ -39,6 +39,14 @@ export class Departure {
     this.#stopped.abort();
   }
 
+  /** See `RunningNode.keepsVote`. The log of a replica that has left may lack its removal. */
+  get keepsVote(): boolean {
+    const { raft } = this.#context;
+    const configuration = getConfiguration(raft);
+    if (this.#membership.state === "removed" || this.#stopped.signal.aborted) return false;
+    return isVoter(configuration, raft.config.id) && configuration.members.length > 1;
+  }
+
   /**
    * Resolves when this replica is no longer a member, when it is the last one, or when it gives up. In the last two
    * cases, another call tries again.
