@@ -312,7 +312,7 @@ function getRaftConfig(
   { id, timing, limits, maxClockDrift = null }: NodeOptions,
   { incarnation }: IdentityFile,
 ): RaftConfig {
-  // `timing` may be an object with other settings, which the core must not keep: its state is recorded.
+  // `timing` may be an object with other settings, which the core does not need.
   const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = timing;
   return {
     id,
