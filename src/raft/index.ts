@@ -57,9 +57,9 @@ export { hasQuorum } from "./quorum.ts";
 export { getCompactableIndex, getSnapshotsToKeep } from "./snapshots.ts";
 export {
   type ConfigurationEntry,
-  countsAsVoter,
   canKeepUp,
   canVote,
+  countsAsVoter,
   createRaft,
   getConfiguration,
   getConfigurationAt,
