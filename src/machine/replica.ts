@@ -19,7 +19,7 @@ import {
   timesOf,
 } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
-import { type Activation, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
+import { type Activation, type MachineSwitch, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
 import type { Target } from "../transport/protocol/target.ts";
 import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";
@@ -270,7 +270,7 @@ export class Replica {
   }
 
   /** A function of the machine that throws does so on every replica, so all go on. */
-  #switchMachine(entry: Extract<Payload, { type: "activate" | "pin" }>): Applied {
+  #switchMachine(entry: MachineSwitch): Applied {
     const context = this.#runner.nextContext();
     let hasEffect = false;
     try {

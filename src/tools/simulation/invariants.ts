@@ -133,6 +133,9 @@ export const INVARIANTS = {
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
   "activation-supported": "A leader activates a version of a state machine only if every connected member supports it.",
+  "rollback-by-command":
+    "Only an operator's command takes a state machine back or removes it. It is not upgraded until it is unpinned.",
+  "rollback-prepared": "After a pin that has named no member as unprepared, the older program starts on every member.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 

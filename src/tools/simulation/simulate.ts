@@ -148,6 +148,8 @@ class Simulation {
       fastestClock,
       timeline,
       isRecorded: (index) => this.#cluster.outcomeChecker.isRecorded(index),
+      rollBack: (forMs, isPrepared) =>
+        this.#cluster.upgrade.rollBackMembers(this.#raftChecker.configuration?.members ?? [], forMs, isPrepared),
       isUpgrade,
       profile,
       features: options.features ?? null,

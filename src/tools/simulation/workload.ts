@@ -98,6 +98,8 @@ export interface WorkloadContext {
   readonly timeline: Pick<Timeline, "find" | "renewedAt">;
   /** @internal Whether the outcomes of the entry have a committed record. */
   isRecorded(index: number): boolean;
+  /** @internal Runs `oldMachine` on all members for a time, if `isUpgrade`. While `isPrepared`, it has to start. */
+  rollBack(forMs: number, isPrepared: () => boolean): void;
   /** True if the nodes start with `oldMachine`, if there is one. */
   readonly isUpgrade: boolean;
   readonly profile: FixedProfile;

@@ -2,7 +2,7 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Principal, UNRESTRICTED } from "../../platform/security/rights.ts";
-import { type Activation, type Pin, readActivation, readPin, writeActivation, writePin } from "./machine-entries.ts";
+import { type MachineSwitch, readActivation, readPin, writeActivation, writePin } from "./machine-entries.ts";
 
 /** Commands of one client, in their order. */
 export interface CommandBatch {
@@ -52,8 +52,7 @@ export type Payload =
   | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
   /** Restarts the time to live of those of these leases that have not ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }
-  | ({ readonly type: "activate" } & Activation)
-  | ({ readonly type: "pin" } & Pin)
+  | MachineSwitch
   /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
@@ -394,7 +393,7 @@ export type Applied =
   /** `hasEffect` is false if the machine was in another state than the entry expects, or a function has thrown. */
   | {
       readonly type: "machine-switched";
-      readonly entry: Extract<Payload, { type: "activate" | "pin" }>;
+      readonly entry: MachineSwitch;
       readonly hasEffect: boolean;
     }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }

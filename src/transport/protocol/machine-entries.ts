@@ -20,6 +20,8 @@ export interface Pin {
   readonly from: number;
 }
 
+export type MachineSwitch = ({ readonly type: "activate" } & Activation) | ({ readonly type: "pin" } & Pin);
+
 export const writeActivation = (writer: ByteWriter, { name, version }: Activation): ByteWriter =>
   writer.text(name).u32(version);
 

@@ -261,7 +261,7 @@ export class SimulatedCluster {
     const hasDetectedCorruption = host.dataState === "latent-corruption" && hasCode(error, "DATA_CORRUPT");
     const isRemoved = hasCode(error, "REMOVED");
     const isExpected = this.outcomeChecker.handleStop(id, error) || isDiskError(host, error);
-    if (isOutdated(host, error)) this.upgrade.upgradeNow(id);
+    if (isOutdated(host, error)) this.upgrade.handleOutdated(id);
     else if (!isExpected && !hasDetectedCorruption && !isRemoved && !this.#isMisplaced(id, error)) {
       this.#context.report("no-unexpected-error", `${id} stopped: ${String(error)}`);
     }

@@ -1,6 +1,6 @@
 /**
  * A rolling upgrade: the founding members start with an old version of the program, and are restarted one by one. A
- * rollback takes a node back to the old version for some time.
+ * rollback takes a node back to the old version for some time, with or without a pin that has prepared it.
  */
 
 import type { StateMachine } from "../../../machine/index.ts";
@@ -35,6 +35,8 @@ export class RollingUpgrade {
   readonly #upgradesMs = new Map<string, number>();
   readonly #hasRollback: boolean;
   #isComplete = false;
+  /** By member: whether the promise of the last pin still holds. */
+  readonly #prepared = new Map<string, () => boolean>();
 
   constructor(
     context: ClusterContext,
@@ -59,14 +61,24 @@ export class RollingUpgrade {
   }
 
   /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
-  rollBack(id: string, forMs: number): boolean {
+  rollBack(id: string, forMs: number, stop: keyof UpgradedCluster = "shutDown"): boolean {
     const host = this.#hosts.get(id);
     if (host === undefined || host.runsOldVersion || host.node === null) return false;
-    return this.#useOldVersion(host, forMs) && this.#cluster.shutDown(id);
+    return this.#useOldVersion(host, forMs) && this.#cluster[stop](id);
   }
 
-  /** Makes a node use the new version from its next start on, even if it is not time yet. */
-  upgradeNow(id: string): void {
+  /** See `WorkloadContext.rollBack`. The members are killed, so that none can complete a snapshot. */
+  rollBackMembers(members: readonly { readonly id: string }[], forMs: number, isPrepared: () => boolean): void {
+    const { scheduler } = this.#context;
+    for (const { id } of members) {
+      this.#prepared.set(id, isPrepared);
+      scheduler.schedule(0, "workload", null, () => void (this.#isComplete || this.rollBack(id, forMs, "kill")));
+    }
+  }
+
+  /** A node has stopped with `MACHINE_MISSING`. It uses the new version from its next start on. */
+  handleOutdated(id: string): void {
+    if (this.#prepared.get(id)?.()) this.#context.report("rollback-prepared", `the older program stops on ${id}`);
     this.#upgradesMs.delete(id);
   }
 

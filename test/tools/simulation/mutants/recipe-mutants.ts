@@ -224,6 +224,76 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "pin-ignored",
+    rule: "A pinned state machine is not upgraded, and a removed one is not added again.",
+    profile: "calm",
+    features: ["machines"],
+    caughtBy: ["rollback-by-command"],
+    edits: [
+      {
+        file: "machine/machines.ts",
+        find: "return this.#pins.get(name)?.isPinned === true;",
+        replace: 'return name === "";',
+      },
+    ],
+  },
+  {
+    name: "old-program-takes-machine-back",
+    rule: "Only an operator's command takes a state machine back.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["rollback-by-command"],
+    edits: [
+      {
+        file: "machine/machines.ts",
+        find: "version <= this.#versionOf(name)",
+        replace: "version === this.#versionOf(name)",
+      },
+      {
+        file: "server/machine-activation.ts",
+        find: "version <= (active ?? 0)",
+        replace: "version === 0 || version === active",
+      },
+    ],
+  },
+  {
+    name: "pin-answered-before-snapshots",
+    rule: "A pin is answered when the connected members have a snapshot after it.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["rollback-prepared"],
+    edits: [{ file: "server/machine-pins.ts", find: "answer.status.snapshotIndex >= index", replace: "index > 0" }],
+  },
+  {
+    name: "pins-not-restored",
+    rule: "A snapshot has the pins of the state machines.",
+    profile: "faulty",
+    features: ["machines"],
+    edits: [{ file: "machine/machines.ts", find: "this.#pins = reader.pins;", replace: "" }],
+  },
+  {
+    name: "timers-outlast-machine",
+    rule: "The removal of a state machine clears its timers.",
+    profile: "calm",
+    features: ["machines"],
+    caughtBy: ["timer-safety"],
+    edits: [
+      {
+        file: "machine/replica.ts",
+        find: "[this.#deadlines, this.#leases, this.#charges]",
+        replace: "[this.#leases, this.#charges]",
+      },
+    ],
+  },
+  {
+    name: "tokens-restart-after-removal",
+    rule: "The fencing tokens of a state machine grow, also if it is removed and added again.",
+    profile: "calm",
+    features: ["machines"],
+    caughtBy: ["fencing-tokens"],
+    edits: [{ file: "machine/machines.ts", find: "lastUsed = present.lastUsed + 1;", replace: "" }],
+  },
+  {
     name: "new-clients-wait-for-upgrade",
     rule: "Clients of a new version can use what the old version supports while that is active.",
     profile: "faulty",

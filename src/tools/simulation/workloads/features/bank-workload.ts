@@ -1,4 +1,4 @@
-/** Clients of a user's state machine: checks its results, its changes, its timers, its upgrade, its rollback and its suspension. */
+/** Clients of a user's state machine: checks its results, its changes, its timers, its upgrade and its rollback. */
 
 import type { Emission } from "../../../../client.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
@@ -17,6 +17,7 @@ import {
   reversibleBank,
 } from "./bank.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
+import { createMachineOperator, tickets } from "./machine-operator.ts";
 
 type MoveArgs = Parameters<typeof bank.commands.move>[1];
 
@@ -28,6 +29,7 @@ const SUBSCRIBER_SHARE = 0.4;
 const OLD_CLIENT_SHARE = 0.5;
 /** When a pledge is prolonged shortly before it ends, as a share of its duration. */
 const PROLONG_AT = { min: 0.7, max: 1 };
+const OPERATOR_SHARE = 0.03;
 
 export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const { report } = context;
@@ -42,7 +44,8 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   let newestToken = 0;
   /** The cluster has activated a version of the state machine. */
   let isActive = false;
-  const hasDowngrade = context.prng.chance(0.5);
+  const hasDowngrade = context.prng.chance(0.75);
+  const operate = createMachineOperator(context, hasDowngrade);
 
   const checkChange = ({ revision, change }: Emission<BankChange>): void => {
     const { account } = change;
@@ -133,7 +136,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   };
 
   return {
-    machines: [hasDowngrade ? reversibleBank : bank],
+    machines: [hasDowngrade ? reversibleBank : bank, tickets],
     work: async (worker) => {
       const { client, prng } = worker;
       const timeoutMs = prng.chance(0.2) ? prng.between(1, 100) : prng.between(500, 3_000);
@@ -142,6 +145,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
       const wasActive = isActive;
       try {
         if (isNewClient && prng.chance(SUBSCRIBER_SHARE)) await subscribe(worker, timeoutMs);
+        else if (isActive && prng.chance(OPERATOR_SHARE)) await operate(worker);
         else await work(worker, timeoutMs);
       } catch (error) {
         if (!isUnavailable(error) && !(error instanceof Rejection)) throw error;

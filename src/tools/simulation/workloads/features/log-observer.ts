@@ -17,6 +17,7 @@ import {
   decodeTypedChanges,
   encodeCall,
 } from "../../../../transport/protocol/machine-calls.ts";
+import { type MachineSwitch, NO_VERSION } from "../../../../transport/protocol/machine-entries.ts";
 import { targetOf } from "../../../../transport/protocol/target.ts";
 import { overrideMachine } from "../../checkers/observed-machine.ts";
 import type { WorkloadContext } from "../../workload.ts";
@@ -45,6 +46,8 @@ const ROUNDING_MS = 1;
 
 export class LogObserver {
   readonly timers: TimerChecker;
+  /** Called for each activation and pin that takes effect, with the version that the machine has then. */
+  onSwitched: (entry: MachineSwitch, version: number) => void = () => {};
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
@@ -95,7 +98,15 @@ export class LogObserver {
 
   /** Returns the state machines of a replica, observed. */
   observe(machines: StateMachine): StateMachine {
+    const reportSwitch = (entry: MachineSwitch, context: ApplyContext, hasEffect = false): boolean => {
+      const version = machines.supported?.().find(({ name }) => name === entry.name)?.active ?? NO_VERSION;
+      if (this.#isNew(context) && hasEffect) this.onSwitched(entry, version);
+      return hasEffect;
+    };
     return overrideMachine(machines, {
+      activate: (entry, context) =>
+        reportSwitch({ ...entry, type: "activate" }, context, machines.activate?.(entry, context)),
+      pin: (entry, context) => reportSwitch({ ...entry, type: "pin" }, context, machines.pin?.(entry, context)),
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
         const after = this.#around?.(command, context, machines);
