@@ -4,10 +4,12 @@
 
 import type { ConnectOptions, NodeStatus } from "../../client.ts";
 import { Client } from "../../features/client.ts";
+import { definitionOf } from "../../machine/typed/versions.ts";
 import type { ConclaveError } from "../../platform/errors.ts";
 import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import { NO_VERSION } from "../../transport/protocol/machine-entries.ts";
 import type { ClusterNode } from "../cluster-node.ts";
 import type { JoinOptions } from "../options.ts";
 import { createClient } from "./client.ts";
@@ -43,6 +45,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   #joinCount = 0;
   #openCount = 0;
   #hasJoined = false;
+  /** The machines that have passed `#checkVersions`. */
+  #checked: Program["machines"];
   #failed = withResolvers<ConclaveError>();
   /** The calls of `join` that wait for the node. */
   readonly #joining = new Set<(error: ConclaveError | null) => void>();
@@ -98,6 +102,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     const failed = this.#failed.promise;
     const error = await this.#waitForNode();
     if (error !== null) throw error;
+    if (machines !== this.#checked) await this.#checkVersions(machines);
     this.#hasJoined = true;
     return this.#createNode(failed);
   }
@@ -120,6 +125,21 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     stopListening();
     timer.cancel();
     return error;
+  }
+
+  /**
+   * A process with an outdated machine could never take over. If it started, a rollback without a pin would go on until
+   * no process can run the node. A machine that is absent is no error, because a later call of `join` may add it.
+   *
+   * @throws ConclaveError `MACHINE_MISSING`
+   */
+  async #checkVersions(machines: Program["machines"]): Promise<void> {
+    if (this.#takeover.node !== null || this.client.leader === null) return;
+    for (const { name, version } of await this.client.machines({ timeoutMs: WAIT_MS }).catch(() => [])) {
+      const own = machines?.find((one) => one.name === name);
+      if (own !== undefined && version !== NO_VERSION) definitionOf(own, version);
+    }
+    this.#checked = machines;
   }
 
   #createNode(failed: Promise<ConclaveError>): ClusterNode {

@@ -264,6 +264,25 @@ test("replicas with an old program take over once, and leave the data to a new o
   assert.is(database.tables.cluster.epoch, 4);
 });
 
+test("a replica with an older version of a machine starts only after a pin, and takes over after a crash", async (host) => {
+  const { start } = createCluster(host);
+  const first = defineMachine({
+    name: "sum",
+    version: 1,
+    state: () => ({ n: 0 }),
+    commands: { add: (state) => ++state.n },
+  });
+  const keep = (state: { n: number }) => state;
+  const second = defineMachine({ ...first, version: 2, upgrade: { from: first, state: keep }, downgrade: keep });
+  const [newer, process] = await start({ machines: [second] });
+  await newer.client.machine(first).add();
+  assert.match(await start({ machines: [first] }).then(String, messageOf), "conclave client pin-machine sum 1");
+  await newer.client.cluster.pinMachine("sum", 1);
+  const [older] = await start({ machines: [first] });
+  process.kill();
+  assert.is(await older.client.machine(first).add(undefined, { timeoutMs: 60_000 }), 2);
+});
+
 test("a call that times out names the database, also if the node has rejected it as busy", async (host) => {
   const { start } = createCluster(host);
   const all = [await start(), await start()];
