@@ -1,5 +1,6 @@
 /** Administration of the cluster: members, leadership, status, and backups. */
 
+import { MACHINE_NAME } from "../machine/typed/definition.ts";
 import { type ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../platform/options.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
@@ -260,6 +261,7 @@ export class ClusterAdmin {
   async #pin(method: string, name: string, version: number | null, options: CallOptions): Promise<PinResult> {
     checkOptions(method, options, CALL_OPTIONS);
     checkOptions(method, { name }, { name: "string" });
+    if (!MACHINE_NAME.test(name)) throw invalidArgument(`${JSON.stringify(name)} is not the name of a machine.`);
     const { timeoutMs = PIN_TIMEOUT_MS } = options;
     const route = {
       ...options,

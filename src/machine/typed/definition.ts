@@ -90,7 +90,7 @@ export function defineMachine<
   return { ...options, queries };
 }
 
-const MACHINE_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
+export const MACHINE_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
 /** Names that a command or query can't have, because they mean something else on the client's object. */
 const RESERVED_NAMES = ["changes", "then", "constructor", "__proto__"];
 
