@@ -25,6 +25,13 @@ test("an account gets its bytes back when another client deletes the data, and n
   assert.equal([charges.shares.total, charges.bytes], [0, 0]);
 });
 
+test("the removal of a machine frees its bytes, and not those of other machines", () => {
+  const charges = fillQueue();
+  for (const key of ["", "a"]) charges.record("notes", key, "ann", 3 * MB);
+  charges.removeMachine("notes");
+  assert.equal([megabytesOf(charges, "eve", "ann"), charges.bytes], [[10, 2], fillQueue().bytes]);
+});
+
 test("data that others add and delete again gives nothing back to an account whose data stays", () => {
   const charges = fillQueue();
   for (const account of [null, "ann", "bob", null]) {

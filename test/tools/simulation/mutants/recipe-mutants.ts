@@ -238,7 +238,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "old-program-takes-machine-back",
+    name: "absent-member-takes-machine-back",
     rule: "Only an operator's command takes a state machine back.",
     profile: "faulty",
     features: ["machines"],
@@ -252,7 +252,12 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
       {
         file: "server/machine-activation.ts",
         find: "version <= (active ?? 0)",
-        replace: "version === 0 || version === active",
+        replace: "version === (active ?? 0)",
+      },
+      {
+        file: "server/machine-activation.ts",
+        find: "canRun(id, one))) ?? 0",
+        replace: "canRun(id, one))) ?? Math.min(active ?? 0, 1)",
       },
     ],
   },
