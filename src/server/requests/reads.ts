@@ -82,13 +82,12 @@ export class Reads {
   /** @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`; RangeError if the queries cannot be decoded */
   add(request: ReadRequest, answer: Answer<NodeAnswer>, link: Origin): void {
     const { consistency, anywhere, minIndex } = request;
+    // First, so that a client that finds no leader learns why.
+    if (consistency !== "stale" && !anywhere) this.#admission.checkLeadership();
     this.#admission.checkRead();
     const queries = decodeList(request.queries, MAX_QUERIES);
     if (consistency === "stale") this.#addStale(queries, minIndex, answer, link);
-    else {
-      if (!anywhere) this.#admission.checkLeadership();
-      this.#submit(queries, consistency === "lease", answer, link);
-    }
+    else this.#submit(queries, consistency === "lease", answer, link);
   }
 
   /**
