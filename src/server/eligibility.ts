@@ -20,5 +20,8 @@ export function handlePeerState(context: NodeContext, peer: Peer, state: Replica
 function submitIneligible({ raft, peers, state, submit }: NodeContext): void {
   const isReady = (id: string): boolean => ALLOWED[peers.stateOf(id) ?? "serving"].includes("ready");
   const others = peers.all.map(({ hello }) => hello.name).filter((id) => !isReady(id));
-  submit({ type: "ineligible", ids: state.may("campaign") ? others : [raft.config.id, ...others] });
+  submit({
+    type: "ineligible",
+    ids: ALLOWED[state.replica].includes("campaign") ? others : [raft.config.id, ...others],
+  });
 }

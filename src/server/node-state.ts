@@ -1,7 +1,11 @@
-/** The state of a node, and the one table that says what a node may do in each state. `src/README.md` draws the states. */
+/**
+ * A node has two states beside its role in Raft: that of its replica, and that of its membership. This file owns both, and
+ * has the one table that says what they allow. `src/README.md` draws them.
+ */
 
 import { busy, ConclaveError } from "../platform/errors.ts";
-import { initialReplicaState, nextReplicaState, type ReplicaEvent, type ReplicaState } from "./replica-state.ts";
+import { type MemberEvent, type MemberState, nextMemberState } from "./membership/member-state.ts";
+import { nextReplicaState, type ReplicaEvent, type ReplicaState } from "./replica-state.ts";
 
 /**
  * - `vote`: grant its vote.
@@ -10,13 +14,17 @@ import { initialReplicaState, nextReplicaState, type ReplicaEvent, type ReplicaS
  * - `answer`: answer queries, watches and requests for a backup.
  * - `write-snapshot`, `send-snapshot`: save its state, and let another process read the file.
  * - `ready`: answer `/readyz` with status 200, and be the target of a transfer of leadership.
- *
- * The table gives the permission. Raft, `Admission` and `Readiness` have further conditions, such as space on the disk.
  */
 export type Action = "vote" | "campaign" | "propose" | "answer" | "write-snapshot" | "send-snapshot" | "ready";
 
+/**
+ * A node may do what both of its states allow. Raft, `Admission` and `Readiness` add conditions, such as space on the disk.
+ *
+ * A change of the members counts before it is committed, so an election may need a node that joins or leaves (thesis,
+ * sections 4.1 and 4.2.2). The log of a removed node may lack its removal.
+ */
 // biome-ignore format: a table
-export const ALLOWED: Readonly<Record<ReplicaState["name"], readonly Action[]>> = {
+export const ALLOWED: Readonly<Record<ReplicaState["name"] | MemberState, readonly Action[]>> = {
   replaying:     ["vote", "campaign", "propose", "answer", "write-snapshot", "send-snapshot"         ],
   serving:       ["vote", "campaign", "propose", "answer", "write-snapshot", "send-snapshot", "ready"],
   restoring:     ["vote", "campaign", "propose", "answer",                   "send-snapshot"         ],
@@ -24,23 +32,36 @@ export const ALLOWED: Readonly<Record<ReplicaState["name"], readonly Action[]>> 
   adopting:      ["vote", "campaign",                      "write-snapshot", "send-snapshot"         ],
   stopping:      ["vote", "campaign",            "answer", "write-snapshot", "send-snapshot"         ],
   stopped:       [                                                                                   ],
+
+  "first-start": [                               "answer", "write-snapshot", "send-snapshot", "ready"],
+  bootstrapping: [                               "answer", "write-snapshot", "send-snapshot"         ],
+  joining:       ["vote", "campaign", "propose", "answer", "write-snapshot", "send-snapshot"         ],
+  member:        ["vote", "campaign", "propose", "answer", "write-snapshot", "send-snapshot", "ready"],
+  leaving:       ["vote", "campaign", "propose", "answer", "write-snapshot", "send-snapshot"         ],
+  removed:       ["vote", "campaign", "propose", "answer", "write-snapshot", "send-snapshot"         ],
 };
 
 const RETRY_MS = 20;
 
 export class NodeState {
   #replica: ReplicaState;
+  #member: MemberState;
   #divergences = 0;
   readonly #onChange: () => void;
 
-  /** @param divergedAt the index in the mark on the disk; null if there is none */
-  constructor(divergedAt: number | null, onChange: () => void) {
-    this.#replica = initialReplicaState(divergedAt);
+  /** @param onChange called after each change of the replica's state */
+  constructor(replica: ReplicaState, member: MemberState, onChange: () => void) {
+    this.#replica = replica;
+    this.#member = member;
     this.#onChange = onChange;
   }
 
   get replica(): ReplicaState["name"] {
     return this.#replica.name;
+  }
+
+  get member(): MemberState {
+    return this.#member;
   }
 
   /** The entry since which the state is wrong; null unless the replica is `diverged` or `adopting`. */
@@ -53,7 +74,6 @@ export class NodeState {
     return this.#divergences;
   }
 
-  /** The only way to change the state of the replica. */
   stepReplica(event: ReplicaEvent): void {
     const next = nextReplicaState(this.#replica, event);
     if (next === this.#replica) return;
@@ -62,8 +82,14 @@ export class NodeState {
     this.#onChange();
   }
 
+  stepMember(event: MemberEvent): void {
+    this.#member = nextMemberState(this.#member, event);
+  }
+
   may(action: Action): boolean {
-    return ALLOWED[this.replica].includes(action);
+    // Before its first start ends, a node has no log to replay.
+    const replica = this.#member === "first-start" && this.replica === "replaying" ? "serving" : this.replica;
+    return ALLOWED[replica].includes(action) && ALLOWED[this.#member].includes(action);
   }
 
   /** Checks a request. @throws ConclaveError that of `getRejection` */
@@ -80,6 +106,7 @@ export class NodeState {
 
   /** Checks the node's own conduct. @throws Error which stops the node, because only a bug can break the table */
   assert(action: Action): void {
-    if (!this.may(action)) throw new Error(`"${action}" is not allowed while the node is ${this.replica}`);
+    if (!this.may(action))
+      throw new Error(`"${action}" is not allowed in the states ${this.replica} and ${this.#member}`);
   }
 }

@@ -33,12 +33,14 @@ import type { NodeContext, NodeResources } from "./context.ts";
 import { DeliveryHandler, type NodeDelivery, type WakeUp } from "./delivery-handler.ts";
 import { announceState } from "./eligibility.ts";
 import { isRoutineInput, Maintenance } from "./maintenance.ts";
+import { initialMemberState } from "./membership/member-state.ts";
 import { Peers } from "./membership/peers.ts";
 import { getMetrics, type Measured } from "./monitoring/metrics.ts";
 import { getRecording, httpUrlOf } from "./monitoring/recording.ts";
 import { NodeState } from "./node-state.ts";
 import { createParts, type NodeParts } from "./parts.ts";
 import { addRevokedSecret, toEntry } from "./recovery.ts";
+import { initialReplicaState } from "./replica-state.ts";
 import { VERSION } from "./version.ts";
 
 export class NodeActor {
@@ -70,7 +72,11 @@ export class NodeActor {
       ...resources,
       actor,
       peers: new Peers(raft, (id) => identity.incarnationOf(id)),
-      state: new NodeState(resources.store.divergedAt, () => this.#handleStateChange()),
+      state: new NodeState(
+        initialReplicaState(resources.store.divergedAt),
+        initialMemberState(identity.initialMembers),
+        () => this.#handleStateChange(),
+      ),
       submit: (input) => this.#submit(input),
       wake: () => this.#requestAdvance(),
       readLog: (from, through, maxBytes) => this.#readLog(from, through, maxBytes),
@@ -258,9 +264,7 @@ export class NodeActor {
     this.#isAwake = false;
     const nowMs = clock.nowMs();
     try {
-      const effects = step(raft, inputs, nowMs);
-      this.#assertAllowed(effects);
-      this.#carryOut(effects);
+      this.#carryOut(step(raft, inputs, nowMs));
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
       const isKnown = hasCode(error, "MACHINE_CHANGED", "MACHINE_MISSING", "DATA_TOO_NEW");
@@ -270,7 +274,7 @@ export class NodeActor {
     }
   }
 
-  /** Checks a step against the table of the states, before any of its effects leaves the node. */
+  /** Checks a step against the table of the states, before any of its messages leaves the node. */
   #assertAllowed({ events }: Effects): void {
     const { raft, state } = this.#context;
     if (raft.role.name !== "follower") state.assert("campaign");
@@ -281,11 +285,14 @@ export class NodeActor {
   #carryOut(effects: Effects): void {
     const { state, replica, submit } = this.#context;
     const { outbox, reads, applier, snapshots, readiness } = this.#parts;
+    const stateInStep = state.replica;
     // The write has to start first, because the core already counts it as started.
     if (effects.persist !== null) this.#persist(effects.persist);
     if (this.#revokedSecrets.size > 0) this.#rejectRevokedSecrets();
     this.#passOutcomes(effects);
     if (this.#maintenance.run()) this.#isAdvanceDue = true;
+    // The core learns of a new state in the next step.
+    if (state.replica === stateInStep) this.#assertAllowed(effects);
 
     if (effects.messages.length > 0) outbox.send(effects.messages);
     if (effects.messagesAfterPersist.length > 0) outbox.sendAfterPersist(effects.messagesAfterPersist);

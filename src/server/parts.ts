@@ -88,11 +88,11 @@ export function createParts(context: NodeContext) {
   const linkVerifier = new LinkVerifier(context, conflicts);
   const discovery = context.discovery && new Discovery(context, context.discovery, addresses, conflicts, applier);
   const memberHealth = new MemberHealth(context, admission, machineActivation);
-  const memberKeeper = new MemberKeeper(context, admission, membership, membershipChanges, memberHealth);
-  const departure = discovery && new Departure(context, membership, discovery, addresses);
+  const memberKeeper = new MemberKeeper(context, admission, membershipChanges, memberHealth);
+  const departure = discovery && new Departure(context, discovery, addresses);
   const joiner = new Joiner(context, membership, addresses);
   const leaderWait = new LeaderWait(context, membership, discovery);
-  const readiness = new Readiness(context, admission, applier, membership, discovery);
+  const readiness = new Readiness(context, admission, applier, discovery);
 
   return {
     admission,

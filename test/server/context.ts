@@ -111,7 +111,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       stopForGood: (failure) => void context.failures.push(failure),
     },
     peers: new Peers(raft, identity.incarnationOf),
-    state: new NodeState(null, () => {}),
+    state: new NodeState({ name: "serving" }, "member", () => {}),
     actor: {
       ref: () => {
         throw new Error("nothing is sent in this test");

@@ -4,7 +4,6 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import { getConfiguration, getLeader, hasQuorum, isVoter } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { Addresses } from "../membership/addresses.ts";
-import type { Membership } from "../membership/membership.ts";
 import type { Discovery } from "./discovery.ts";
 
 /** Less than the 30 s for which Kubernetes and ECS wait for a process to end. */
@@ -13,26 +12,19 @@ const MAX_LEAVE_MS = 20_000;
 const MAX_ISOLATED_MS = 1_000;
 const RETRY_MS = 20;
 
-type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "onEvent">;
+type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "state" | "url" | "onEvent">;
 
 export class Departure {
   readonly #context: DepartureContext;
-  readonly #membership: Pick<Membership, "state" | "handle">;
   readonly #discovery: Pick<Discovery, "findsNewReplica">;
   readonly #addresses: Addresses;
   readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
-  constructor(
-    context: DepartureContext,
-    membership: Pick<Membership, "state" | "handle">,
-    discovery: Pick<Discovery, "findsNewReplica">,
-    addresses: Addresses,
-  ) {
+  constructor(context: DepartureContext, discovery: Pick<Discovery, "findsNewReplica">, addresses: Addresses) {
     this.#addresses = addresses;
     this.#discovery = discovery;
     this.#context = context;
-    this.#membership = membership;
   }
 
   stop(): void {
@@ -43,7 +35,7 @@ export class Departure {
   get keepsVote(): boolean {
     const { raft } = this.#context;
     const configuration = getConfiguration(raft);
-    if (this.#membership.state === "removed" || this.#stopped.signal.aborted) return false;
+    if (this.#context.state.member === "removed" || this.#stopped.signal.aborted) return false;
     return isVoter(configuration, raft.config.id) && configuration.members.length > 1;
   }
 
@@ -52,9 +44,9 @@ export class Departure {
    * cases, another call tries again.
    */
   async leave(): Promise<void> {
-    this.#membership.handle("leave");
+    this.#context.state.stepMember("leave");
     this.#leaving ??= this.#tryToLeave().then((hasLeft) => {
-      if (hasLeft) this.#membership.handle("removed");
+      if (hasLeft) this.#context.state.stepMember("removed");
       else this.#leaving = null;
     });
     await this.#leaving;

@@ -20,7 +20,6 @@ import { type Answer, normalUrl, type Peer } from "../../transport/mailbox/index
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import type { MemberHealth } from "../membership/member-health.ts";
-import type { Membership } from "../membership/membership.ts";
 import type { JoinRequest, MembershipChanges } from "../membership/membership-changes.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
 import { type Candidate, chooseVoters } from "./voters.ts";
@@ -30,12 +29,11 @@ const MAX_MEMBERS = 64;
 /** An absent learner is removed after this time. If it returns, it joins again. */
 const ABSENT_MS = 10_000;
 
-type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "url" | "discovery" | "submit">;
+type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "state" | "url" | "discovery" | "submit">;
 
 export class MemberKeeper {
   readonly #context: KeeperContext;
   readonly #admission: Admission;
-  readonly #membership: Pick<Membership, "state">;
   readonly #changes: Pick<MembershipChanges, "submit">;
   readonly #health: Pick<MemberHealth, "get">;
   /** The requests that the next change fulfils, by id. */
@@ -47,13 +45,11 @@ export class MemberKeeper {
   constructor(
     context: KeeperContext,
     admission: Admission,
-    membership: Pick<Membership, "state">,
     changes: Pick<MembershipChanges, "submit">,
     health: Pick<MemberHealth, "get">,
   ) {
     this.#context = context;
     this.#admission = admission;
-    this.#membership = membership;
     this.#changes = changes;
     this.#health = health;
   }
@@ -107,7 +103,7 @@ export class MemberKeeper {
     if (!canChangeMembers(raft, role) || isJoint(configuration) || role.transfer !== null) return;
     for (const id of this.#leaving.keys()) if (findMember(configuration, id) === undefined) this.#release(id);
     // The last voter may stop at any time once it has its answer, so no other replica must depend on it.
-    if (this.#membership.state === "leaving" && !this.#leaving.has(config.id)) return;
+    if (this.#context.state.member === "leaving" && !this.#leaving.has(config.id)) return;
     const members = configuration.members.toSorted((a, b) => Number(b.id === config.id) - Number(a.id === config.id));
     const candidates = members.map((member) => this.#describe(member));
     const chosen = chooseVoters(candidates);

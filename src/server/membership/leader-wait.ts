@@ -18,7 +18,7 @@ type WaitContext = Pick<
 
 export class LeaderWait {
   readonly #context: WaitContext;
-  readonly #membership: Pick<Membership, "others" | "state" | "isUnregistered">;
+  readonly #membership: Pick<Membership, "others" | "isUnregistered">;
   readonly #discovery: Pick<Discovery, "explain"> | null;
   readonly #alarm: Alarm;
   /** The last reason of an event; null if there was none since this node had a leader. */
@@ -27,7 +27,7 @@ export class LeaderWait {
 
   constructor(
     context: WaitContext,
-    membership: Pick<Membership, "others" | "state" | "isUnregistered">,
+    membership: Pick<Membership, "others" | "isUnregistered">,
     discovery: Pick<Discovery, "explain"> | null,
   ) {
     this.#discovery = discovery;
@@ -72,7 +72,8 @@ export class LeaderWait {
 
   #explainCause(): string {
     const { raft, peers, configured, joinUrls } = this.#context;
-    const { state, isUnregistered, others } = this.#membership;
+    const { isUnregistered, others } = this.#membership;
+    const state = this.#context.state.member;
     const configuration = getConfiguration(raft);
     const isPresent = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
     const missing = others.filter(({ id, role }) => role !== "learner" && !isPresent(id));

@@ -1,4 +1,4 @@
-/** The states of a node as a member of its cluster. `Membership` owns the state, and `src/README.md` draws it. */
+/** The states of a node as a member of its cluster. `node-state.ts` owns the state, and says what each allows. */
 
 export type MemberState =
   /** The node has promised nothing. A fixed peer waits until all others have registered it; a replica has no cluster. */
@@ -24,6 +24,10 @@ export type MemberEvent =
   /** The cluster has removed a fixed peer, or a replica that has asked for it. */
   | "removed";
 
+/** `Membership` passes `cluster-found` at once if the data of the node is past its first start. */
+export const initialMemberState = (initialMembers: readonly unknown[]): MemberState =>
+  initialMembers.length === 1 ? "bootstrapping" : "first-start";
+
 const ENDS = { leave: "leaving", removed: "removed" } as const;
 
 const TRANSITIONS: Readonly<Record<MemberState, Partial<Record<MemberEvent, MemberState>>>> = {
@@ -38,17 +42,3 @@ const TRANSITIONS: Readonly<Record<MemberState, Partial<Record<MemberEvent, Memb
 /** Events can be late or repeated, so one without a transition changes nothing. */
 export const nextMemberState = (state: MemberState, event: MemberEvent): MemberState =>
   TRANSITIONS[state][event] ?? state;
-
-/**
- * The most that a node may do in each state. A change of the members counts before it is committed, so an election may
- * need a node that joins or leaves (thesis, sections 4.1 and 4.2.2). The log of a removed node may lack its removal.
- * In a first start, only a replica can be ready: see `Discovery.seesNoCluster`.
- */
-export const MEMBER_RIGHTS: Readonly<Record<MemberState, Record<"vote" | "campaign" | "ready", boolean>>> = {
-  "first-start": { vote: false, campaign: false, ready: true },
-  bootstrapping: { vote: false, campaign: false, ready: false },
-  joining: { vote: true, campaign: true, ready: false },
-  member: { vote: true, campaign: true, ready: true },
-  leaving: { vote: true, campaign: true, ready: false },
-  removed: { vote: true, campaign: true, ready: false },
-};

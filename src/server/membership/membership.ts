@@ -25,7 +25,7 @@ import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Timing } from "../options.ts";
 import type { Addresses } from "./addresses.ts";
 import { getFirstTerm } from "./generation.ts";
-import { type MemberEvent, type MemberState, nextMemberState } from "./member-state.ts";
+import type { MemberState } from "./member-state.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 
 /** The most by which the term of a message may be ahead: a single message must not use up all safe integers. */
@@ -47,10 +47,9 @@ export const getBackoff = (timing: Timing): RedialDelays => ({
   wrongClusterMs: (2 * getLoneStartDelayMs(timing)) / 3,
 });
 
-type MembershipContext = Omit<NodeContext, "state" | "replica" | "wal" | "store" | "readLog" | "limits">;
+type MembershipContext = Omit<NodeContext, "replica" | "wal" | "store" | "readLog" | "limits">;
 
 export class Membership {
-  #state: MemberState;
   readonly #context: MembershipContext;
   readonly #addresses: Addresses;
   /** The initial members that have registered this node. */
@@ -76,18 +75,13 @@ export class Membership {
   constructor(context: MembershipContext, addresses: Addresses) {
     this.#addresses = addresses;
     this.#context = context;
-    this.#state = context.identity.initialMembers.length === 1 ? "bootstrapping" : "first-start";
-    if (!this.#awaitsCluster) this.handle("cluster-found");
+    if (!this.#awaitsCluster) this.#context.state.stepMember("cluster-found");
     this.#leaderLostMs = context.clock.nowMs();
     this.#memberLeaderLostMs = this.#leaderLostMs;
   }
 
-  get state(): MemberState {
-    return this.#state;
-  }
-
-  handle(event: MemberEvent): void {
-    this.#state = nextMemberState(this.#state, event);
+  get #state(): MemberState {
+    return this.#context.state.member;
   }
 
   start(): void {
@@ -234,7 +228,7 @@ export class Membership {
     if (this.#own === undefined) return;
     this.#isProbablyReplaced = this.#own.incarnation !== null;
     if (this.#state !== "first-start" && this.#state !== "bootstrapping") return;
-    this.handle("cluster-found");
+    this.#context.state.stepMember("cluster-found");
     this.#context.onEvent({ type: "unrecognized", by: peer.hello.name });
   }
 
@@ -341,13 +335,13 @@ export class Membership {
   /** Passes the events that follow from the log to the state. */
   #followLog(): void {
     const { raft, discovery } = this.#context;
-    if (!this.#awaitsCluster) this.handle("cluster-found");
+    if (!this.#awaitsCluster) this.#context.state.stepMember("cluster-found");
     if (discovery !== null) {
-      this.handle(this.#isNamed(getConfigurationAt(raft, raft.commitIndex)) ? "added" : "dropped");
+      this.#context.state.stepMember(this.#isNamed(getConfigurationAt(raft, raft.commitIndex)) ? "added" : "dropped");
       return;
     }
     const committed = raft.configurations.filter(({ index }) => index <= raft.commitIndex);
-    if (committed.some(({ configuration }) => this.#isNamed(configuration))) this.handle("added");
+    if (committed.some(({ configuration }) => this.#isNamed(configuration))) this.#context.state.stepMember("added");
     const isCertain = getConfigurationEntry(raft).index <= raft.commitIndex && raft.role.name !== "leader";
     if (this.#own === undefined && this.#state === "member" && isCertain) this.#markRemoved();
   }
@@ -378,7 +372,7 @@ export class Membership {
   /** Stops the node after a short time, in which it can still send its last messages. */
   #markRemoved(): void {
     if (this.#state === "removed" || this.#context.discovery !== null) return;
-    this.handle("removed");
+    this.#context.state.stepMember("removed");
     const { raft, identity, clock, onEvent, fail } = this.#context;
     const { id } = raft.config;
     const { minMs } = getRetryTimeouts(raft.config);

@@ -21,7 +21,6 @@ import type { Applier } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
 import type { Discovery } from "../discovery/discovery.ts";
 import type { Admission } from "../requests/admission.ts";
-import type { Membership } from "./membership.ts";
 
 /** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
 const LAG_MAX_MS = 2_000;
@@ -32,7 +31,6 @@ export class Readiness {
   readonly #context: ReadinessContext;
   readonly #admission: Admission;
   readonly #applier: Pick<Applier, "appliedIndex">;
-  readonly #membership: Pick<Membership, "state">;
   readonly #discovery: Pick<Discovery, "seesNoCluster"> | null;
   /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
@@ -55,10 +53,8 @@ export class Readiness {
     context: ReadinessContext,
     admission: Admission,
     applier: Pick<Applier, "appliedIndex">,
-    membership: Pick<Membership, "state">,
     discovery: Pick<Discovery, "seesNoCluster"> | null,
   ) {
-    this.#membership = membership;
     this.#discovery = discovery;
     this.#awaitsProof = discovery !== null;
     this.#context = context;
@@ -157,7 +153,7 @@ export class Readiness {
   /** Three ready replicas survive the loss of one. Of those that would not, at most two voters are ready. */
   #whyVotesAreUnsettled(): string | null {
     const { raft, peers } = this.#context;
-    if (this.#discovery === null || this.#membership.state === "first-start") return null;
+    if (this.#discovery === null || this.#context.state.member === "first-start") return null;
     const isUp = (id: string): boolean =>
       (id === raft.config.id || peers.isLinked(id)) && !this.#admission.isDiskFull(id);
     for (const configuration of [getConfiguration(raft), getConfigurationAt(raft, raft.commitIndex)]) {
@@ -175,16 +171,16 @@ export class Readiness {
     if (state.divergedAt !== null) return "its state has diverged";
     if (this.#admission.isDiskFull()) return "its disk is full";
     if (!this.#admission.canCommit) return "the disks of a majority are full";
-    const member = this.#membership.state;
+    const { member } = state;
     if (member === "leaving" || member === "removed") return "it leaves the cluster";
-    if (member === "first-start" && this.#discovery?.seesNoCluster) return null;
+    if (member === "first-start" && this.#discovery?.seesNoCluster && state.may("ready")) return null;
     return (
       this.#whyNoLeader() ??
       this.#whyBehind() ??
       this.#whyNoMember(getConfiguration(raft)) ??
       this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex)) ??
       this.#whyNotStarted() ??
-      (state.may("ready") ? null : `it is ${state.replica}`)
+      (state.may("ready") ? null : `it is ${state.replica === "serving" ? member : state.replica}`)
     );
   }
 
