@@ -10,40 +10,28 @@
  * - by `#advance`, if it depends on the replicated state. That also runs after maintenance, and after a call of `wake`.
  */
 
-import { encodeMetrics } from "../platform/codec/prometheus.ts";
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
-import {
-  type Effects,
-  type Entry,
-  getConfiguration,
-  getLeader,
-  hasQuorum,
-  isVoter,
-  type LogIndex,
-  type Persist,
-  type RaftInput,
-  step,
-} from "../raft/index.ts";
+import { type Effects, type Entry, type LogIndex, type Persist, type RaftInput, step } from "../raft/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
 import { type ActorContext, type Behaviour, reasonFor } from "../transport/mailbox/index.ts";
-import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
+import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
 import type { AppliedEntry } from "./applier.ts";
 import type { NodeContext, NodeResources } from "./context.ts";
 import { DeliveryHandler, type NodeDelivery, type WakeUp } from "./delivery-handler.ts";
 import { announceState } from "./eligibility.ts";
+import { handOver } from "./handover.ts";
 import { isRoutineInput, Maintenance } from "./maintenance.ts";
 import { initialMemberState } from "./membership/member-state.ts";
 import { Peers } from "./membership/peers.ts";
-import { getMetrics, type Measured } from "./monitoring/metrics.ts";
-import { getRecording, httpUrlOf } from "./monitoring/recording.ts";
+import { Reports } from "./monitoring/reports.ts";
 import { NodeState } from "./node-state.ts";
 import { createParts, type NodeParts } from "./parts.ts";
 import { addRevokedSecret, toEntry } from "./recovery.ts";
 import { initialReplicaState } from "./replica-state.ts";
-import { VERSION } from "./version.ts";
 
 export class NodeActor {
+  readonly reports: Reports;
   readonly #context: NodeContext;
   readonly #actor: ActorContext<WakeUp>;
   readonly #parts: NodeParts;
@@ -54,14 +42,12 @@ export class NodeActor {
   /** The secrets that new entries of the log revoke, see `#rejectRevokedSecrets`. */
   readonly #revokedSecrets = new Set<string>();
   /** The inputs for the next step. */
-  #inputs: RaftInput[] = [];
+  readonly #inputs: RaftInput[] = [];
   /** A turn was requested, or is collecting inputs. Then no other one has to be requested. */
   #isAwake = false;
   /** `#advance` has to run, even if there is nothing to apply. */
   #isAdvanceDue = true;
   #hasDelayedAdvance = false;
-  #stoppedMs: number | null = null;
-  #failure: ConclaveError | null = null;
 
   /** @param onFatal the node has stopped, because its disk has failed or it was removed from the cluster */
   constructor(actor: ActorContext<WakeUp>, resources: NodeResources, onFatal: (error: ConclaveError) => void) {
@@ -84,187 +70,24 @@ export class NodeActor {
     };
     this.#parts = createParts(this.#context);
     this.#maintenance = new Maintenance(this.#context, this.#parts);
-    this.#deliveries = new DeliveryHandler(this.#context, this.#parts, () => this.status());
+    this.reports = new Reports(this.#context, this.#parts, this.#maintenance);
+    this.#deliveries = new DeliveryHandler(this.#context, this.#parts, () => this.reports.status());
     // If the event loop was blocked, the tick is late. Then messages that have already arrived are handled first.
     this.#tickAlarm = new Alarm(clock, () => clock.defer(() => this.#submit({ type: "tick" })));
-  }
-
-  get behaviour(): Behaviour<NodeMessage, NodeAnswer, WakeUp> {
-    return (batch) => this.#receive(batch);
-  }
-
-  start(): void {
-    const { membership, watermarks, conflicts, announcer, stallDetector, stateRepair } = this.#parts;
-    membership.start();
-    watermarks.start();
-    conflicts.start();
-    announcer.start();
-    void this.#parts.discovery?.start();
-    stallDetector.start();
-    stateRepair.start();
-    announceState(this.#context);
-    this.#maintenance.start();
-    this.#wake();
-  }
-
-  /**
-   * No timer fires after this, and the result of pending writes is ignored.
-   *
-   * @param failure why the node stops by itself
-   */
-  stop(failure: ConclaveError | null = null): void {
-    if (this.#stopped) return;
-    this.#context.state.stepReplica({ type: "stop" });
-    this.#failure = failure;
-    this.#stoppedMs = this.#context.clock.timeMs();
-    this.#tickAlarm.cancel();
-    this.#maintenance.stop();
-    for (const part of Object.values(this.#parts)) if (part !== null && "stop" in part) part.stop();
-  }
-
-  get #stopped(): boolean {
-    return this.#context.state.replica === "stopped";
-  }
-
-  /** From now on the node accepts no commands. So a diverged follower can complete its repair, and take over. */
-  beginClose(): void {
-    this.#context.state.stepReplica({ type: "close" });
-  }
-
-  get isLeader(): boolean {
-    return this.#context.raft.role.name === "leader";
-  }
-
-  /** The term that this node leads; null if it does not lead, or has stopped. */
-  get ledTerm(): number | null {
-    return this.isLeader && !this.#stopped ? this.#context.raft.term : null;
-  }
-
-  /** Whether this node leads, and another voter and a quorum that could elect it are connected. */
-  get canTransfer(): boolean {
-    const { raft, peers } = this.#context;
-    const configuration = getConfiguration(raft);
-    const isConnected = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
-    const hasSuccessor = this.#parts.membership.others.some(({ id }) => isVoter(configuration, id) && isConnected(id));
-    return this.isLeader && hasSuccessor && hasQuorum(configuration, isConnected);
-  }
-
-  /** Starts to transfer leadership. `isLeader` shows when that is done. */
-  transfer(): void {
-    this.#submit({ type: "transfer", to: null });
-  }
-
-  /** See `OutcomeCheck.finish`. */
-  async recordOutcomes(): Promise<void> {
-    await this.#parts.outcomeCheck.finish();
   }
 
   get keepsVote(): boolean {
     return this.#parts.departure?.keepsVote ?? false;
   }
 
-  /** See `Departure.leave`. */
-  async leave(): Promise<void> {
-    await this.#parts.departure?.leave();
-  }
-
-  /** Whether the program of this node can start, or has waited long enough for a leader. */
-  get hasSettled(): boolean {
-    return this.#stopped || this.#parts.readiness.canProgramStart || this.#parts.leaderWait.hasReported;
-  }
-
-  /** Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers leadership. */
-  setDiskFull(isFull: boolean): void {
-    const { raft, peers } = this.#context;
-    this.#parts.admission.setDiskFull(raft.config.id, isFull);
-    for (const peer of peers.all) peers.send(peer, { type: "disk-full", isFull });
-    if (isFull && this.isLeader) this.transfer();
-    this.#requestAdvance();
-  }
-
-  /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
-  async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
-    if (this.#context.shared !== null && hello.url !== null) {
-      return {
-        code: CloseCode.wrongCluster,
-        reason: "it has its data in a database: join it with the option `storage`",
-      };
-    }
-    if (!this.#stopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
-    return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
-  }
-
-  /** See `readiness.ts`. */
-  whyNotReady(): string | null {
-    if (!this.#stopped) return this.#parts.readiness.whyNotReady();
-    return this.#failure === null ? "it has stopped" : `it has stopped with ${this.#failure.code}`;
-  }
-
-  /** The text that Prometheus reads. */
-  metrics(others: Pick<Measured, "connections" | "topics">): string {
-    const { leaderChanges } = this.#maintenance;
-    const { leaderCommit } = this.#parts.readiness;
-    const measured = { status: this.status(), leaderChanges, leaderCommit, ...others };
-    return encodeMetrics(getMetrics(this.#context, this.#parts, measured));
-  }
-
-  /** See `recording.ts`. */
-  recording(after: number): string {
-    return getRecording(this.#context, this.#parts.membership.views, after);
-  }
-
-  /** Whether an origin, such as http://10.0.0.5:7101, is the address of a member. */
-  isMemberOrigin(origin: string): boolean {
-    return this.#parts.membership.views.some(({ url }) => new URL(httpUrlOf(url)).origin === origin);
-  }
-
-  status(): NodeStatus {
-    const { raft, replica, peers } = this.#context;
-    const { admission, applier, membership, memberHealth, stallDetector, stateCheck } = this.#parts;
-    const { config, term, log, durableIndex, commitIndex, snapshot } = raft;
-    return {
-      id: config.id,
-      version: VERSION,
-      role: this.#stopped ? "stopped" : this.#maintenance.role,
-      roleSince: this.#stoppedMs ?? this.#maintenance.roleSince,
-      failure: this.#failure === null ? null : { code: this.#failure.code, message: this.#failure.message },
-      term,
-      leader: this.#stopped ? null : getLeader(raft),
-      lastIndex: log.lastIndex,
-      durableIndex,
-      commitIndex,
-      appliedIndex: applier.appliedIndex,
-      snapshotIndex: snapshot.index,
-      sessions: replica.sessionCount,
-      stateBytes: replica.stateBytes,
-      quotaBytes: Number.isFinite(replica.quotaBytes) ? replica.quotaBytes : null,
-      state: stateCheck.status,
-      isDiskFull: admission.isDiskFull(),
-      lagMs: Math.round(stallDetector.lagMs),
-      failureTolerance: this.#stopped || getLeader(raft) === null ? 0 : memberHealth.failureTolerance,
-      hasUnprovenVoter: memberHealth.hasUnprovenVoter,
-      links: Object.fromEntries(membership.others.map(({ id }) => [id, peers.isLinked(id)])),
-    };
-  }
-
-  /** One turn: handles everything that has arrived, steps the core, and carries out the effects. */
-  #receive(batch: readonly NodeDelivery[]): void {
-    if (this.#stopped) {
-      this.#rejectAll(batch);
-      return;
-    }
+  /** One turn. */
+  readonly behaviour: Behaviour<NodeMessage, NodeAnswer, WakeUp> = (batch) => {
+    if (this.#stopped) return this.#rejectAll(batch);
     const { clock, raft } = this.#context;
-    const { applier, stallDetector } = this.#parts;
-    this.#isAwake = true;
-    if (stallDetector.hasStalled()) this.#inputs.unshift({ type: "stalled" });
-    for (const delivery of batch) if (this.#deliveries.handle(delivery)) this.#maintenance.request();
-    this.#inputs.push({ type: "applied", index: applier.appliedIndex });
-    const inputs = this.#inputs;
-    this.#inputs = [];
-    this.#isAwake = false;
-    const nowMs = clock.nowMs();
+    const inputs = this.#receive(batch);
     try {
-      this.#carryOut(step(raft, inputs, nowMs));
+      const effects = step(raft, inputs, clock.nowMs());
+      this.#carryOut(effects);
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
       const isKnown = hasCode(error, "MACHINE_CHANGED", "MACHINE_MISSING", "DATA_TOO_NEW");
@@ -272,16 +95,20 @@ export class NodeActor {
       this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
       throw error;
     }
+  };
+
+  /** Handles what has arrived, and returns the inputs for the core. */
+  #receive(batch: readonly NodeDelivery[]): RaftInput[] {
+    const { applier, stallDetector } = this.#parts;
+    this.#isAwake = true;
+    if (stallDetector.hasStalled()) this.#inputs.unshift({ type: "stalled" });
+    for (const delivery of batch) if (this.#deliveries.handle(delivery)) this.#maintenance.request();
+    this.#inputs.push({ type: "applied", index: applier.appliedIndex });
+    this.#isAwake = false;
+    return this.#inputs.splice(0);
   }
 
-  /** Checks a step against the table of the states, before any of its messages leaves the node. */
-  #assertAllowed({ events }: Effects): void {
-    const { raft, state } = this.#context;
-    if (raft.role.name !== "follower") state.assert("campaign");
-    if (events.some((event) => event.type === "vote-response-sent" && event.rejection === null)) state.assert("vote");
-    if (this.#parts.reads.hasWork) state.assert("answer");
-  }
-
+  /** Writes, sends, applies and answers, in this order. */
   #carryOut(effects: Effects): void {
     const { state, replica, submit } = this.#context;
     const { outbox, reads, applier, snapshots, readiness } = this.#parts;
@@ -299,18 +126,26 @@ export class NodeActor {
     for (const { to, from, through, maxBytes } of effects.logReads) {
       void this.#readLog(from, through, maxBytes).then((entries) => submit({ type: "log-read", to, entries }));
     }
-    // A snapshot to restore follows the input `snapshot-fetched`, and so maintenance.
+    // Restores need no check here, because `snapshot-fetched` always requests maintenance, which sets `isAdvanceDue`.
     if (this.#isAdvanceDue || effects.snapshotToFetch !== null) snapshots.carryOut(effects);
     applier.commit(effects.commitIndex);
     const isAdvancing = this.#isAdvanceDue || !applier.isCurrent;
     if (isAdvancing) this.#advance(effects.persist !== null);
     if (reads.hasWork) reads.run();
     readiness.run();
-    if (readiness.hasCaughtUp && applier.isCurrent && !replica.outcomes.isUnchecked())
-      state.stepReplica({ type: "caught-up" });
+    const hasReplayed = readiness.hasCaughtUp && applier.isCurrent && !replica.outcomes.isUnchecked();
+    if (hasReplayed) state.stepReplica({ type: "caught-up" });
     this.#tickAlarm.setFor(effects.deadlineMs);
-    this.#record();
+    this.reports.record();
     if (isAdvancing) this.#context.onTurn?.();
+  }
+
+  /** Checks a step against the table of the states, before any of its messages leaves the node. */
+  #assertAllowed({ events }: Effects): void {
+    const { raft, state } = this.#context;
+    if (raft.role.name !== "follower") state.assert("campaign");
+    if (events.some((event) => event.type === "vote-response-sent" && event.rejection === null)) state.assert("vote");
+    if (this.#parts.reads.hasWork) state.assert("answer");
   }
 
   /** Reports the events of a step, and passes the core's decisions to the requests that wait for them. */
@@ -332,7 +167,7 @@ export class NodeActor {
    * turn, because the cluster waits for its disk.
    */
   #advance(isWriting: boolean): void {
-    this.#hasDelayedAdvance = isWriting && !this.isLeader && !this.#hasDelayedAdvance;
+    this.#hasDelayedAdvance = isWriting && !this.#isLeader && !this.#hasDelayedAdvance;
     if (this.#hasDelayedAdvance) {
       this.#requestAdvance();
       return;
@@ -342,30 +177,11 @@ export class NodeActor {
     proposals.handleCommitted(this.#context.raft.commitIndex);
     for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
     quota.run();
-    if (this.isLeader) ticker.run();
+    if (this.#isLeader) ticker.run();
     if (outcomeCheck.hasWork) outcomeCheck.run();
     if (!admission.canCommit && sessions.isOpening) sessions.rejectOpening(admission.diskFullError());
     polls.run();
     snapshots.run();
-  }
-
-  #record(): void {
-    const { raft, state, recorder } = this.#context;
-    const { admission, applier } = this.#parts;
-    const { term, log, durableIndex, commitIndex } = raft;
-    recorder.recordState({
-      type: "state",
-      role: this.#maintenance.role,
-      term,
-      leader: getLeader(raft),
-      lastIndex: log.lastIndex,
-      lastTerm: log.lastTerm,
-      durableIndex,
-      commitIndex,
-      appliedIndex: applier.appliedIndex,
-      isDiskFull: admission.isDiskFull(),
-      isDiverged: state.divergedAt !== null,
-    });
   }
 
   #persist({ seq, reset, hardState, entries }: Persist): void {
@@ -393,7 +209,7 @@ export class NodeActor {
    * that entry. The leader waits until it has applied it, so that a client that revokes its own secret gets the answer.
    */
   #rejectRevokedSecrets(): void {
-    if (this.isLeader) return;
+    if (this.#isLeader) return;
     this.#context.rejectSecrets(this.#revokedSecrets);
     this.#revokedSecrets.clear();
   }
@@ -478,13 +294,94 @@ export class NodeActor {
 
   /** After a failure the process may continue to run. Callers learn why this node does not answer. */
   #rejectAll(batch: readonly NodeDelivery[]): void {
-    if (this.#failure === null) return;
+    const { failure } = this.reports;
+    if (failure === null) return;
     const stopped = `${this.#context.raft.config.id} has stopped`;
     for (const delivery of batch) {
       if (delivery.type !== "message") continue;
       const { message, sender, answer } = delivery;
-      if (message.type === "status") answer?.ok({ type: "status", status: this.status() });
-      else answer?.fail(new ConclaveError("UNREACHABLE", `${stopped}: ${reasonFor(sender.peer, this.#failure)}`));
+      if (message.type === "status") answer?.ok({ type: "status", status: this.reports.status() });
+      else answer?.fail(new ConclaveError("UNREACHABLE", `${stopped}: ${reasonFor(sender.peer, failure)}`));
     }
+  }
+
+  get #stopped(): boolean {
+    return this.#context.state.replica === "stopped";
+  }
+
+  get #isLeader(): boolean {
+    return this.#context.raft.role.name === "leader";
+  }
+
+  // The calls of `run.ts`, between the turns.
+
+  start(): void {
+    const { membership, watermarks, conflicts, announcer, stallDetector, stateRepair } = this.#parts;
+    membership.start();
+    watermarks.start();
+    conflicts.start();
+    announcer.start();
+    void this.#parts.discovery?.start();
+    stallDetector.start();
+    stateRepair.start();
+    announceState(this.#context);
+    this.#maintenance.start();
+    this.#wake();
+  }
+
+  /** See `Departure.leave`. */
+  async leave(): Promise<void> {
+    await this.#parts.departure?.leave();
+  }
+
+  transferLeadership(): Promise<void> {
+    return handOver(this.#context);
+  }
+
+  /** Rejects further commands first, so that a diverged follower can complete its repair, and take over. */
+  async prepareToStop(): Promise<void> {
+    this.#context.state.stepReplica({ type: "close" });
+    await handOver(this.#context);
+    await this.#parts.outcomeCheck.finish();
+  }
+
+  /**
+   * No timer fires after this, and the result of pending writes is ignored.
+   *
+   * @param failure why the node stops by itself
+   */
+  stop(failure: ConclaveError | null = null): void {
+    if (this.#stopped) return;
+    this.#context.state.stepReplica({ type: "stop" });
+    this.reports.handleStop(failure);
+    this.#tickAlarm.cancel();
+    this.#maintenance.stop();
+    for (const part of Object.values(this.#parts)) if (part !== null && "stop" in part) part.stop();
+  }
+
+  /** The term that this node leads; null if it does not lead, or has stopped. */
+  get ledTerm(): number | null {
+    return this.#isLeader && !this.#stopped ? this.#context.raft.term : null;
+  }
+
+  /** Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers leadership. */
+  setDiskFull(isFull: boolean): void {
+    const { raft, peers } = this.#context;
+    this.#parts.admission.setDiskFull(raft.config.id, isFull);
+    for (const peer of peers.all) peers.send(peer, { type: "disk-full", isFull });
+    if (isFull && this.#isLeader) this.#submit({ type: "transfer", to: null });
+    this.#requestAdvance();
+  }
+
+  /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
+  async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+    if (this.#context.shared !== null && hello.url !== null) {
+      return {
+        code: CloseCode.wrongCluster,
+        reason: "it has its data in a database: join it with the option `storage`",
+      };
+    }
+    if (!this.#stopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
+    return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
   }
 }

@@ -2,8 +2,7 @@
 
 import { Replica } from "../machine/index.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
-import { sleep } from "../platform/runtime/abort.ts";
-import type { Clock, Timer } from "../platform/runtime/environment.ts";
+import type { Timer } from "../platform/runtime/environment.ts";
 import { resolver as realResolver } from "../platform/runtime/resolver.ts";
 import { createRaft, type RaftConfig } from "../raft/index.ts";
 import {
@@ -61,8 +60,6 @@ export type Restarts = Pick<NodeSystem, "joinExisting" | "foundCluster" | "force
 
 /** After a lost link or a split vote, an election starts within this time. A longer one separates rival candidates better. */
 const EARLY_ELECTION_DELAY_MAX_MS = 30;
-const TRANSFER_POLL_MS = 2;
-const TRANSFER_RETRY_MS = 100;
 const MAX_CONNECT_FAILURES = 1_000;
 const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
 
@@ -213,16 +210,19 @@ async function startActor(
     },
   };
   try {
-    const whyNotReady = (): string | null => (holder.node === null ? STARTING.reason : holder.node.whyNotReady());
+    const whyNotReady = (): string | null =>
+      holder.node === null ? STARTING.reason : holder.node.reports.whyNotReady();
     const getMetrics = (): string => {
       const { node, topics } = holder;
-      return node === null || topics === null ? "" : node.metrics({ connections: system.connectionCount, topics });
+      return node === null || topics === null
+        ? ""
+        : node.reports.metrics({ connections: system.connectionCount, topics });
     };
     const { maxConnections } = limits;
     const ui = {
       getPage,
-      getRecording: (after: number): string => holder.node?.recording(after) ?? "",
-      isMemberOrigin: (origin: string): boolean => holder.node?.isMemberOrigin(origin) ?? false,
+      getRecording: (after: number): string => holder.node?.reports.recording(after) ?? "",
+      isMemberOrigin: (origin: string): boolean => holder.node?.reports.isMemberOrigin(origin) ?? false,
     };
     await system.listen({ host, port, allowedOrigins, maxConnections, whyNotReady, getMetrics, ui });
   } catch (error) {
@@ -271,41 +271,27 @@ async function startActor(
   node.start();
   const getFiles = (): string[] => [identity, wal, store].flatMap(({ files }) => files);
   fileWatch = watchForMissingFiles(environment, options.dataDir, getFiles, onFatal);
-  const transfer = (): Promise<void> => transferLeadership(node, clock, options.timing.electionTimeoutMaxMs);
   const stop = (): void => {
     node.stop();
     holder.topics?.stop();
   };
   return {
-    status: () => node.status(),
-    transferLeadership: transfer,
+    status: () => node.reports.status(),
+    transferLeadership: () => node.transferLeadership(),
     leave: () => node.leave(),
     keepsVote: () => node.keepsVote,
-    hasSettled: () => node.hasSettled,
+    hasSettled: () => node.reports.hasSettled,
     replica,
     stop,
     close: async () => {
       fileWatch?.cancel();
-      node.beginClose();
-      await transfer();
-      await node.recordOutcomes();
+      await node.prepareToStop();
       stop();
       await Promise.all([system.close(), singleRequests.close()]);
       await identity.flush();
       await wal.close();
     },
   };
-}
-
-/** Waits until another node leads, the timeout has passed, or no other node can be elected. */
-async function transferLeadership(node: NodeActor, clock: Clock, timeoutMs: number): Promise<void> {
-  const deadlineMs = clock.nowMs() + timeoutMs;
-  const isPossible = (): boolean => node.canTransfer && clock.nowMs() < deadlineMs;
-  for (let retryMs = 0; isPossible(); await sleep(clock, TRANSFER_POLL_MS)) {
-    if (clock.nowMs() < retryMs) continue;
-    node.transfer(); // Has no effect during a transfer. That fails if its target stops, too.
-    retryMs = clock.nowMs() + TRANSFER_RETRY_MS;
-  }
 }
 
 function getRaftConfig(

@@ -90,14 +90,14 @@ test("a node handles the messages of a member's new process, and not those of it
   const { url } = before.hello;
   deliver({ type: "link", up: true, url, peer: before });
   deliver(heartbeat(before, 3));
-  assert.is(node.status().term, 3);
+  assert.is(node.reports.status().term, 3);
   deliver({ type: "link", up: true, url, peer: after });
   deliver(heartbeat(before, 5));
-  assert.is(node.status().term, 3, "a late message of the earlier process has no effect");
+  assert.is(node.reports.status().term, 3, "a late message of the earlier process has no effect");
   deliver({ type: "link", up: false, url, peer: before });
-  assert.is(node.status().links["n2"], true, "the end of the old link does not end the new one");
+  assert.is(node.reports.status().links["n2"], true, "the end of the old link does not end the new one");
   deliver(heartbeat(after, 4));
-  assert.is(node.status().term, 4);
+  assert.is(node.reports.status().term, 4);
   node.stop();
 });
 

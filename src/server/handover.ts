@@ -1,0 +1,27 @@
+/** Passes leadership on before a node stops, so that the cluster needs no election timeout. */
+
+import { sleep } from "../platform/runtime/abort.ts";
+import { getConfiguration, getVoters, hasQuorum } from "../raft/index.ts";
+import type { NodeContext } from "./context.ts";
+
+const POLL_MS = 2;
+const RETRY_MS = 100;
+
+/** Waits until another node leads, an election timeout has passed, or no other node can be elected. */
+export async function handOver(context: NodeContext): Promise<void> {
+  const { clock, raft, submit } = context;
+  const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
+  for (let retryMs = 0; canHandOver(context) && clock.nowMs() < endMs; await sleep(clock, POLL_MS)) {
+    if (clock.nowMs() < retryMs) continue;
+    submit({ type: "transfer", to: null }); // Has no effect during a transfer. That fails if its target stops, too.
+    retryMs = clock.nowMs() + RETRY_MS;
+  }
+}
+
+/** Whether this node leads, and another voter and a quorum that could elect it are connected. */
+function canHandOver({ raft, peers, state }: NodeContext): boolean {
+  const configuration = getConfiguration(raft);
+  const isConnected = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
+  const hasSuccessor = getVoters(configuration).some((id) => peers.isLinked(id));
+  return raft.role.name === "leader" && state.may("campaign") && hasSuccessor && hasQuorum(configuration, isConnected);
+}

@@ -1,0 +1,116 @@
+/** The reports of a node about itself: its status, its readiness, its metrics, and the recording for the live page. */
+
+import { encodeMetrics } from "../../platform/codec/prometheus.ts";
+import type { ConclaveError } from "../../platform/errors.ts";
+import { getLeader } from "../../raft/index.ts";
+import type { NodeStatus } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import type { Maintenance } from "../maintenance.ts";
+import type { NodeParts } from "../parts.ts";
+import { VERSION } from "../version.ts";
+import { getMetrics, type Measured } from "./metrics.ts";
+import { getRecording, httpUrlOf } from "./recording.ts";
+
+export class Reports {
+  readonly #context: NodeContext;
+  readonly #parts: NodeParts;
+  readonly #maintenance: Maintenance;
+  #end: { readonly timeMs: number; readonly failure: ConclaveError | null } | null = null;
+
+  constructor(context: NodeContext, parts: NodeParts, maintenance: Maintenance) {
+    this.#context = context;
+    this.#parts = parts;
+    this.#maintenance = maintenance;
+  }
+
+  /** The error with which the node has stopped by itself. */
+  get failure(): ConclaveError | null {
+    return this.#end?.failure ?? null;
+  }
+
+  get #hasStopped(): boolean {
+    return this.#end !== null;
+  }
+
+  handleStop(failure: ConclaveError | null): void {
+    this.#end = { timeMs: this.#context.clock.timeMs(), failure };
+  }
+
+  status(): NodeStatus {
+    const { raft, replica, peers } = this.#context;
+    const { admission, applier, membership, memberHealth, stallDetector, stateCheck } = this.#parts;
+    const { config, term, log, durableIndex, commitIndex, snapshot } = raft;
+    return {
+      id: config.id,
+      version: VERSION,
+      role: this.#hasStopped ? "stopped" : this.#maintenance.role,
+      roleSince: this.#end?.timeMs ?? this.#maintenance.roleSince,
+      failure: this.failure === null ? null : { code: this.failure.code, message: this.failure.message },
+      term,
+      leader: this.#hasStopped ? null : getLeader(raft),
+      lastIndex: log.lastIndex,
+      durableIndex,
+      commitIndex,
+      appliedIndex: applier.appliedIndex,
+      snapshotIndex: snapshot.index,
+      sessions: replica.sessionCount,
+      stateBytes: replica.stateBytes,
+      quotaBytes: Number.isFinite(replica.quotaBytes) ? replica.quotaBytes : null,
+      state: stateCheck.status,
+      isDiskFull: admission.isDiskFull(),
+      lagMs: Math.round(stallDetector.lagMs),
+      failureTolerance: this.#hasStopped || getLeader(raft) === null ? 0 : memberHealth.failureTolerance,
+      hasUnprovenVoter: memberHealth.hasUnprovenVoter,
+      links: Object.fromEntries(membership.others.map(({ id }) => [id, peers.isLinked(id)])),
+    };
+  }
+
+  /** See `readiness.ts`. */
+  whyNotReady(): string | null {
+    if (!this.#hasStopped) return this.#parts.readiness.whyNotReady();
+    return this.failure === null ? "it has stopped" : `it has stopped with ${this.failure.code}`;
+  }
+
+  /** Whether the program of this node can start, or has waited long enough for a leader. */
+  get hasSettled(): boolean {
+    return this.#hasStopped || this.#parts.readiness.canProgramStart || this.#parts.leaderWait.hasReported;
+  }
+
+  /** The text that Prometheus reads. */
+  metrics(others: Pick<Measured, "connections" | "topics">): string {
+    const { leaderChanges } = this.#maintenance;
+    const { leaderCommit } = this.#parts.readiness;
+    const measured = { status: this.status(), leaderChanges, leaderCommit, ...others };
+    return encodeMetrics(getMetrics(this.#context, this.#parts, measured));
+  }
+
+  /** See `recording.ts`. */
+  recording(after: number): string {
+    return getRecording(this.#context, this.#parts.membership.views, after);
+  }
+
+  /** Whether an origin, such as http://10.0.0.5:7101, is the address of a member. */
+  isMemberOrigin(origin: string): boolean {
+    return this.#parts.membership.views.some(({ url }) => new URL(httpUrlOf(url)).origin === origin);
+  }
+
+  /** Called after every turn, for the live page. */
+  record(): void {
+    const { raft, state, recorder } = this.#context;
+    const { admission, applier } = this.#parts;
+    const { term, log, durableIndex, commitIndex } = raft;
+    recorder.recordState({
+      type: "state",
+      role: this.#maintenance.role,
+      term,
+      leader: getLeader(raft),
+      lastIndex: log.lastIndex,
+      lastTerm: log.lastTerm,
+      durableIndex,
+      commitIndex,
+      appliedIndex: applier.appliedIndex,
+      isDiskFull: admission.isDiskFull(),
+      isDiverged: state.divergedAt !== null,
+    });
+  }
+}
