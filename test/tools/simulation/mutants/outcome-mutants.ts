@@ -8,7 +8,7 @@ const mutant = (name: string, rule: string, edit: Edit): Mutant => ({
   profile: "faulty",
   features: ["changed-code"],
   faultKinds: ["power-loss", "double-crash", "kill", "partition"],
-  caughtBy: ["outcomes-kept"],
+  caughtBy: ["outcomes-kept", "ready-states-equal"],
   edits: [edit],
 });
 
@@ -33,6 +33,29 @@ export const OUTCOME_MUTANTS: readonly Mutant[] = [
     find: "applied.awaitsRecord",
     replace: "false",
   }),
+  mutant("other-outcomes-ignored", "A node whose outcomes differ from their record has diverged.", {
+    file: "server/divergence/outcome-check.ts",
+    find: "this.#parts.stateRepair.diverge(index);",
+    replace: "",
+  }),
+  mutant("adoption-ignored", "After the adoption of a state, every other node copies it.", {
+    file: "server/divergence/adoption.ts",
+    find: "this.#parts.stateRepair.diverge(index);",
+    replace: "return;",
+  }),
+  mutant("adopted-without-operator", "Diverged nodes without a leader wait for an operator.", {
+    file: "server/divergence/adoption.ts",
+    find: "if (isAccepted && isAlone(raft)) this.#begin({ ok: () => {}, fail });",
+    replace: "if (state.divergedAt !== null && leader === null) this.#begin({ ok: () => {}, fail: () => {} });",
+  }),
+  {
+    ...mutant("diverged-node-campaigns", "A diverged node never leads. The node itself asserts that.", {
+      file: "raft/state.ts",
+      find: " && !raft.ineligible.has(raft.config.id)",
+      replace: "",
+    }),
+    caughtBy: ["no-unexpected-error"],
+  },
   mutant("resumed-command-not-named", "A node that starts names each command without a record before it runs it.", {
     file: "server/divergence/outcome-check.ts",
     find: "run.index <= this.#startIndex",
