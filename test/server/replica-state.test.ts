@@ -1,6 +1,8 @@
 /** The transitions of a replica, for every pair of state and event. */
 
+import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
+import { ALLOWED } from "../../src/server/node-state.ts";
 import { nextReplicaState, type ReplicaEvent, type ReplicaState } from "../../src/server/replica-state.ts";
 import { suite } from "../support/suite.ts";
 
@@ -44,6 +46,14 @@ test("a diverged replica keeps the highest index, so that only a snapshot from t
       { name: "diverged", index: 9 },
     ],
   );
+});
+
+test("the table in the README is the one that the node asserts", () => {
+  const readme = readFileSync(new URL("../../src/README.md", import.meta.url), "utf8");
+  for (const [name, allowed] of Object.entries(ALLOWED)) {
+    const cells = ALLOWED.serving.map((action) => (allowed.includes(action) ? "yes" : "no"));
+    assert.match(readme, `| \`${name}\` | ${cells.join(" | ")} |`);
+  }
 });
 
 test.run();
