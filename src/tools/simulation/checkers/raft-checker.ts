@@ -104,10 +104,10 @@ export class RaftChecker {
     return this.#committedTerms.length;
   }
 
-  /** Returns null for a configuration. */
+  /** Returns null for a configuration or a no-op. */
   getCommittedPayload(index: number): Uint8Array | null {
     const entry = this.#entries.get(`${index}/${this.#committedTerms[index - 1]}`);
-    return entry?.configuration === null ? entry.payload : null;
+    return entry?.configuration === null && entry.payload.byteLength > 0 ? entry.payload : null;
   }
 
   serverStarted(id: string, raft: Raft, disk: DurableLog): void {
