@@ -10,7 +10,7 @@ import { ByteReader, ByteWriter } from "../../../platform/codec/bytes.ts";
 import { decodePayload, type OutcomeHash } from "../../../transport/protocol/entry.ts";
 import { describeCall } from "../../../transport/protocol/target.ts";
 import type { ReportViolation } from "../invariants.ts";
-import { overrideMachine } from "./observed-machine.ts";
+import { HISTORY_PART, overrideMachine } from "./observed-machine.ts";
 import { EDITED_MACHINE, isEdited } from "./outcome-checker.ts";
 import type { RaftChecker } from "./raft-checker.ts";
 
@@ -60,8 +60,9 @@ export class HistoryChecker {
     return this.#replicas.size > 0;
   }
 
-  /** Returns the machine of a node that starts, with its history as the first piece of each snapshot. */
+  /** Returns the observed replica of a node that starts, with its history as a part of each snapshot. */
   observe(id: string, machine: StateMachine): StateMachine {
+    this.#replicas.delete(id);
     if (!isEdited(machine)) return machine;
     const replica = { history: EMPTY, checkedIndex: 0 };
     this.#replicas.set(id, replica);
@@ -74,11 +75,20 @@ export class HistoryChecker {
         if (own !== undefined) replica.history = this.#extend(replica.history, own);
         return result;
       },
-      snapshot: () => [new ByteWriter().u32(replica.history.id).finish(), ...machine.snapshot()],
-      restore: async (pieces) => {
-        const iterator = pieces[Symbol.asyncIterator]();
-        const history = this.#histories[new ByteReader((await iterator.next()).value).u32()] ?? EMPTY;
-        await machine.restore({ [Symbol.asyncIterator]: () => iterator });
+      snapshot: () =>
+        replica.history === EMPTY
+          ? machine.snapshot()
+          : [new ByteWriter().u8(HISTORY_PART).u32(replica.history.id).finish(), ...machine.snapshot()],
+      restore: async (parts) => {
+        let historyId = EMPTY.id;
+        async function* read(): AsyncGenerator<Uint8Array> {
+          for await (const part of parts) {
+            if (part[0] === HISTORY_PART) historyId = new ByteReader(part.subarray(1)).u32();
+            yield part;
+          }
+        }
+        await machine.restore(read());
+        const history = this.#histories[historyId] ?? EMPTY;
         Object.assign(replica, { history, checkedIndex: 0 });
       },
     });

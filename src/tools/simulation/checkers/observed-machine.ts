@@ -123,6 +123,8 @@ const MAX_PART_BYTES = 512;
 /** The first byte of a part. */
 const LAST_PART = 1;
 const OTHER_PART = 0;
+/** A part that belongs to `HistoryChecker`, and not to the machine. */
+export const HISTORY_PART = 2;
 
 const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
   new ByteWriter(1 + bytes.byteLength).u8(kind).raw(bytes).finish();
@@ -144,7 +146,7 @@ const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
 export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const pending: Uint8Array[] = [];
   for await (const part of parts) {
-    pending.push(part.slice());
+    if (part[0] !== HISTORY_PART) pending.push(part.slice());
     if (part[0] === LAST_PART) yield concatParts(pending.splice(0));
   }
 }
