@@ -10,7 +10,7 @@ import { afterTest } from "../support/suite.ts";
 import { start } from "./guide.ts";
 
 /** The code with which a program gets the options of `join`. */
-export const OPTIONS = "{ ...JSON.parse(process.env.OPTIONS), claim: () => process.env.REPLICA === '0' }";
+export const OPTIONS = "{ ...JSON.parse(process.env.OPTIONS ?? '{}'), claim: () => process.env.REPLICA === '0' }";
 const GREEN = `import { join } from "conclave"; await join(${OPTIONS}); console.log("joined");`;
 
 /** Starts the old replicas, and then a new one. @param startBlue starts a program that prints "joined" */
