@@ -72,7 +72,10 @@ export const INVARIANTS = {
     "A node with an older copy of its disk, or with a copy of a running node's, stops and never leads.",
   "ready-means-safe": "A ready node is a member with its present disk, and has all entries committed before its start.",
   "voters-kept":
-    "Replicas reach three or five voters on different hosts by themselves. One that stops in order keeps no vote, and absence alone takes none away.",
+    "Replicas reach three or five voters on different hosts by themselves. One that stops in order keeps no vote, one that exits with its vote says so, and absence alone takes none away.",
+  "majority-stays-healthy":
+    "A release that crashes soon after its start never takes the majority from healthy replicas.",
+  "loss-tolerated": "Three ready replicas survive the loss of one.",
   "admission-durable": "A node that was admitted, and has voted, stays admitted for as long as it keeps its disk.",
 
   // Clients

@@ -5,6 +5,7 @@ import { joinWithHooks } from "../../../join/join.ts";
 import { DEFAULT_LIMITS } from "../../../platform/limits.ts";
 import type { Environment, Network, Page, Resolver } from "../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../platform/runtime/memory-disk.ts";
+import type { StopActions } from "../../../platform/runtime/signals.ts";
 import type { Raft } from "../../../raft/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import { Recorder } from "../../../server/monitoring/recorder.ts";
@@ -50,6 +51,8 @@ export interface Pod {
   /** Null until `join` has returned. */
   node: ClusterNode | null;
   readyPage: Page | undefined;
+  /** Its listeners for signals and for the exit. Without them, a signal ends the process at once. */
+  stopActions: StopActions | null;
 }
 
 export interface FleetOptions {
@@ -108,6 +111,7 @@ export class Fleet {
       raft: null,
       node: null,
       readyPage: undefined,
+      stopActions: null,
     };
     const pod: Pod = { ...initial, process, host: prng.pick(HOSTS), volume, listed };
     this.pods = [...this.pods, pod];
@@ -193,9 +197,15 @@ export class Fleet {
       pod.events.push(event);
       onEvent(pod, event);
     };
+    const onProcessStop = (actions: StopActions): (() => void) => {
+      pod.stopActions = actions;
+      return () => {
+        pod.stopActions = null;
+      };
+    };
     try {
       const options = { ...OPTIONS, cluster: CLUSTER, dataDir: "/", claim, environment, onEvent: handleEvent };
-      pod.node = await joinWithHooks(options, { limits: LIMITS, recorder, onStart });
+      pod.node = await joinWithHooks(options, { limits: LIMITS, recorder, onStart, onProcessStop });
       if (process.isAlive) onJoined(pod, pod.node);
       const error = await pod.node.stopped;
       // After a new cluster was forced, the replicas of the old one have to stop.

@@ -8,12 +8,13 @@ import {
   getConfiguration,
   getConfigurationEntry,
 } from "../../../raft/index.ts";
-import { findVoter, getVoterSets, isQuorum } from "../checkers/quorums.ts";
+import { findVoter, getVoterSets } from "../checkers/quorums.ts";
 import type { SimulatedNetwork, Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
 import type { FaultKind } from "../faults/profiles.ts";
 import type { Invariant, ReportViolation } from "../invariants.ts";
+import { type AvailabilityChecker, hasQuorum, SILENCE_MS } from "./availability.ts";
 import { type Fleet, idOf, isReady, MAX_DNS_LAG_MS, OPTIONS, type Pod } from "./fleet.ts";
 import type { Programs } from "./programs.ts";
 import { whyNotSettled } from "./settled.ts";
@@ -25,12 +26,22 @@ const MAX_SETTLE_MS = 60_000;
 /** Longer than the leader keeps an absent learner. */
 const OUTAGE_MS = 12_000;
 const DISTURBED_CHANCE = 0.4;
+/** The guide says that a replica is proven after this time, and at the first start after the shorter one. */
+const STABLE_MS = 10_000;
+const FIRST_STABLE_MS = 3_000;
+/** Allows for clocks that run fast. */
+const SHORTLY_BEFORE = 0.9;
+
+const hasKeptVote = ({ events }: Pod): boolean => events.some(({ type }) => type === "vote-kept");
 
 export interface PlatformOptions {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   readonly fleet: Fleet;
   readonly programs: Programs;
+  readonly availability: AvailabilityChecker;
+  /** Chooses how and when programs stop. */
+  readonly prng: Prng;
   readonly report: ReportViolation;
 }
 
@@ -38,21 +49,23 @@ export interface PlatformOptions {
 type Step = readonly [detail: string, run: () => Promise<void>];
 
 export class Platform {
-  /** Only a replica that leaves may lower the number of voters below this. */
-  minVoters = 0;
   readonly #scheduler: Scheduler;
   readonly #network: SimulatedNetwork;
   readonly #fleet: Fleet;
   readonly #programs: Programs;
+  readonly #availability: AvailabilityChecker;
+  readonly #prng: Prng;
   readonly #report: ReportViolation;
   /** Links, disks or processes fail at the same time as the step. */
   #isDisturbed = false;
 
-  constructor({ scheduler, network, fleet, programs, report }: PlatformOptions) {
+  constructor({ scheduler, network, fleet, programs, availability, prng, report }: PlatformOptions) {
     this.#scheduler = scheduler;
     this.#network = network;
     this.#fleet = fleet;
     this.#programs = programs;
+    this.#availability = availability;
+    this.#prng = prng;
     this.#report = report;
   }
 
@@ -65,6 +78,14 @@ export class Platform {
       const isRejected = await this.#bootstrap().catch((error: unknown) => hasCode(error, "INVALID_ARGUMENT"));
       if (!isRejected) this.#report("one-cluster", "a second bootstrap was accepted");
     }
+    if (size > 1 && this.#prng.chance(0.3)) {
+      // The founder, or a replica that is about to join it, gets a stop signal.
+      await this.#until("convergence", () => (this.#fleet.leader === undefined ? "there is no leader" : null));
+      await this.#sleep(hasClaim ? MAX_DNS_LAG_MS : 0);
+      await this.#sleep(this.#prng.skewed(0, FIRST_STABLE_MS));
+      await this.#close(this.#prng.pick(pods));
+      this.#startSome(1);
+    }
     await this.settle();
   }
 
@@ -72,12 +93,16 @@ export class Platform {
   plan(kind: FaultKind, prng: Prng): Step | null {
     const { pods, leader = prng.pick(pods) } = this.#fleet;
     const victim = prng.chance(0.5) ? leader : prng.pick(pods);
-    const canLose = (pod: Pod): boolean => this.#hasQuorum(pods.filter((other) => other !== pod));
+    const canLose = (pod: Pod): boolean =>
+      hasQuorum(
+        this.#configuration,
+        pods.filter((other) => other !== pod),
+      );
     switch (kind) {
       case "membership-change":
         return this.#planDeployment(prng);
       case "kill":
-        if (pods.length < 3) return null;
+        if (pods.length < 3 || prng.chance(0.7)) return this.#planCrashingRelease(prng);
         return [
           "a rolling deployment that kills",
           () => this.#roll(prng.chance(0.5) && canLose(pods[0] ?? victim), true),
@@ -89,7 +114,11 @@ export class Platform {
       case "power-loss":
         return ["all return with their disks, at other addresses", () => this.#restart(pods, prng)];
       case "shutdown":
-        return ["all stop, and return with their disks", () => this.#stopAll(prng)];
+        return prng.pick<Step>([
+          ["all stop, and return with their disks", () => this.#stopAll(prng)],
+          ["new replicas get stop signals at any moment", () => this.#callOff(prng)],
+          ["a blue/green deployment whose old programs exit at once", () => this.#exitAll(prng)],
+        ]);
       case "partition":
         if (prng.chance(0.3))
           return ["a blue/green deployment that sees no old replicas", () => this.#replaceAll(3, "blind")];
@@ -103,7 +132,7 @@ export class Platform {
 
   async settle(): Promise<void> {
     await this.#until("voters-kept", () => whyNotSettled(this.#fleet));
-    this.minVoters = Math.min(3, getVoterSets(this.#configuration)[0]?.length ?? 0);
+    this.#availability.minVoters = Math.min(3, getVoterSets(this.#configuration)[0]?.length ?? 0);
     const { acknowledged } = this.#programs;
     await this.#until("calls-succeed", () => (this.#programs.acknowledged > acknowledged ? null : "no call succeeds"));
     this.#programs.excusedUntilMs = Math.min(this.#programs.excusedUntilMs, this.#scheduler.nowMs);
@@ -153,6 +182,70 @@ export class Platform {
       : [detail, deploy];
   }
 
+  #planCrashingRelease(prng: Prng): Step {
+    const [size, isRolling] = [prng.pick([1, 2, 3, 5]), prng.chance(0.3)];
+    const deploy = async (): Promise<void> => {
+      const isProven = isRolling || prng.chance(0.5);
+      if (isProven) await this.#sleep(2 * STABLE_MS);
+      const lifeMs = prng.next() * SHORTLY_BEFORE * (isProven ? STABLE_MS : FIRST_STABLE_MS);
+      const old = this.#fleet.pods;
+      this.#availability.healthy = old;
+      const crashes: Promise<void>[] = [];
+      for (let i = 0; i < size; i++) {
+        const pod = this.#fleet.start();
+        crashes.push(this.#crashAfter(pod, lifeMs, prng));
+        const replaced = old[i + 1]; // One old replica stays.
+        if (!isRolling || replaced === undefined) continue;
+        while (pod.process.isAlive && !isReady(pod)) await this.#sleep(POLL_MS);
+        if (pod.process.isAlive) await this.#close(replaced);
+      }
+      await Promise.all(crashes);
+      this.#availability.healthy = null;
+    };
+    return [
+      `a ${isRolling ? "rolling" : "blue/green"} deployment of ${size} that crash soon after their start`,
+      deploy,
+    ];
+  }
+
+  /** The platform may restart the process with its disk, which then crashes again. */
+  async #crashAfter(pod: Pod, lifeMs: number, prng: Prng): Promise<void> {
+    await this.#sleep(lifeMs);
+    this.#fleet.kill(pod);
+    if (prng.chance(0.3)) await this.#crashAfter(this.#fleet.start(pod.volume), lifeMs, prng);
+    else this.#fleet.discard(pod);
+  }
+
+  /** Stops each new replica during `join`, a little later, or as soon as the leader gives it a vote. */
+  async #callOff(prng: Prng): Promise<void> {
+    const stop = async (pod: Pod): Promise<void> => {
+      const endMs = this.#scheduler.nowMs + prng.pick([prng.next() * 100, prng.skewed(0, 2_000), OUTAGE_MS]);
+      while (this.#scheduler.nowMs < endMs && findVoter(this.#configuration, idOf(pod)) === undefined)
+        await this.#sleep(POLL_MS);
+      await this.#close(pod);
+    };
+    await Promise.all(this.#startSome(prng.pick([1, 2, 3])).map(stop));
+  }
+
+  /** The nodes have no threads, so they may keep their votes. The operator starts only those again that have said so. */
+  async #exitAll(prng: Prng): Promise<void> {
+    const old = this.#fleet.pods;
+    await this.#untilReady(this.#startSome(3));
+    this.#programs.excusedUntilMs = Number.POSITIVE_INFINITY;
+    this.#availability.minVoters = 0;
+    const exit = async (pod: Pod): Promise<void> => {
+      void pod.stopActions?.onHandled();
+      await this.#sleep(prng.skewed(0, 200));
+      pod.stopActions?.onExit();
+      this.#fleet.kill(pod);
+      if (!hasKeptVote(pod)) this.#fleet.discard(pod);
+    };
+    await Promise.all(old.map(exit));
+    const restarted = old.filter(hasKeptVote).map(({ volume }) => this.#fleet.start(volume));
+    await this.settle();
+    await Promise.all(restarted.map((pod) => this.#close(pod)));
+  }
+
   /** Replaces one replica after the other, each as soon as the last new one is ready. */
   async #roll(stopsFirst: boolean, kills: boolean): Promise<void> {
     for (const old of this.#fleet.pods) {
@@ -182,7 +275,7 @@ export class Platform {
   }
 
   async #lose(pod: Pod, prng: Prng): Promise<void> {
-    this.#fleet.kill(pod, prng.chance(0.5));
+    this.#crash(pod, prng);
     this.#fleet.discard(pod);
     await this.#sleep(prng.skewed(0, OUTAGE_MS));
     const next = prng.pick(["nothing", "replace", "scale in"]);
@@ -192,7 +285,7 @@ export class Platform {
 
   async #restart(pods: readonly Pod[], prng: Prng): Promise<void> {
     this.#programs.excusedUntilMs = Number.POSITIVE_INFINITY;
-    for (const pod of pods) this.#fleet.kill(pod, prng.chance(0.5));
+    for (const pod of pods) this.#crash(pod, prng);
     await this.#sleep(prng.pick([0, 500, OUTAGE_MS]));
     await this.#startAgain(pods, prng);
   }
@@ -200,7 +293,7 @@ export class Platform {
   async #stopAll(prng: Prng): Promise<void> {
     const { pods } = this.#fleet;
     this.#programs.excusedUntilMs = Number.POSITIVE_INFINITY;
-    this.minVoters = 0;
+    this.#availability.minVoters = 0;
     await Promise.all(pods.map((pod) => this.#sleep(prng.skewed(0, 1_000)).then(() => this.#stop(pod))));
     await this.#startAgain(pods, prng);
   }
@@ -229,6 +322,7 @@ export class Platform {
   /** Injects short faults until the work has ended. */
   async #disturb(prng: Prng, work: Promise<void>): Promise<void> {
     this.#isDisturbed = true;
+    this.#availability.excusedUntilMs = Number.POSITIVE_INFINITY;
     this.#programs.excusedUntilMs = Number.POSITIVE_INFINITY;
     const inject = async (): Promise<void> => {
       for (let count = 0; count < 8 && this.#isDisturbed; count++) {
@@ -239,6 +333,7 @@ export class Platform {
     };
     await Promise.all([work, inject()]);
     this.#isDisturbed = false;
+    this.#availability.excusedUntilMs = this.#scheduler.nowMs + SILENCE_MS;
   }
 
   #injectFault(pod: Pod, prng: Prng): Undo {
@@ -262,20 +357,36 @@ export class Platform {
 
   /** Stops a replica for good. After a fault, the operator brings it back if it still has a vote. */
   async #close(pod: Pod): Promise<void> {
-    this.minVoters = 0;
+    this.#availability.minVoters = 0;
     await this.#stop(pod);
     const configurations = this.#fleet.pods.flatMap(({ raft }) => (raft === null ? [] : [getConfiguration(raft)]));
-    const hasGivenUp = pod.events.some(({ type }) => type === "vote-kept");
     const mayVote = this.#isDisturbed ? configurations : [this.#configuration];
-    if (!hasGivenUp && mayVote.every((one) => findVoter(one, idOf(pod)) === undefined)) this.#fleet.discard(pod);
+    if (!hasKeptVote(pod) && mayVote.every((one) => findVoter(one, idOf(pod)) === undefined)) this.#fleet.discard(pod);
     else if (this.#isDisturbed) this.#fleet.start(pod.volume);
     else this.#report("voters-kept", `${idOf(pod)} has stopped in order, and still votes`);
   }
 
+  /** Stops a program in one of the ways that give its vote away. */
   async #stop(pod: Pod): Promise<void> {
+    const way = this.#prng.pick(["close", "signal", "listener and signal", "listener and exit"] as const);
+    if (pod.node === null) this.#programs.cancel(pod);
+    if (way.startsWith("listener") && pod.stopActions !== null) {
+      void pod.stopActions.onHandled();
+      await this.#sleep(this.#prng.skewed(0, 1_000));
+    }
     await this.#programs.drain(pod);
-    await pod.node?.close();
+    if (way === "close" && pod.node !== null) await pod.node.close();
+    // At the exit, the thread of a node leaves as it does at a signal, and is not closed.
+    else if (way === "listener and exit") await pod.stopActions?.onHandled();
+    else await pod.stopActions?.beforeEnd();
     this.#fleet.kill(pod);
+  }
+
+  /** Ends the process, or its host. */
+  #crash(pod: Pod, prng: Prng): void {
+    const isHostUp = prng.chance(0.5);
+    if (!isHostUp) this.#availability.excusedUntilMs = this.#scheduler.nowMs + SILENCE_MS;
+    this.#fleet.kill(pod, isHostUp);
   }
 
   #destroy(pod: Pod): void {
@@ -295,10 +406,6 @@ export class Platform {
   get #configuration(): Configuration {
     const raft = this.#fleet.leader?.raft;
     return raft == null ? EMPTY_CONFIGURATION : getConfiguration(raft);
-  }
-
-  #hasQuorum(pods: readonly Pod[]): boolean {
-    return isQuorum(this.#configuration, ({ id }) => pods.some((pod) => idOf(pod) === id));
   }
 
   #untilReady(pods: readonly Pod[]): Promise<void> {

@@ -17,6 +17,7 @@ export class Programs {
   readonly #count: Count;
   readonly #nowMs: () => number;
   readonly #running = new Map<Pod, { readonly stop: AbortController; readonly done: Promise<void> }>();
+  readonly #cancelled = new Set<Pod>();
   readonly #results = new Set<number>();
   #started = 0;
 
@@ -27,8 +28,14 @@ export class Programs {
   }
 
   start(pod: Pod, node: ClusterNode): void {
+    if (this.#cancelled.has(pod)) return;
     const stop = new AbortController();
     this.#running.set(pod, { stop, done: this.#run(pod, node, stop.signal) });
+  }
+
+  /** A program that gets a stop signal during `join` makes no calls: its replica may never find the cluster. */
+  cancel(pod: Pod): void {
+    this.#cancelled.add(pod);
   }
 
   /** Resolves when the last call has ended, as a server finishes its requests before it closes its node. */

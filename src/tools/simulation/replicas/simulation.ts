@@ -3,7 +3,6 @@
  * step at a time. After each, the cluster has to reach the right members by itself.
  */
 
-import { getVoterSets } from "../checkers/quorums.ts";
 import { RaftChecker } from "../checkers/raft-checker.ts";
 import { countEvent } from "../coverage.ts";
 import { SimulatedNetwork } from "../engine/network.ts";
@@ -12,6 +11,7 @@ import { Scheduler } from "../engine/scheduler.ts";
 import type { FaultKind } from "../faults/profiles.ts";
 import { RunLog } from "../run-log.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
+import { AvailabilityChecker } from "./availability.ts";
 import { Fleet, type FleetOptions, idOf } from "./fleet.ts";
 import { Platform } from "./platform.ts";
 import { Programs } from "./programs.ts";
@@ -19,7 +19,8 @@ import { Programs } from "./programs.ts";
 /** The kinds of steps, each as often as it is picked. `Platform.plan` says what they mean for replicas. */
 const KINDS: readonly FaultKind[] = [
   ...Array.from({ length: 5 }, () => "membership-change" as const),
-  ...(["kill", "disk-loss", "disk-loss", "crash", "power-loss", "shutdown", "partition", "isolation"] as const),
+  ...(["kill", "kill", "kill", "shutdown", "shutdown", "shutdown"] as const),
+  ...(["disk-loss", "disk-loss", "crash", "power-loss", "partition", "isolation"] as const),
 ];
 /** A deployment takes thousands of events, so this profile has more than the others. */
 const EVENTS_FACTOR = 2;
@@ -34,8 +35,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     const pod = fleet.pods.find(({ process }) => process === owner);
     if (pod === undefined || !fleet.isChecked) return;
     raftChecker.check(idOf(pod));
-    const voters = raftChecker.configuration && getVoterSets(raftChecker.configuration)[0]?.length;
-    if (voters != null && voters < platform.minVoters) report("voters-kept", `only ${voters} voters are left`);
+    if (raftChecker.configuration != null) availability.check(raftChecker.configuration, scheduler.nowMs);
   });
   const log = new RunLog(options, scheduler);
   const { report, count } = log;
@@ -68,7 +68,8 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     onJoined,
     onNodeStart,
   });
-  const platform: Platform = new Platform({ scheduler, network, fleet, programs, report });
+  const availability = new AvailabilityChecker(fleet, report);
+  const platform = new Platform({ scheduler, network, prng: prng.fork(), fleet, programs, availability, report });
   const kinds = KINDS.filter((kind) => options.faultKinds?.includes(kind) ?? true);
   const isAllowed = (number: number): boolean => options.faults?.includes(number) ?? true;
   const [size, losesMajority] = [prng.pick([1, 3, 3, 5]), prng.chance(MAJORITY_LOSS_CHANCE)];

@@ -7,6 +7,8 @@ const VOTERS = "server/discovery/voters.ts";
 const DISCOVERY = "server/discovery/discovery.ts";
 const DEPLOYED = { profile: "replicas", faultKinds: ["membership-change"] } as const;
 const LOST = { profile: "replicas", faultKinds: ["disk-loss"] } as const;
+const CRASHING = { profile: "replicas", faultKinds: ["kill"] } as const;
+const STOPPED = { profile: "replicas", faultKinds: ["shutdown"] } as const;
 const HIDDEN = { profile: "replicas", faultKinds: ["partition"] } as const;
 const RESTARTED = { profile: "replicas", faultKinds: ["power-loss", "shutdown"] } as const;
 
@@ -54,6 +56,48 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     ...DEPLOYED,
     caughtBy: ["voters-kept"],
     edits: [{ file: "server/start.ts", find: "await running.leave();", replace: "" }],
+  },
+  {
+    name: "unproven-replicas-vote",
+    rule: "A replica gets a vote that is not vacant only after the stable time.",
+    ...CRASHING,
+    caughtBy: ["majority-stays-healthy"],
+    edits: [{ file: "server/membership/member-health.ts", find: ">= record.stableMs", replace: ">= 0" }],
+  },
+  {
+    name: "handover-trusts-unproven",
+    rule: "When a voter leaves, the proven replicas that stay remain a majority.",
+    ...CRASHING,
+    caughtBy: ["majority-stays-healthy"],
+    edits: [{ file: VOTERS, find: "isHandover && proven === 0", replace: "isHandover" }],
+  },
+  {
+    name: "ready-without-tolerance",
+    rule: "A third replica is ready only when the cluster can lose one.",
+    ...DEPLOYED,
+    caughtBy: ["loss-tolerated"],
+    edits: [{ file: "server/membership/readiness.ts", find: "counted.length >= 3 &&", replace: "false &&" }],
+  },
+  {
+    name: "signal-during-join-ignored",
+    rule: "A replica gives its vote away at a stop signal that arrives during `join`.",
+    ...STOPPED,
+    caughtBy: ["voters-kept"],
+    edits: [
+      {
+        file: "join/join.ts",
+        find: "leaveAtStop(starting, closeOnce, options, hooks)",
+        replace:
+          "await starting.then((one) => one.settle()).then(() => leaveAtStop(starting, closeOnce, options, hooks))",
+      },
+    ],
+  },
+  {
+    name: "exit-hides-kept-vote",
+    rule: "A replica that exits with its vote says so.",
+    ...STOPPED,
+    caughtBy: ["voters-kept"],
+    edits: [{ file: "join/stop.ts", find: "node?.leaveAtExit() === false", replace: "false" }],
   },
   {
     name: "leaves-before-removal",
