@@ -79,7 +79,7 @@ export function continueChange(raft: Raft, effects: Effects, leader: Leader): vo
     transferAtOnce(raft, effects, leader);
     stepDown(raft, effects, "removed");
   } else if (leader.transfer === null) {
-    const after = promoteLearners(configuration, (id) => canKeepUp(raft, leader, id));
+    const after = promoteLearners(configuration, (id) => canKeepUp(raft, leader, id) && !raft.ineligible.has(id));
     if (after !== configuration) appendConfiguration(raft, effects, leader, after);
   }
 }

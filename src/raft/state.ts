@@ -133,8 +133,8 @@ export interface Raft {
   /** Servers to which a link is open. */
   readonly linked: Set<NodeId>;
   /**
-   * Servers whose state machine is not fit to lead. Transfers skip them. If this server is among them, it does not
-   * campaign, but it still votes and stores entries.
+   * Servers whose state machine is not fit to lead. Transfers and promotions skip them. If this server is among them,
+   * it does not campaign, but it still votes and stores entries.
    */
   ineligible: ReadonlySet<NodeId>;
   /** The time of the current step. */

@@ -129,6 +129,24 @@ test(
 );
 
 test(
+  "a new node with the old program gets no vote while it loads the snapshot that it can't run",
+  withHosts(async (hosts) => {
+    const client = await start(hosts, notes2);
+    const options = { peers: peersOf("a"), url: urlOf("b"), joinUrls: [urlOf("a")], machines: [notes1] };
+    void client.cluster.change([{ type: "add", id: "b", url: urlOf("b"), votes: true, priority: 0 }]).catch(() => {});
+    await sleep(10);
+    await client.cluster.pinMachine("notes", 2); // With this snapshot, b has caught up.
+    const node = await hosts.start("b", options);
+    const disk = hosts.disks.get("b") as MemoryDisk;
+    const open = disk.open.bind(disk);
+    disk.open = (path, mode) => sleep(path.endsWith(".snap") ? 500 : 0).then(() => open(path, mode));
+    assert.is((await node.stopped)?.code, "MACHINE_MISSING");
+    await sleep(1_000);
+    assert.is(await client.machine(notes1).add("second"), 2);
+  }),
+);
+
+test(
   "a removal frees the memory of a machine, and nothing of it returns when it is added again",
   withHosts(async (hosts) => {
     const { client } = await hosts.start("a", { peers: peersOf("a"), machines: [notes1] });

@@ -145,7 +145,7 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "raft/membership.ts",
-        find: "promoteLearners(configuration, (id) => canKeepUp(raft, leader, id))",
+        find: "promoteLearners(configuration, (id) => canKeepUp(raft, leader, id) && !raft.ineligible.has(id))",
         replace: "promoteLearners(configuration, (id) => raft.linked.has(id))",
       },
     ],
