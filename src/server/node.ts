@@ -93,7 +93,7 @@ export class NodeActor {
       const isKnown = hasCode(error, "MACHINE_CHANGED", "MACHINE_MISSING", "DATA_TOO_NEW");
       const failure = `The node failed: ${messageOf(error)}`;
       this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
-      throw error;
+      if (!isKnown) throw error;
     }
   };
 

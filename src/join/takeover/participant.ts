@@ -129,7 +129,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
 
   /**
    * A process with an outdated machine could never take over. If it started, a rollback without a pin would go on until
-   * no process can run the node. A machine that is absent is no error, because a later call of `join` may add it.
+   * no process can run the node. It may lack a whole machine, because a later call of `join` may add it.
    *
    * @throws ConclaveError `MACHINE_MISSING`
    */
