@@ -165,6 +165,11 @@ export class Leases {
     }
   }
 
+  /** Waits until the cluster has confirmed the ends of leases so far. After their time to live, they expire anyway. */
+  waitForEnds(ttlMs = this.defaultTtlMs): Promise<void> {
+    return waitAtMost(this.#context.environment, ttlMs, Promise.all(this.#ending));
+  }
+
   /** Returns the handle that a caller has passed. @throws ConclaveError `INVALID_ARGUMENT` */
   handleOf(lease: Lease): LeaseHandle {
     if (lease instanceof LeaseHandle && lease.belongsTo(this.#context)) return lease;

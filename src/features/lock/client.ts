@@ -230,12 +230,17 @@ export class Locks {
     value: unknown,
     wait: boolean,
   ): Promise<HeldLock | null> {
+    let attempts = 0;
+    const attempt = (handle: LeaseHandle): Promise<GrantedLock | null> => {
+      const ask = () => this.#backend.acquire({ name: key, permits, value, wait }, handle, signal);
+      if (++attempts === 1) return ask();
+      // The holder may be the first attempt, if this one has overtaken the end of its lease.
+      return ask().then((granted) => granted ?? this.#leases.waitForEnds(ttlMs).then(ask));
+    };
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
       this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what }, (handle) =>
         // The backend may wait for the opening of the lease, which has no signal.
-        translateRejections(
-          rejectOnAbort(this.#backend.acquire({ name: key, permits, value, wait }, handle, signal), signal),
-        ),
+        translateRejections(rejectOnAbort(attempt(handle), signal)),
       ),
     );
     if (result === null) void lease.release();

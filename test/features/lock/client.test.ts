@@ -1,8 +1,11 @@
 /** Locks, semaphores and elections, with several clients and changing leaders. */
 
 import * as assert from "uvu/assert";
+import { Leases } from "../../../src/client/leases.ts";
+import type { LockBackend } from "../../../src/features/lock/backend.ts";
+import { Locks } from "../../../src/features/lock/client.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
-import type { Client, Lock } from "../../../src/index.ts";
+import { type Client, ConclaveError, type Lock, realEnvironment } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -287,5 +290,29 @@ const errorOf = async (call: Promise<unknown>): Promise<object> => {
 /** Returns the number of clients that wait for a lock. */
 const inspect = (client: Client, name: string): Promise<{ readonly waiting: number }> =>
   client.machine(locks).inspect({ name });
+
+test("tryLock does not take its own first attempt for another holder, if the end of that lease is late", async () => {
+  let holder: string | null = null;
+  let attempts = 0;
+  const leases = new Leases(realEnvironment, {
+    roundTtlMs: Math.ceil,
+    open: async () => {},
+    renew: () => new Promise(() => {}),
+    token: async () => 1,
+    end: async (id) => {
+      await sleep(100);
+      if (holder === id) holder = null;
+      return true;
+    },
+  });
+  const acquire: LockBackend["acquire"] = ({ name }, lease) =>
+    lease.use(async (owner) => {
+      holder ??= owner;
+      if (++attempts === 1) throw new ConclaveError("UNKNOWN_OUTCOME", "The leader has changed.");
+      return holder === owner ? { name, owner, token: attempts } : null;
+    });
+  assert.ok(await new Locks(realEnvironment, leases, { acquire } as LockBackend).tryLock("door", {}));
+  await leases.close();
+});
 
 test.run();

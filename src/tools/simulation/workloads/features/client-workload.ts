@@ -10,8 +10,6 @@ const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
 /** A client that was closed sooner has not given up waiting for its releases. */
 const MAX_CLOSE_MS = 200;
-/** The timeout of sessions. A `tryLock` that outlives its session and its lease can meet its own first attempt. */
-const MAX_TRY_MS = 1_000;
 
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
   let created = 0;
@@ -61,8 +59,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     if (wasHeld && !isExpected) report("calls-answered", `closing ends a call with ${ended}`);
     if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes to hold its lock");
     const next = isReleased ? await worker.client.tryLock(id, { ttlMs: TTL_MS }) : undefined;
-    const isHeld = next === null && nowMs() - startMs < MAX_TRY_MS;
-    if (isHeld) report("resources-released", `the lock ${id} is held after its client was closed`);
+    if (next === null) report("resources-released", `the lock ${id} is held after its client was closed`);
     await next?.release();
   };
 
