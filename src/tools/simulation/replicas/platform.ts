@@ -224,6 +224,8 @@ export class Platform {
         await this.#sleep(POLL_MS);
       await this.#close(pod);
     };
+    // Beside two replicas, a new one gets the third vote before `join` resolves.
+    if (prng.chance(0.5)) await this.#scale(2, prng);
     await Promise.all(this.#startSome(prng.pick([1, 2, 3])).map(stop));
   }
 
