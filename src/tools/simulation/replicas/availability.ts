@@ -39,7 +39,7 @@ export class AvailabilityChecker {
     const voters = getVoterSets(configuration)[0]?.length ?? 0;
     if (voters < this.minVoters) this.#report("voters-kept", `only ${voters} voters are left`);
     if (this.healthy !== null && !hasQuorum(configuration, this.healthy)) {
-      const detail = `${this.healthy.map(idOf).join(", ")} are no majority of ${describeVoters(configuration)}`;
+      const detail = `${this.healthy.map(idOf).join(", ")} are not a majority of ${describeVoters(configuration)}`;
       this.#report("majority-stays-healthy", detail);
     }
     const needed = nowMs < this.excusedUntilMs ? undefined : this.#findNeeded(configuration);
