@@ -121,6 +121,13 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
     };
     let running = await startRun(options, identity, restarts);
     isRunning = true;
+    const leave = async (): Promise<void> => {
+      isLeaving = true;
+      await restart;
+      const run = running;
+      await run.leave();
+      if (restart !== null || running !== run) await leave(); // It has founded or found a cluster in that time.
+    };
     const close = async (): Promise<void> => {
       if (isClosed) return;
       isClosed = true;
@@ -148,11 +155,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
         }
         startFailures = null;
       },
-      leave: async () => {
-        isLeaving = true;
-        await restart;
-        return running.leave();
-      },
+      leave,
       close,
     };
   } catch (error) {

@@ -16,12 +16,16 @@ type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "state" |
 
 export class Departure {
   readonly #context: DepartureContext;
-  readonly #discovery: Pick<Discovery, "findsNewReplica">;
+  readonly #discovery: Pick<Discovery, "findsNewReplica" | "endClaims">;
   readonly #addresses: Addresses;
   readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
-  constructor(context: DepartureContext, discovery: Pick<Discovery, "findsNewReplica">, addresses: Addresses) {
+  constructor(
+    context: DepartureContext,
+    discovery: Pick<Discovery, "findsNewReplica" | "endClaims">,
+    addresses: Addresses,
+  ) {
     this.#addresses = addresses;
     this.#discovery = discovery;
     this.#context = context;
@@ -57,7 +61,8 @@ export class Departure {
     const { id, electionTimeoutMinMs: timeoutMs } = raft.config;
     const { signal } = this.#stopped;
     const startMs = clock.nowMs();
-    let connectedMs = startMs;
+    await this.#discovery.endClaims();
+    let connectedMs = clock.nowMs();
     while (!signal.aborted) {
       const isPresent = (voter: string): boolean => voter === id || peers.isLinked(voter);
       if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), isPresent)) connectedMs = clock.nowMs();

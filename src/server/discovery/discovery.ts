@@ -32,6 +32,8 @@ import {
 const SETTLED_MS = 5_000;
 const UNSETTLED_MS = 500;
 const ADDRESS_MS = 100;
+/** A replica that stops waits this long for the answer of `claim`. */
+const MAX_CLAIM_MS = 5_000;
 /** The time in which a new replica restarts its node, also with a slow disk. */
 const MAX_RESTART_MS = 5_000;
 /** Enough for the next search of the members, unless they have more than 50 addresses to ask, or one that is silent. */
@@ -231,6 +233,14 @@ export class Discovery {
     if (this.#addresses === null) return `its name can't be resolved: ${this.#lookupFailure}`;
     const silent = describeFailures([...this.#findings.values()].filter((finding) => !isVacant(finding)));
     return silent === "" ? null : `a cluster may exist at ${silent}`;
+  }
+
+  /** A claim succeeds only once. So a replica that stops waits for the answer, and makes no further claim. */
+  async endClaims(): Promise<void> {
+    const { clock } = this.#context;
+    const endMs = clock.nowMs() + MAX_CLAIM_MS;
+    while (this.#claim.state === "asked" && clock.nowMs() < endMs) await sleep(clock, UNSETTLED_MS);
+    if (this.#options.claim !== undefined) this.#claim = { state: "lost" };
   }
 
   /** Calls `claim` until it answers, while no cluster is in sight. */
