@@ -40,6 +40,8 @@ const LEADER_SHARE = 0.3;
 
 /** The time between two looks at a diverged node, in election timeouts. */
 const WATCH_TIMEOUTS = 2;
+/** The probability that the operator adopts the state of a leader, which would have repaired the others anyway. */
+const NEEDLESS_CHANCE = 0.2;
 
 const CHANGES = [
   "join",
@@ -80,14 +82,15 @@ export class Operator {
   /** Looks at the cluster for as long as a node has diverged, and adopts a state if no other node can lead. */
   watchDivergence(): void {
     if (this.#isWatching) return;
-    const { scheduler, timing } = this.#context;
+    const { scheduler, timing, prng } = this.#context;
     const { availability, historyChecker, outcomeChecker } = this.#cluster;
     this.#isWatching = true;
     scheduler.schedule(WATCH_TIMEOUTS * timing.electionTimeoutMaxMs, "workload", null, () => {
       this.#isWatching = false;
       if (availability.diverged.length > 0) this.watchDivergence();
-      const id = this.#cluster.leader === null ? availability.findStateToAdopt() : null;
-      if (id === null) return;
+      const { leader } = this.#cluster;
+      const id = leader ?? availability.findStateToAdopt();
+      if (id === null || (leader !== null && !(historyChecker.isActive && prng.chance(NEEDLESS_CHANCE)))) return;
       historyChecker.chosen.add(id);
       outcomeChecker.handleChoice(id);
       this.request(id, { type: "adopt-state" });

@@ -11,8 +11,8 @@ import type { CreateFeatureWorkload } from "./feature.ts";
 /** The shares of the starts that change the last commands before them, and that change some of all commands. */
 const EDITED_CHANCES = { last: 0.4, some: 0.3 };
 const MAX_LAST_ENTRIES = 8;
-/** The share of commands that reach the second change. Each of them causes a repair or a refusal. */
-const MARKED_SHARE = 0.03;
+/** The share of commands that reach the second change, by seed. Each of them causes a repair or a refusal. */
+const MARKED_SHARES = [0.03, 0.03, 1];
 
 const define = (isChanged: (index: number, isMarked: boolean) => boolean) =>
   defineMachine({
@@ -35,6 +35,7 @@ const define = (isChanged: (index: number, isMarked: boolean) => boolean) =>
 const original = define(() => false);
 
 export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts, report, isRecorded }) => {
+  const markedShare = starts.pick(MARKED_SHARES);
   let lastIndex = 0;
   const checkRecorded = (index: number): void => {
     if (!isRecorded(index)) report("outcomes-kept", `entry ${index} is answered before its record is committed`);
@@ -57,7 +58,7 @@ export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts,
       const options = { timeoutMs: prng.between(100, 2_000) };
       const choice = prng.next();
       try {
-        if (choice < 0.4) checkRecorded(await api.add(prng.chance(MARKED_SHARE), options));
+        if (choice < 0.4) checkRecorded(await api.add(prng.chance(markedShare), options));
         else if (choice < 0.55) await api.reject(null, options);
         else await api.count(undefined, { ...options, consistency: "stale", node: prng.pick(nodes) });
       } catch (error) {
