@@ -62,12 +62,12 @@ export class ServedSnapshots {
   begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
     const { store, replica, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
-    // The process has lost its connection, and starts again instead of continuing.
+    const isNode = peer?.hello.url != null;
+    // A client that has lost its connection starts again instead of continuing. A node needs one snapshot at a time.
     for (const backup of this.#backups) {
-      if (backup.process === process && backup.peer === null) this.#backups.delete(backup);
+      if (backup.process === process && (isNode || backup.peer === null)) this.#backups.delete(backup);
     }
     this.removeExpired();
-    const isNode = peer?.hello.url != null;
     if ([...this.#backups].filter((backup) => backup.isNode === isNode).length >= MAX_BACKUPS) {
       answer.fail(busy(`${MAX_BACKUPS} backups are in progress, which is the maximum.`, RETRY_MS));
       return;
@@ -131,6 +131,7 @@ export class ServedSnapshots {
   handleLinkLost(peer: Peer): void {
     for (const backup of this.#backups) {
       if (backup.peer !== peer) continue;
+      if (backup.isNode) this.#backups.delete(backup); // A node starts its repair again, and others may be waiting.
       backup.peer = null;
       backup.expiresAt = this.#after(MAX_SILENT_MS);
     }

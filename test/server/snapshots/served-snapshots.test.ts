@@ -114,6 +114,16 @@ test("clients that make backups do not keep a node from repairing its state", ()
   assert.is(one.writing.length, 3);
 });
 
+test("nodes that have crashed during their repair do not keep others from theirs", () => {
+  const one = bench();
+  for (const id of ["n2", "n3", "n4"]) {
+    const peer = createPeer(id);
+    one.served.begin(peer, one.answerTo(id));
+    one.served.handleLinkLost(peer);
+  }
+  assert.equal(one.got, []);
+});
+
 test("only the process that requested a snapshot can read it, one part at a time, also after a reconnect", async () => {
   const one = bench();
   one.latest = infoOf(10);
