@@ -244,11 +244,10 @@ export class NodeActor {
 
   /** Tells the core and the other nodes, and fails the requests that the new state does not allow. */
   #handleStateChange(): void {
-    if (this.#stopped) return;
     const { state } = this.#context;
     const { proposals, reads, polls } = this.#parts;
     announceState(this.#context);
-    if (state.may("answer")) return;
+    if (state.may("answer") || this.#stopped) return;
     const error = state.getRejection();
     reads.rejectAll(error);
     polls.rejectAll(error);
