@@ -25,6 +25,8 @@ export function chooseVoters(members: readonly Candidate[]): Candidate[] {
   const isHandover = voters.some(({ state }) => state === "leaving");
   const healthy = ranked.filter(({ state }) => state !== "unhealthy").length;
   const proven = ranked.filter(({ state }) => state === "proven").length;
+  // The healthy replicas would be no majority of three, for example while all replay their logs.
+  if (!isHandover && healthy < 2) return voters;
   // When the last proven replica leaves, it can't wait for the stable time.
   const trusted = isHandover && proven === 0 ? healthy : proven;
   const isAllowed = (count: number): boolean => {

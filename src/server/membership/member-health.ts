@@ -67,7 +67,7 @@ export class MemberHealth {
       const before = this.#healthy.get(id);
       const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
       if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
-      // Such a learner is not ready. Its program gets no requests, so this time proves nothing.
+      // A new learner is not ready beside an unproven voter. It gets no requests, so this time proves nothing.
       const isWaiting = hasUnprovenVoter && role === "learner" && this.get(id) !== "proven";
       return [[id, isWaiting ? { ...record, sinceMs: raft.nowMs } : record] as const];
     });

@@ -38,6 +38,7 @@ test("the healthiest replicas vote, as far apart as possible, and only so many t
     ["A B:healthy C:leaving d:healthy", "a"],
     ["A B C D E:leaving", "abc"],
     ["A:healthy B C:leaving d:healthy", "b"],
+    ["A B:unhealthy C:unhealthy D:unhealthy E:unhealthy", "abcde"],
     ["A B:unhealthy C:leaving", "a"],
     ["A:leaving b:unhealthy", ""],
     ["A:leaving B:leaving C:leaving d:healthy e:healthy f:healthy", "def"],
