@@ -22,6 +22,7 @@ async function runStages(setup: Setup, shop: Shop): Promise<void> {
   const pick = <T>(all: Iterable<T>): T => [...all][Math.floor(random() * [...all].length)] as T;
   const pickOf = (version: string): Instance => pick([...shop.instances].filter((one) => one.version === version));
   const causeFault = async (): Promise<void> => {
+    await shop.untilReady();
     const leader = await shop.findLeader();
     const target = random() < 0.5 ? leader : pick(shop.instances);
     // No process replaces a paused one that runs the only node.

@@ -80,6 +80,14 @@ export class Shop {
     rmSync(this.#folder, { recursive: true, force: true });
   }
 
+  /** Only ready replicas survive the loss of one: their programs start before they have their votes. */
+  async untilReady(): Promise<void> {
+    if (this.#setup !== "discover") return;
+    for (const { nodePort } of this.instances) {
+      while (!(await fetch(`http://127.0.0.1:${nodePort}/readyz`)).ok) await sleep(POLL_MS);
+    }
+  }
+
   async findLeader(): Promise<Instance> {
     const leads = ({ running }: Instance): unknown =>
       running.lines.findLast(({ type }) => type === "role")?.["isLeader"];
