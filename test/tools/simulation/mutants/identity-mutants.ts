@@ -67,6 +67,7 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: "server/membership/readiness.ts", find: "this.#whyBehind() ??", replace: "" },
       { file: "server/membership/readiness.ts", find: "      this.#whyNotStarted()", replace: "      null" },
+      { file: "server/membership/readiness.ts", find: '(state.may("ready") ? null', replace: "(true ? null" },
     ],
   },
 ];
