@@ -314,6 +314,7 @@ export class LeaderTracker {
     const directory = isDirectory ? context.ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol) : null;
     const receive = (answer: NodeAnswer | DirectoryAnswer): void => {
       if (answer.type !== "leader") return;
+      if (answer.view.leader === null && url === this.#search.ownNode) this.#fetchOwnMembers(url);
       link.reason = "reason" in answer ? answer.reason : undefined;
       this.update(answer.view, peer);
     };
@@ -321,6 +322,16 @@ export class LeaderTracker {
     directory?.ask({ type: "list" }, ASK_OPTIONS).then(
       (answer) =>
         answer.type === "members" && this.addMembers(answer.members.map(({ name, url }) => ({ id: name, url }))),
+      () => {},
+    );
+  }
+
+  /** A replica that has left hears of no leader. But it may know members that are newer than this client's list. */
+  #fetchOwnMembers(url: string): void {
+    if (this.#options.directories.length > 0 || this.#search.rounds <= 1) return;
+    const asked = this.node(url).ask({ type: "members" }, ASK_OPTIONS);
+    asked.then(
+      (answer) => answer.type === "members" && this.addMembers(answer.members),
       () => {},
     );
   }

@@ -1,31 +1,35 @@
-/** Stop signals during `join`, in virtual time. `test/deployments/stops.test.ts` has real processes. */
+/** Stop signals, in virtual time. `test/deployments/stops.test.ts` has real processes. */
 
 import * as assert from "uvu/assert";
 import { joinWithHooks } from "../../src/join/join.ts";
 import type { StopActions } from "../../src/platform/runtime/signals.ts";
-import { addressOf, getVoters, type Replicas, withReplicas } from "../server/discovery/replicas.ts";
+import { addressOf, getVoters, type Replicas, until, withReplicas } from "../server/discovery/replicas.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("join: stop signals");
 
-/** Starts replica 1, which gets a signal while it waits for its claim. Resolves when its process may end. */
+/** Starts replica 1. `getActions` returns its listeners for signals. */
+function startFirst(replicas: Replicas, claim: () => Promise<boolean>) {
+  let actions: StopActions | undefined;
+  const onProcessStop = (given: StopActions): (() => void) => {
+    actions = given;
+    return () => {};
+  };
+  replicas.listed.add(addressOf(1));
+  const options = { discover: "app:7101", dataDir: "/data", environment: replicas.environmentOf(1), claim };
+  return { joined: joinWithHooks({ ...options, onEvent: () => {} }, { onProcessStop }), getActions: () => actions };
+}
+
+/** Replica 1 gets a signal while it waits for its claim. Resolves when its process may end. */
 function stopDuringClaim(replicas: Replicas, answer: () => Promise<boolean>): Promise<void> {
   return new Promise((resolve, reject) => {
-    let actions: StopActions | undefined;
-    const onProcessStop = (given: StopActions): (() => void) => {
-      actions = given;
-      return () => {};
-    };
-    const claim = async (): Promise<boolean> => {
+    const { joined, getActions } = startFirst(replicas, async () => {
       await sleep(1);
-      actions?.beforeEnd().then(resolve, reject);
+      getActions()?.beforeEnd().then(resolve, reject);
       return answer();
-    };
-    replicas.listed.add(addressOf(1));
-    const options = { discover: "app:7101", dataDir: "/data", environment: replicas.environmentOf(1), claim };
-    const started = (): void => reject(new Error("the program has started"));
-    joinWithHooks({ ...options, onEvent: () => {} }, { onProcessStop }).then(started, reject);
+    });
+    joined.then(() => reject(new Error("the program has started")), reject);
   });
 }
 
@@ -41,6 +45,22 @@ test(
 test(
   "a claim that never answers does not keep a replica from stopping",
   withReplicas((replicas) => stopDuringClaim(replicas, () => new Promise(() => {}))),
+);
+
+test(
+  "the client of a replica that has left finds a leader among replicas that are newer than its last call",
+  withReplicas(async (replicas) => {
+    await replicas.found(2);
+    const { joined, getActions } = startFirst(replicas, async () => false);
+    const { client } = await joined;
+    await client.counter("calls").add();
+    const [newer] = await Promise.all([replicas.start(3), replicas.start(4)]);
+    await getActions()?.onHandled();
+    await until(async () => (await getVoters(newer)) === "r2,r3,r4");
+    await sleep(1_000); // The change is committed.
+    replicas.kill(2);
+    assert.is(await client.counter("calls").add(), 2);
+  }),
 );
 
 test.run();
