@@ -27,6 +27,9 @@ const club = defineMachine({
   queries: { members: (state) => [...state.members] },
 });
 
+/** An entry with commands of a user's machine is followed by the record of their outcomes. */
+const WITH_RECORD = 2;
+
 const createCluster = (): Promise<TestCluster> => testCluster({ machines: [club] });
 const membersOf = (client: Client): Promise<string[]> => client.machine(club).members();
 
@@ -65,7 +68,7 @@ test("acquiring and releasing cost one entry each, and a client that holds nothi
   const { client } = cluster;
   await client.put("session", "open");
   for (let i = 0; i < 3; i++) {
-    assert.is(await countEntries(cluster, async () => (await join(client, "ann", 300)).release()), 2);
+    assert.is(await countEntries(cluster, async () => (await join(client, "ann", 300)).release()), 2 * WITH_RECORD);
   }
   assert.is(await join(client, "", 300).catch(({ code }) => code), "NO_NAME");
   await sleep(300);
@@ -84,7 +87,7 @@ test("callers that acquire and release in a loop share their entries, and keep o
       await lease.release();
     }
   };
-  assert.is(await countEntries(cluster, () => Promise.all(["ann", "bob", "eve"].map(loop))), 6);
+  assert.is(await countEntries(cluster, () => Promise.all(["ann", "bob", "eve"].map(loop))), 6 * WITH_RECORD);
   assert.is(ids.size, 1);
 });
 
@@ -98,7 +101,6 @@ test("a program that computes its times to live does not collect empty leases", 
     held = next;
   }
   await held.release();
-  await sleep(100); // Until the leader has recorded the outcomes.
   // Each empty lease is ended at its first renewal, by an entry of its own.
   assert.is(await countEntries(cluster, () => sleep(25_000)), 1);
 });
@@ -111,7 +113,7 @@ test("an entry has up to 1,024 commands of the store, and up to 128 of another m
     countEntries(cluster, () => Promise.all(Array.from({ length: count }, call)));
   await work();
   assert.is(await entriesOf(2_000, () => client.put("k", "1")), 2);
-  assert.is(await entriesOf(500, work), 4);
+  assert.is(await entriesOf(500, work), 4 + 1, "one record has the outcomes of all four");
 });
 
 test("a thousand handles cost as many entries as one, and many clients share entries", async () => {

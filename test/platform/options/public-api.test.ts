@@ -95,6 +95,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ClusterAdmin.members(options)": (o) => client.cluster.members(o),
     "ClusterAdmin.change(options)": (o) => client.cluster.change([], o),
     "ClusterAdmin.transferLeadership(options)": (o) => client.cluster.transferLeadership(null, o),
+    "ClusterAdmin.adoptState(options)": (o) => client.cluster.adoptState("n1", o),
     "ClusterAdmin.compareStates(options)": (o) => client.cluster.compareStates(o),
     "ClusterAdmin.recordBackup(options)": (o) => client.cluster.recordBackup(o),
     "ClusterAdmin.pinMachine(options)": (o) => client.cluster.pinMachine("a", 1, o),

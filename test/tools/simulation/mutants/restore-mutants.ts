@@ -23,7 +23,13 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
     name: "later-machine-counts-from-zero",
     rule: "A machine that is not in the backup uses no token of an earlier generation again.",
     caughtBy: ["generations-apart"],
-    edits: [{ file: "machine/machines.ts", find: "else created.skipNumbers(this.#lastUsed);", replace: "" }],
+    edits: [
+      {
+        file: "machine/machines.ts",
+        find: "machine.skipNumbers(Math.max(this.#lastUsed,",
+        replace: "machine.skipNumbers(Math.max(0,",
+      },
+    ],
   },
   {
     ...RESTORES,
