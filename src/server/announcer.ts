@@ -28,7 +28,7 @@ interface DirectoryConnection {
 
 type AnnouncerContext = Pick<
   NodeContext,
-  "clock" | "random" | "raft" | "peers" | "url" | "directories" | "actor" | "wake" | "onEvent"
+  "clock" | "random" | "raft" | "peers" | "url" | "directories" | "actor" | "requestAdvance" | "onEvent"
 >;
 
 export class Announcer {

@@ -16,7 +16,7 @@ export interface AppliedEntry {
   readonly workMs: number;
 }
 
-type ApplierContext = Pick<NodeContext, "clock" | "raft" | "replica" | "readLog" | "wake">;
+type ApplierContext = Pick<NodeContext, "clock" | "raft" | "replica" | "readLog" | "requestAdvance">;
 
 export class Applier {
   /** How long all entries so far have taken. */
@@ -61,7 +61,7 @@ export class Applier {
 
   /** Applies entries for as long as a turn may take, and returns them one by one. */
   *run(): Generator<AppliedEntry> {
-    const { clock, replica, wake } = this.#context;
+    const { clock, replica, requestAdvance } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;
     while (!this.#isReading && !this.isCurrent && !this.isPaused) {
       const entries = this.#getNext();
@@ -78,7 +78,7 @@ export class Applier {
         this.workMs += nowMs - startMs;
         yield { entry, applied, workMs: nowMs - startMs };
         if (nowMs < endMs) continue;
-        if (!this.isCurrent) wake();
+        if (!this.isCurrent) requestAdvance();
         return;
       }
     }
@@ -95,12 +95,12 @@ export class Applier {
   }
 
   #read(): void {
-    const { readLog, wake } = this.#context;
+    const { readLog, requestAdvance } = this.#context;
     this.#isReading = true;
     void readLog(logIndex(this.appliedIndex + 1), this.#commitIndex, MAX_SLICE_BYTES).then((entries) => {
       this.#isReading = false;
       this.#entriesRead = entries;
-      wake();
+      requestAdvance();
     });
   }
 }

@@ -116,7 +116,7 @@ export interface NodeContext extends NodeResources {
    * Requests a turn in which the parts that depend on the state run (see `node.ts`), for example to continue work that would
    * take too long in this one.
    */
-  readonly wake: () => void;
+  readonly requestAdvance: () => void;
   /** Reads entries from the log file. Returns none if the log was compacted past `from`. */
   readonly readLog: (from: LogIndex, through: LogIndex, maxBytes: number) => Promise<readonly Entry[]>;
   /** Stops the node for good. */

@@ -85,12 +85,12 @@ export class Maintenance {
   }
 
   start(): void {
-    const { clock, limits, wake } = this.#context;
+    const { clock, limits, requestAdvance } = this.#context;
     this.#timer = clock.setTimer(limits.sessionTimeoutMs / 4, () => {
       this.#isPeriodicDue = true;
       this.request();
       this.start();
-      wake();
+      requestAdvance();
     });
   }
 

@@ -7,7 +7,7 @@
  *
  * - with the effects of the step that concern it;
  * - by `maintenance.ts`, if it depends on the leader, the members or the links;
- * - by `#advance`, if it depends on the replicated state. That also runs after maintenance, and after a call of `wake`.
+ * - by `#advance`, if it depends on the replicated state. That also runs after maintenance, and after a call of `requestAdvance`.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
@@ -64,7 +64,7 @@ export class NodeActor {
         () => this.#handleStateChange(),
       ),
       submit: (input) => this.#submit(input),
-      wake: () => this.#requestAdvance(),
+      requestAdvance: () => this.#requestAdvance(),
       readLog: (from, through, maxBytes) => this.#readLog(from, through, maxBytes),
       fail: (error) => this.#fail(error),
     };
@@ -226,7 +226,7 @@ export class NodeActor {
     const { role } = this.#context.raft;
     if (role.name === "leader" && entry.index + 1 === role.noopIndex) {
       this.#maintenance.request();
-      this.#wake();
+      this.#requestTurn();
     }
     if (applied?.type === "quota-set") this.#maintenance.request();
     stateCheck.handleApplied(entry, applied?.type === "comparing");
@@ -259,15 +259,15 @@ export class NodeActor {
   #submit(input: RaftInput): void {
     if (!isRoutineInput(input)) this.#maintenance.request();
     this.#inputs.push(input);
-    this.#wake();
+    this.#requestTurn();
   }
 
   #requestAdvance(): void {
     this.#isAdvanceDue = true;
-    this.#wake();
+    this.#requestTurn();
   }
 
-  #wake(): void {
+  #requestTurn(): void {
     if (this.#isAwake || this.#stopped) return;
     this.#isAwake = true;
     this.#actor.post({ type: "wake-up" });
@@ -325,7 +325,7 @@ export class NodeActor {
     stateRepair.start();
     announceState(this.#context);
     this.#maintenance.start();
-    this.#wake();
+    this.#requestTurn();
   }
 
   /** See `Departure.leave`. */

@@ -14,7 +14,7 @@ const MIN_INTERVAL_MS = 5;
 const WALL_STEP_MS = 1_000;
 const FIRST_PROGRESS_MS = 1_000;
 
-type TickerContext = Pick<NodeContext, "clock" | "raft" | "replica" | "wake">;
+type TickerContext = Pick<NodeContext, "clock" | "raft" | "replica" | "requestAdvance">;
 
 export class Ticker {
   readonly #context: TickerContext;
@@ -30,7 +30,7 @@ export class Ticker {
     this.#context = context;
     this.#proposals = proposals;
     this.#leaderClocks = leaderClocks;
-    this.#alarm = new Alarm(context.clock, context.wake);
+    this.#alarm = new Alarm(context.clock, context.requestAdvance);
   }
 
   /** Called when entries were applied, at its alarm, and after an election before anything else is proposed. */

@@ -122,7 +122,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     },
     readLog: options.readLog ?? (() => Promise.reject(new Error("no log is read in this test"))),
     submit: (input) => void context.inputs.push(input),
-    wake: () => void context.wakes++,
+    requestAdvance: () => void context.wakes++,
     fail: (error) => void context.failures.push(error),
     onEvent: (event) => void context.events.push(event),
     recorder: new Recorder(clock),

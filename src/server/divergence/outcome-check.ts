@@ -48,11 +48,11 @@ export class OutcomeCheck {
   #isProposed = false;
 
   constructor(context: NodeContext, parts: Parts) {
-    const { clock, raft, replica, state, wake, records = new OutcomeRecords() } = context;
+    const { clock, raft, replica, state, requestAdvance, records = new OutcomeRecords() } = context;
     this.#context = context;
     this.#parts = parts;
     this.#hasOutcomes = replica.hasOutcomes;
-    this.#alarm = new Alarm(clock, wake);
+    this.#alarm = new Alarm(clock, requestAdvance);
     this.#startIndex = raft.log.lastIndex;
     this.#records = records;
     replica.outcomes.skippedByLeader = records.skipped;
@@ -80,7 +80,7 @@ export class OutcomeCheck {
     this.#leaderCommit = message.leaderCommit;
     outcomes.lastLogIndex = Math.max(this.#startIndex, message.leaderCommit);
     outcomes.replayEnd = Math.min(outcomes.replayEnd, outcomes.lastLogIndex);
-    this.#context.wake();
+    this.#context.requestAdvance();
   }
 
   /** These entries are appended to the log. */
@@ -195,7 +195,7 @@ export class OutcomeCheck {
     }
     this.#pausedUntilMs = null;
     this.#parts.applier.resume();
-    this.#context.wake();
+    this.#context.requestAdvance();
   }
 
   #prepareTrials(): void {

@@ -42,7 +42,7 @@ interface Computation {
 
 type StateCheckContext = Pick<
   NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "peers" | "state" | "wake" | "onEvent"
+  "clock" | "limits" | "raft" | "replica" | "peers" | "state" | "requestAdvance" | "onEvent"
 >;
 
 export class StateCheck {

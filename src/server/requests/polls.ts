@@ -36,7 +36,7 @@ interface Poll extends PollRequest {
   triedIndex: number;
 }
 
-type PollsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "actor" | "wake">;
+type PollsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "actor" | "requestAdvance">;
 
 export class Polls {
   readonly #context: PollsContext;
@@ -74,7 +74,7 @@ export class Polls {
     if (topic !== null) this.#byTopic.set(topic, (this.#byTopic.get(topic) ?? new Set()).add(poll));
     this.#byPeer.set(peer, ofPeer.set(id, poll));
     this.#due.add(poll);
-    this.#context.wake();
+    this.#context.requestAdvance();
   }
 
   /** The client does not need an answer any more. */
@@ -97,7 +97,7 @@ export class Polls {
 
   /** Answers what can be answered, for as long as a turn may take. */
   run(): void {
-    const { clock, raft, wake } = this.#context;
+    const { clock, raft, requestAdvance } = this.#context;
     if (getLeader(raft) !== null) this.#leaderLostMs = null;
     else this.#leaderLostMs ??= clock.nowMs();
     if (this.#byPeer.size === 0) return;
@@ -105,7 +105,7 @@ export class Polls {
     for (const poll of this.#selectDue()) {
       this.#tryWithinShare(poll);
       if (clock.nowMs() < startMs + MAX_TURN_MS) continue;
-      wake();
+      requestAdvance();
       return;
     }
   }
@@ -215,6 +215,6 @@ export class Polls {
       }
     }
     this.#setAlarm(nextMs);
-    if (this.#due.size > 0) this.#context.wake();
+    if (this.#due.size > 0) this.#context.requestAdvance();
   }
 }

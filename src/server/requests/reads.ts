@@ -53,7 +53,7 @@ interface PendingRead {
 
 type ReadsContext = Pick<
   NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "wake" | "shared"
+  "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "requestAdvance" | "shared"
 >;
 export type ReadRequest = Omit<Extract<NodeMessage, { type: "queries" }>, "type">;
 
@@ -134,7 +134,7 @@ export class Reads {
 
   /** Answers reads whose index is applied, for as long as a turn may take. */
   run(): void {
-    const { clock, wake } = this.#context;
+    const { clock, requestAdvance } = this.#context;
     this.#releaseApplied();
     const endMs = clock.nowMs() + MAX_TURN_MS;
     const { appliedAgeMs } = this.#leaderClocks;
@@ -142,7 +142,7 @@ export class Reads {
       for (let isOpen = true; isOpen; ) {
         isOpen = this.#answerWithinShare(read, appliedAgeMs);
         if (clock.nowMs() < endMs) continue;
-        if (this.#ready.size > 0) wake();
+        if (this.#ready.size > 0) requestAdvance();
         return;
       }
     }
@@ -234,7 +234,7 @@ export class Reads {
   #expire(): void {
     const { clock, replica } = this.#context;
     const nowMs = clock.nowMs();
-    if (this.#paused.length > 0) this.#context.wake();
+    if (this.#paused.length > 0) this.#context.requestAdvance();
     for (const read of this.#paused.splice(0)) this.#makeReady(read);
     const due = this.#pending.filter(({ deadlineMs }) => deadlineMs <= nowMs);
     this.#pending = this.#pending.filter(({ deadlineMs }) => deadlineMs > nowMs);

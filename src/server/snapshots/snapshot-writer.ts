@@ -41,7 +41,7 @@ interface Request {
 
 type SnapshotWriterContext = Pick<
   NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "state" | "submit" | "wake" | "wal" | "store" | "onEvent"
+  "clock" | "limits" | "raft" | "replica" | "state" | "submit" | "requestAdvance" | "wal" | "store" | "onEvent"
 >;
 
 export class SnapshotWriter {
@@ -94,14 +94,14 @@ export class SnapshotWriter {
     this.#lastWorkMs = this.#applier.workMs;
     this.#writing = this.#write().finally(() => {
       this.#writing = null;
-      if (this.#isForced || this.#requests.length > 0) this.#context.wake();
+      if (this.#isForced || this.#requests.length > 0) this.#context.requestAdvance();
     });
   }
 
   /** Writes a new snapshot whatever the size of the log, for example because the last one is damaged. */
   force(): void {
     this.#isForced = true;
-    this.#context.wake();
+    this.#context.requestAdvance();
   }
 
   /** Writes a snapshot of the present state or a later one. @throws ConclaveError, or the error of the state machine */
@@ -109,7 +109,7 @@ export class SnapshotWriter {
     return new Promise((resolve, reject) => {
       this.#requests.push({ resolve, reject });
       if (this.#stopped) this.stop();
-      else this.#context.wake();
+      else this.#context.requestAdvance();
     });
   }
 

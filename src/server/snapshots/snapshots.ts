@@ -180,7 +180,7 @@ export class Snapshots {
 
   /** Nothing is applied until the snapshot is restored. */
   #restore(index: LogIndex, restore: () => Promise<void>): Promise<void> {
-    const { state, wake, fail } = this.#context;
+    const { state, requestAdvance, fail } = this.#context;
     this.#applier.pause();
     this.#restoring = this.#restoring
       .then(async () => {
@@ -189,7 +189,7 @@ export class Snapshots {
         await this.#listener.onRestored(index);
         state.stepReplica({ type: "restored" });
         this.#applier.resume();
-        wake();
+        requestAdvance();
       })
       .catch(fail);
     return this.#restoring;
