@@ -11,7 +11,7 @@ export type ReplicaState =
   | { readonly name: "diverged"; readonly index: number }
   /** It had diverged, and an operator has chosen its state for the whole cluster. See `divergence/adoption.ts`. */
   | { readonly name: "adopting"; readonly index: number }
-  /** The node is being closed. It completes the commands that it has accepted. */
+  /** The node is about to stop. It completes the commands that it has accepted. */
   | { readonly name: "stopping" }
   | { readonly name: "stopped" };
 

@@ -124,6 +124,27 @@ test(
 );
 
 test(
+  "a replica that leads and stops passes its outcomes on, although every command makes the others diverge",
+  withReplicas(async (replicas) => {
+    const programOf = (fee: number) => ({
+      machines: [{ ...till, commands: { ...till.commands, add: (state: { euros: number }) => (state.euros += fee) } }],
+    });
+    const first = await replicas.found(1, programOf(1));
+    const [second] = await Promise.all([replicas.start(2, programOf(1_000)), replicas.start(3, programOf(1_000))]);
+    await until(async () => (await getVoters(first)) === "r1,r2,r3");
+    const totals: number[] = [];
+    const add = async (): Promise<void> => {
+      for (; (totals.at(-1) ?? 0) < 1_000; await sleep(1)) {
+        totals.push(await second.client.machine(till).add({ euros: 1 }, LONG));
+      }
+    };
+    await Promise.all([add(), sleep(100).then(() => first.close())]);
+    assert.is(totals.at(-1), (totals.at(-2) ?? 0) + 1_000);
+    assert.not.match(await getVoters(second), "r1");
+  }),
+);
+
+test(
   "the only member starts after a crash during its repair",
   withHosts(async (hosts) => {
     const start = starter(hosts, ["a"]);
