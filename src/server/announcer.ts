@@ -26,13 +26,8 @@ interface DirectoryConnection {
   readonly backoff: Backoff;
 }
 
-type AnnouncerContext = Pick<
-  NodeContext,
-  "clock" | "random" | "raft" | "peers" | "url" | "directories" | "actor" | "requestAdvance" | "onEvent"
->;
-
 export class Announcer {
-  readonly #context: AnnouncerContext;
+  readonly #context: NodeContext;
   readonly #subscribers: Subscribers;
   /** The connected directories, by URL. */
   readonly #connections = new Map<string, DirectoryConnection>();
@@ -41,7 +36,7 @@ export class Announcer {
   #view: LeaderView = NO_LEADER;
   #members: Extract<DirectoryMessage, { type: "members" }> | null = null;
 
-  constructor(context: AnnouncerContext) {
+  constructor(context: NodeContext) {
     this.#context = context;
     this.#subscribers = new Subscribers(() => context.clock.defer(() => this.#subscribers.run()));
   }

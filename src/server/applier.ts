@@ -16,12 +16,10 @@ export interface AppliedEntry {
   readonly workMs: number;
 }
 
-type ApplierContext = Pick<NodeContext, "clock" | "raft" | "replica" | "readLog" | "requestAdvance">;
-
 export class Applier {
   /** How long all entries so far have taken. */
   workMs = 0;
-  readonly #context: ApplierContext;
+  readonly #context: NodeContext;
   #commitIndex: LogIndex = NO_INDEX;
   /** How many snapshots are being restored. */
   #pauses = 0;
@@ -29,7 +27,7 @@ export class Applier {
   /** Committed entries that were read from the disk. */
   #entriesRead: readonly Entry[] = [];
 
-  constructor(context: ApplierContext) {
+  constructor(context: NodeContext) {
     this.#context = context;
   }
 

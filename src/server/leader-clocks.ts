@@ -14,14 +14,12 @@ import type { Peer } from "../transport/mailbox/index.ts";
 import { type ClockReading, MAX_READINGS, timesOf } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 
-type LeaderClocksContext = Pick<NodeContext, "clock" | "raft" | "replica" | "peers">;
-
 export class LeaderClocks {
-  readonly #context: LeaderClocksContext;
+  readonly #context: NodeContext;
   /** The last reading of each term, and a time of this node's clock by which it had been taken. */
   readonly #readings = new Map<number, { readonly clockMs: number; readonly takenMs: number }>();
 
-  constructor(context: LeaderClocksContext) {
+  constructor(context: NodeContext) {
     this.#context = context;
   }
 

@@ -22,14 +22,12 @@ type MachineVersions = Pick<SupportedMachine, "name" | "versions" | "downgrades"
 /** By name of the machine. */
 type SupportedVersions = ReadonlyMap<string, MachineVersions>;
 
-type ActivationContext = Pick<NodeContext, "raft" | "replica" | "peers" | "onEvent">;
-
 interface ActivationParts {
   readonly snapshots: Pick<Snapshots, "take">;
 }
 
 export class MachineActivation {
-  readonly #context: ActivationContext;
+  readonly #context: NodeContext;
   readonly #parts: ActivationParts;
   readonly #connected = new WeakMap<Peer, SupportedVersions>();
   /** The versions of members that have lost their connection. */
@@ -39,7 +37,7 @@ export class MachineActivation {
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
 
-  constructor(context: ActivationContext, parts: ActivationParts) {
+  constructor(context: NodeContext, parts: ActivationParts) {
     this.#context = context;
     this.#parts = parts;
   }

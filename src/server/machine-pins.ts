@@ -22,8 +22,6 @@ import type { Snapshots } from "./snapshots/snapshots.ts";
 const SNAPSHOT_WAIT_MS = 10_000;
 const POLL_MS = 50;
 
-type PinsContext = Pick<NodeContext, "clock" | "raft" | "replica" | "peers" | "onEvent">;
-
 interface PinsParts {
   readonly machineActivation: Pick<MachineActivation, "versionsOf">;
   readonly proposals: Pick<Proposals, "propose">;
@@ -31,12 +29,12 @@ interface PinsParts {
 }
 
 export class MachinePins {
-  readonly #context: PinsContext;
+  readonly #context: NodeContext;
   readonly #parts: PinsParts;
   /** The entry of the last pin, and whether this node has written its snapshot. */
   #last = { index: 0, isSaved: Promise.resolve(true) };
 
-  constructor(context: PinsContext, parts: PinsParts) {
+  constructor(context: NodeContext, parts: PinsParts) {
     this.#context = context;
     this.#parts = parts;
   }

@@ -11,16 +11,14 @@ interface EncodedMessage {
   readonly packed: Uint8Array;
 }
 
-type OutboxContext = Pick<NodeContext, "raft" | "peers" | "recorder" | "submit">;
-
 export class Outbox {
-  readonly #context: OutboxContext;
+  readonly #context: NodeContext;
   readonly #roundTrips: Pick<RoundTrips, "handleSent">;
   /** Messages by the number of the write on which they depend. */
   readonly #held: { readonly seq: number; readonly messages: readonly OutgoingMessage[] }[] = [];
   #durableSeq = 0;
 
-  constructor(context: OutboxContext, roundTrips: Pick<RoundTrips, "handleSent">) {
+  constructor(context: NodeContext, roundTrips: Pick<RoundTrips, "handleSent">) {
     this.#context = context;
     this.#roundTrips = roundTrips;
   }

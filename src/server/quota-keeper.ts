@@ -27,12 +27,10 @@ export function getDefaultQuota(memoryBytes = Number.POSITIVE_INFINITY): number 
   return Number.isFinite(quotaMiB) ? Math.max(MIN_QUOTA_BYTES, quotaMiB * MiB) : undefined;
 }
 
-type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "quotaBytes" | "onEvent">;
-
 export class QuotaKeeper {
   /** How many commands were rejected while this node was the leader. */
   rejectedCount = 0;
-  readonly #context: KeeperContext;
+  readonly #context: NodeContext;
   /** The quotas that the members have named last. One that is down may come back with the same memory. */
   #offers = new Map<string, number>();
   /** The last proposal of this leader, which may not be applied yet. */
@@ -42,7 +40,7 @@ export class QuotaKeeper {
   /** The owner of the first command that was rejected since the last `run`. */
   #rejected: QuotaOwner | undefined;
 
-  constructor(context: KeeperContext) {
+  constructor(context: NodeContext) {
     this.#context = context;
   }
 

@@ -14,10 +14,8 @@ const MIN_INTERVAL_MS = 5;
 const WALL_STEP_MS = 1_000;
 const FIRST_PROGRESS_MS = 1_000;
 
-type TickerContext = Pick<NodeContext, "clock" | "raft" | "replica" | "requestAdvance">;
-
 export class Ticker {
-  readonly #context: TickerContext;
+  readonly #context: NodeContext;
   readonly #proposals: Pick<Proposals, "propose">;
   readonly #leaderClocks: LeaderClocks;
   readonly #alarm: Alarm;
@@ -26,7 +24,7 @@ export class Ticker {
   /** When this leader has resumed a cluster whose nodes had all restarted; null if it has not. */
   #resumedMs: number | null = null;
 
-  constructor(context: TickerContext, proposals: Pick<Proposals, "propose">, leaderClocks: LeaderClocks) {
+  constructor(context: NodeContext, proposals: Pick<Proposals, "propose">, leaderClocks: LeaderClocks) {
     this.#context = context;
     this.#proposals = proposals;
     this.#leaderClocks = leaderClocks;

@@ -12,20 +12,14 @@ const MAX_LEAVE_MS = 20_000;
 const MAX_ISOLATED_MS = 1_000;
 const RETRY_MS = 20;
 
-type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "state" | "url" | "onEvent">;
-
 export class Departure {
-  readonly #context: DepartureContext;
+  readonly #context: NodeContext;
   readonly #discovery: Pick<Discovery, "findsNewReplica" | "endClaims">;
   readonly #addresses: Addresses;
   readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
-  constructor(
-    context: DepartureContext,
-    discovery: Pick<Discovery, "findsNewReplica" | "endClaims">,
-    addresses: Addresses,
-  ) {
+  constructor(context: NodeContext, discovery: Pick<Discovery, "findsNewReplica" | "endClaims">, addresses: Addresses) {
     this.#addresses = addresses;
     this.#discovery = discovery;
     this.#context = context;

@@ -39,13 +39,8 @@ const MAX_RESTART_MS = 5_000;
 /** Enough for the next search of the members, unless they have more than 50 addresses to ask, or one that is silent. */
 const FOUND_MS = SETTLED_MS + 2 * UNSETTLED_MS;
 
-type DiscoveryContext = Pick<
-  NodeContext,
-  "clock" | "raft" | "identity" | "peers" | "url" | "system" | "submit" | "onEvent"
->;
-
 export class Discovery {
-  readonly #context: DiscoveryContext;
+  readonly #context: NodeContext;
   readonly #options: DiscoveryResources;
   readonly #addressBook: Addresses;
   readonly #conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">;
@@ -65,7 +60,7 @@ export class Discovery {
   #claim: { readonly state: "open" | "asked" | "lost"; readonly failure?: string } = { state: "open" };
 
   constructor(
-    context: DiscoveryContext,
+    context: NodeContext,
     options: DiscoveryResources,
     addressBook: Addresses,
     conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">,

@@ -29,10 +29,8 @@ const MAX_MEMBERS = 64;
 /** An absent learner is removed after this time. If it returns, it joins again. */
 const ABSENT_MS = 10_000;
 
-type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "state" | "url" | "discovery" | "submit">;
-
 export class MemberKeeper {
-  readonly #context: KeeperContext;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   readonly #changes: Pick<MembershipChanges, "submit">;
   readonly #health: Pick<MemberHealth, "get">;
@@ -43,7 +41,7 @@ export class MemberKeeper {
   #dueMs: number | null = null;
 
   constructor(
-    context: KeeperContext,
+    context: NodeContext,
     admission: Admission,
     changes: Pick<MembershipChanges, "submit">,
     health: Pick<MemberHealth, "get">,

@@ -40,13 +40,8 @@ interface Computation {
   timer: Timer | null;
 }
 
-type StateCheckContext = Pick<
-  NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "peers" | "state" | "requestAdvance" | "onEvent"
->;
-
 export class StateCheck {
-  readonly #context: StateCheckContext;
+  readonly #context: NodeContext;
   readonly #repair: Pick<StateRepair, "diverge">;
   /** The digests of each node, this one included, in the order of their indexes. */
   readonly #digests = new Map<string, StateDigest[]>();
@@ -65,7 +60,7 @@ export class StateCheck {
   #overdue: ReadonlySet<number> = new Set<number>();
   #stopped = false;
 
-  constructor(context: StateCheckContext, repair: Pick<StateRepair, "diverge">) {
+  constructor(context: NodeContext, repair: Pick<StateRepair, "diverge">) {
     this.#context = context;
     this.#repair = repair;
     this.#checkedMs = context.clock.nowMs();

@@ -18,10 +18,8 @@ interface NodeAddress {
   readonly hasLeader?: boolean;
 }
 
-type AddressContext = Pick<NodeContext, "raft" | "peers" | "url" | "configured" | "joinUrls" | "actor">;
-
 export class Addresses {
-  readonly #context: AddressContext;
+  readonly #context: NodeContext;
   readonly #announcer: Pick<Announcer, "getKnownUrls">;
   /** The links that are kept to members, by URL, with the functions that release them. */
   readonly #links = new Map<string, () => void>();
@@ -31,7 +29,7 @@ export class Addresses {
   #redirect: string | null = null;
   #attempts = 0;
 
-  constructor(context: AddressContext, announcer: Pick<Announcer, "getKnownUrls">) {
+  constructor(context: NodeContext, announcer: Pick<Announcer, "getKnownUrls">) {
     this.#context = context;
     this.#announcer = announcer;
   }

@@ -21,21 +21,20 @@ import { type Conflict, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../..
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Watermarks } from "./watermarks.ts";
 
-type ConflictsContext = Pick<NodeContext, "raft" | "identity" | "peers" | "url" | "configured" | "actor" | "system">;
 type OtherCluster = Extract<Conflict, { type: "other-cluster" }>;
 
 /** A node that has not answered for this long at its old URL has moved. */
 const TWIN_TIMEOUT_MS = 2_000;
 
 export class Conflicts {
-  readonly #context: ConflictsContext;
+  readonly #context: NodeContext;
   readonly #watermarks: Pick<Watermarks, "findForgotten">;
   /** The URL that the log had for this node at its start, if it has another one now. */
   readonly #oldUrl: string | null;
   /** The members in whose place a node of a later generation has answered. */
   readonly #replaced = new Set<string>();
 
-  constructor(context: ConflictsContext, watermarks: Pick<Watermarks, "findForgotten">) {
+  constructor(context: NodeContext, watermarks: Pick<Watermarks, "findForgotten">) {
     this.#context = context;
     this.#watermarks = watermarks;
     const recorded = this.#getRecordedUrl(context.raft.config.id);

@@ -15,10 +15,8 @@ import type { Membership } from "./membership.ts";
 const TIMEOUT_MS = 5_000;
 const MAX_REPORTED = 100;
 
-type JoinerContext = Pick<NodeContext, "clock" | "random" | "raft" | "discovery" | "onEvent" | "fail">;
-
 export class Joiner {
-  readonly #context: JoinerContext;
+  readonly #context: NodeContext;
   readonly #membership: Pick<Membership, "hasToJoin" | "joinRequest">;
   readonly #addresses: Addresses;
   /** A node that was named as the leader is not asked at once: two nodes may name each other. */
@@ -29,7 +27,7 @@ export class Joiner {
   readonly #reported = new Set<string>();
   #stopped = false;
 
-  constructor(context: JoinerContext, membership: Pick<Membership, "hasToJoin" | "joinRequest">, addresses: Addresses) {
+  constructor(context: NodeContext, membership: Pick<Membership, "hasToJoin" | "joinRequest">, addresses: Addresses) {
     this.#context = context;
     this.#membership = membership;
     this.#addresses = addresses;

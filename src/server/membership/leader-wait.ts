@@ -11,13 +11,8 @@ import type { Membership } from "./membership.ts";
 /** Elections, and nodes that start at the same time, take less. */
 const MIN_REPORT_MS = 5_000;
 
-type WaitContext = Pick<
-  NodeContext,
-  "clock" | "raft" | "peers" | "state" | "configured" | "joinUrls" | "system" | "onEvent"
->;
-
 export class LeaderWait {
-  readonly #context: WaitContext;
+  readonly #context: NodeContext;
   readonly #membership: Pick<Membership, "others" | "isUnregistered">;
   readonly #discovery: Pick<Discovery, "explain"> | null;
   readonly #alarm: Alarm;
@@ -26,7 +21,7 @@ export class LeaderWait {
   #isStopped = false;
 
   constructor(
-    context: WaitContext,
+    context: NodeContext,
     membership: Pick<Membership, "others" | "isUnregistered">,
     discovery: Pick<Discovery, "explain"> | null,
   ) {

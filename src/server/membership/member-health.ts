@@ -17,10 +17,8 @@ const FIRST_STABLE_MS = 3_000;
 
 export type Health = "proven" | "healthy" | "unhealthy";
 
-type HealthContext = Pick<NodeContext, "raft" | "peers" | "state">;
-
 export class MemberHealth {
-  readonly #context: HealthContext;
+  readonly #context: NodeContext;
   readonly #admission: Pick<Admission, "isDiskFull">;
   readonly #machines: Pick<MachineActivation, "canRunActive">;
   readonly #startMs: number;
@@ -28,7 +26,7 @@ export class MemberHealth {
   #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
 
   constructor(
-    context: HealthContext,
+    context: NodeContext,
     admission: Pick<Admission, "isDiskFull">,
     machines: Pick<MachineActivation, "canRunActive">,
   ) {

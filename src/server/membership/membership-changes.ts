@@ -37,17 +37,15 @@ interface AppendedChange {
 
 export type JoinRequest = Omit<Extract<NodeMessage, { type: "join" }>, "type">;
 
-type ChangesContext = Pick<NodeContext, "raft" | "replica" | "peers" | "identity" | "url" | "submit">;
-
 export class MembershipChanges {
-  readonly #context: ChangesContext;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   /** By ticket, until the core has decided. */
   readonly #submitted = new Map<number, Answer<NodeAnswer> | null>();
   #appended: AppendedChange[] = [];
   #lastTicket = 0;
 
-  constructor(context: ChangesContext, admission: Admission) {
+  constructor(context: NodeContext, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
   }

@@ -47,10 +47,8 @@ export const getBackoff = (timing: Timing): RedialDelays => ({
   wrongClusterMs: (2 * getLoneStartDelayMs(timing)) / 3,
 });
 
-type MembershipContext = Omit<NodeContext, "replica" | "wal" | "store" | "readLog" | "limits">;
-
 export class Membership {
-  readonly #context: MembershipContext;
+  readonly #context: NodeContext;
   readonly #addresses: Addresses;
   /** The initial members that have registered this node. */
   readonly #registeredBy = new Set<string>();
@@ -72,7 +70,7 @@ export class Membership {
   #timer: Timer | null = null;
   #stopped = false;
 
-  constructor(context: MembershipContext, addresses: Addresses) {
+  constructor(context: NodeContext, addresses: Addresses) {
     this.#addresses = addresses;
     this.#context = context;
     if (!this.#awaitsCluster) this.#context.state.stepMember("cluster-found");

@@ -25,10 +25,8 @@ import type { Admission } from "../requests/admission.ts";
 /** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
 const LAG_MAX_MS = 2_000;
 
-type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "peers" | "state">;
-
 export class Readiness {
-  readonly #context: ReadinessContext;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   readonly #applier: Pick<Applier, "appliedIndex">;
   readonly #discovery: Pick<Discovery, "seesNoCluster"> | null;
@@ -50,7 +48,7 @@ export class Readiness {
   #askMs = 0;
 
   constructor(
-    context: ReadinessContext,
+    context: NodeContext,
     admission: Admission,
     applier: Pick<Applier, "appliedIndex">,
     discovery: Pick<Discovery, "seesNoCluster"> | null,

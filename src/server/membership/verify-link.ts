@@ -14,17 +14,12 @@ import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Conflicts } from "./conflicts.ts";
 import { HAS_BACKUP } from "./restore.ts";
 
-type VerifierContext = Pick<
-  NodeContext,
-  "raft" | "identity" | "peers" | "directories" | "random" | "system" | "hasJoinOption"
->;
-
 export class LinkVerifier {
-  readonly #context: VerifierContext;
+  readonly #context: NodeContext;
   readonly #conflicts: Conflicts;
   #isFounding = false;
 
-  constructor(context: VerifierContext, conflicts: Conflicts) {
+  constructor(context: NodeContext, conflicts: Conflicts) {
     this.#context = context;
     this.#conflicts = conflicts;
   }

@@ -20,15 +20,13 @@ const MAX_WRITE_INTERVAL_MS = 30_000;
 /** Writes take at most this share of the time, so that a slow disk is left to the log. */
 const WRITE_SHARE = 0.05;
 
-type WatermarksContext = Pick<NodeContext, "clock" | "raft" | "peers" | "identity" | "fail">;
-
 const isBelow = (a: Watermark, b: Watermark): boolean => (a[0] - b[0] || a[1] - b[1] || a[2] - b[2]) < 0;
 
 /** The watermark in the hello of a node that has just recovered its data. */
 export const getStartWatermark = ({ term, log }: Raft): Watermark => [term, log.lastTerm, log.lastIndex];
 
 export class Watermarks {
-  readonly #context: WatermarksContext;
+  readonly #context: NodeContext;
   /** By the id of the member. */
   readonly #observed: Map<string, ObservedMember>;
   #isWritten = true;
@@ -37,7 +35,7 @@ export class Watermarks {
   #sent: Watermark = [0, 0, 0];
   #timer: Timer | null = null;
 
-  constructor(context: WatermarksContext) {
+  constructor(context: NodeContext) {
     this.#context = context;
     this.#observed = new Map(context.identity.observed.map((member) => [member.id, member]));
   }

@@ -12,7 +12,7 @@ const REPORT_INTERVAL_MS = 10_000;
 const PERIOD_MS = 10_000;
 
 export class StallDetector {
-  readonly #context: Pick<NodeContext, "clock" | "raft" | "onEvent">;
+  readonly #context: NodeContext;
   #timer: Timer | null = null;
   #dueMs = Number.POSITIVE_INFINITY;
   #hasStalled = false;
@@ -20,7 +20,7 @@ export class StallDetector {
   #reportedMs = Number.NEGATIVE_INFINITY;
   #period = { startMs: 0, lagMs: 0, previousLagMs: 0 };
 
-  constructor(context: Pick<NodeContext, "clock" | "raft" | "onEvent">) {
+  constructor(context: NodeContext) {
     this.#context = context;
   }
 

@@ -36,10 +36,8 @@ const MAX_LINK_RENEWALS = 1_000;
 /** An account pays for an entry when that is applied, so it must not have many before. */
 const MAX_ACCOUNT_ENTRIES = 32;
 
-type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "state">;
-
 export class Admission {
-  readonly #context: AdmissionContext;
+  readonly #context: NodeContext;
   /** Commands of clients that are not committed and applied yet. */
   readonly commands: Backlog;
   /** Renewals of leases that are not applied yet. */
@@ -58,7 +56,7 @@ export class Admission {
   readonly #fullDisks = new Set<string>();
 
   /** @param getLagMs returns the longest recent delay of the event loop */
-  constructor(context: AdmissionContext, getLagMs = (): number => 0) {
+  constructor(context: NodeContext, getLagMs = (): number => 0) {
     const { clock, limits } = context;
     const { maxReads: maxCount, maxReadBytes: maxBytes, maxLinkReads, maxLinkReadBytes } = limits;
     const reads = { maxCount, maxBytes, maxLinkCount: maxLinkReads, maxLinkBytes: maxLinkReadBytes };

@@ -36,10 +36,8 @@ interface Poll extends PollRequest {
   triedIndex: number;
 }
 
-type PollsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "actor" | "requestAdvance">;
-
 export class Polls {
-  readonly #context: PollsContext;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   /** To be tried in this turn: new ones, expired ones, and those whose topic has changed. */
   readonly #due = new Set<Poll>();
@@ -52,7 +50,7 @@ export class Polls {
   readonly #alarm: Alarm;
   #leaderLostMs: number | null = null;
 
-  constructor(context: PollsContext, admission: Admission) {
+  constructor(context: NodeContext, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
     this.#alarm = new Alarm(context.clock, () => this.#expire());

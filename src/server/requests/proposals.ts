@@ -30,10 +30,8 @@ interface Proposal {
   term: number;
 }
 
-type ProposalsContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "recorder" | "submit">;
-
 export class Proposals {
-  readonly #context: ProposalsContext;
+  readonly #context: NodeContext;
   readonly #admission: Pick<Admission, "commands">;
   /** By ticket, until the core has appended them. */
   readonly #submitted = new ShortLivedMap<number, Proposal>();
@@ -44,7 +42,7 @@ export class Proposals {
   #lastTicket = 0;
   #failedCount = 0;
 
-  constructor(context: ProposalsContext, admission: Pick<Admission, "commands">) {
+  constructor(context: NodeContext, admission: Pick<Admission, "commands">) {
     this.#context = context;
     this.#admission = admission;
   }

@@ -51,14 +51,10 @@ interface PendingRead {
   readonly confirmedMs: number | null;
 }
 
-type ReadsContext = Pick<
-  NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "requestAdvance" | "shared"
->;
 export type ReadRequest = Omit<Extract<NodeMessage, { type: "queries" }>, "type">;
 
 export class Reads {
-  readonly #context: ReadsContext;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   readonly #leaderClocks: Pick<LeaderClocks, "appliedAgeMs">;
   /** Reads that wait for the core, by ticket. */
@@ -72,7 +68,7 @@ export class Reads {
   #lastTicket = 0;
   readonly #alarm: Alarm;
 
-  constructor(context: ReadsContext, admission: Admission, leaderClocks: Pick<LeaderClocks, "appliedAgeMs">) {
+  constructor(context: NodeContext, admission: Admission, leaderClocks: Pick<LeaderClocks, "appliedAgeMs">) {
     this.#leaderClocks = leaderClocks;
     this.#context = context;
     this.#admission = admission;

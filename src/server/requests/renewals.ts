@@ -29,10 +29,8 @@ interface Renewal {
   readonly item: BacklogItem;
 }
 
-type RenewalsContext = Pick<NodeContext, "clock" | "raft" | "replica">;
-
 export class Renewals {
-  readonly #context: RenewalsContext;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   readonly #proposals: Pick<Proposals, "propose">;
   readonly #stalls: Pick<StallDetector, "lagMs">;
@@ -43,7 +41,7 @@ export class Renewals {
   readonly #renewedMs = new Map<string, number>();
 
   constructor(
-    context: RenewalsContext,
+    context: NodeContext,
     admission: Admission,
     proposals: Pick<Proposals, "propose">,
     stalls: Pick<StallDetector, "lagMs">,

@@ -20,10 +20,8 @@ const MAX_SESSIONS_PER_LINK = 1_000;
 const MAX_HELD_PER_LIMITED_LINK = 16;
 const RETRY_MS = 1_000;
 
-type SessionsContext = Pick<NodeContext, "clock" | "limits" | "replica" | "actor">;
-
 export class Sessions {
-  readonly #context: SessionsContext;
+  readonly #context: NodeContext;
   readonly #admission: Pick<Admission, "checkCommand">;
   readonly #proposals: Pick<Proposals, "propose">;
   /** Clients whose session is proposed and not applied yet. */
@@ -36,11 +34,7 @@ export class Sessions {
   /** When each of the other sessions was last in use. */
   #lastUsedMs = new Map<number, number>();
 
-  constructor(
-    context: SessionsContext,
-    admission: Pick<Admission, "checkCommand">,
-    proposals: Pick<Proposals, "propose">,
-  ) {
+  constructor(context: NodeContext, admission: Pick<Admission, "checkCommand">, proposals: Pick<Proposals, "propose">) {
     this.#context = context;
     this.#admission = admission;
     this.#proposals = proposals;

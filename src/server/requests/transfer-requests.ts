@@ -11,11 +11,11 @@ const MAX_REQUESTS = 100;
 const RETRY_MS = 100;
 
 export class TransferRequests {
-  readonly #context: Pick<NodeContext, "raft" | "submit">;
+  readonly #context: NodeContext;
   readonly #admission: Admission;
   #waiting: { readonly to: string | null; readonly answer: Answer<NodeAnswer> }[] = [];
 
-  constructor(context: Pick<NodeContext, "raft" | "submit">, admission: Admission) {
+  constructor(context: NodeContext, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
   }

@@ -23,10 +23,8 @@ const MAX_ATTEMPTS = 3;
 const MIN_DISK_FULL_RETRY_MS = 1_000;
 const MAX_DISK_FULL_RETRY_MS = 16_000;
 
-type FetcherContext = Pick<NodeContext, "clock" | "peers" | "submit" | "store" | "onEvent">;
-
 export class SnapshotFetcher {
-  readonly #context: FetcherContext;
+  readonly #context: NodeContext;
   /** Whether a snapshot that ends at `index` is still needed. */
   readonly #isNeeded: (index: number) => boolean;
   /** See `SnapshotListener.onDiverged`. */
@@ -39,7 +37,7 @@ export class SnapshotFetcher {
   #stopped = false;
 
   constructor(
-    context: FetcherContext,
+    context: NodeContext,
     isNeeded: (index: number) => boolean,
     onDiverged: (index: number) => Promise<void>,
   ) {

@@ -39,15 +39,10 @@ interface Request {
   reject(error: unknown): void;
 }
 
-type SnapshotWriterContext = Pick<
-  NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "state" | "submit" | "requestAdvance" | "wal" | "store" | "onEvent"
->;
-
 export class SnapshotWriter {
   /** The entries up to this index are not kept for followers. */
   obsoleteIndex = 0;
-  readonly #context: SnapshotWriterContext;
+  readonly #context: NodeContext;
   /** Snapshots that must not be removed, in addition to those that the core needs. */
   readonly #getHeld: () => readonly number[];
   readonly #applier: Pick<Applier, "workMs">;
@@ -61,7 +56,7 @@ export class SnapshotWriter {
   #nextBytes = 0;
   #stopped = false;
 
-  constructor(context: SnapshotWriterContext, getHeld: () => readonly number[], applier: Pick<Applier, "workMs">) {
+  constructor(context: NodeContext, getHeld: () => readonly number[], applier: Pick<Applier, "workMs">) {
     this.#context = context;
     this.#getHeld = getHeld;
     this.#applier = applier;
