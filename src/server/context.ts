@@ -108,6 +108,8 @@ export interface NodeSystem {
 export interface NodeContext extends NodeResources {
   readonly peers: Peers;
   readonly state: NodeState;
+  /** These timers end when the node stops. `sleep` needs `clock`, because it has to return also then. */
+  readonly timers: Pick<Clock, "nowMs" | "setTimer">;
   /** Other actors, and the links to their processes. */
   readonly actor: Pick<ActorContext, "ref" | "keepLink" | "watch">;
   /** Passes an input to the core, in this turn or in the next one. */

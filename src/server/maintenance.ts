@@ -7,7 +7,6 @@
  * for example if there is a new leader.
  */
 
-import type { Timer } from "../platform/runtime/environment.ts";
 import {
   type ConfigurationEntry,
   getConfiguration,
@@ -63,7 +62,6 @@ export class Maintenance {
   #situation: Situation;
   #isDue = true;
   #isPeriodicDue = false;
-  #timer: Timer | null = null;
   #role: NodeStatus["role"];
   #roleSince: number;
 
@@ -85,17 +83,13 @@ export class Maintenance {
   }
 
   start(): void {
-    const { clock, limits, requestAdvance } = this.#context;
-    this.#timer = clock.setTimer(limits.sessionTimeoutMs / 4, () => {
+    const { timers, limits, requestAdvance } = this.#context;
+    timers.setTimer(limits.sessionTimeoutMs / 4, () => {
       this.#isPeriodicDue = true;
       this.request();
       this.start();
       requestAdvance();
     });
-  }
-
-  stop(): void {
-    this.#timer?.cancel();
   }
 
   /** Makes maintenance due in this turn, or in the next one if `run` was called. */

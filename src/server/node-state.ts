@@ -48,6 +48,7 @@ export class NodeState {
   #member: MemberState;
   #divergences = 0;
   readonly #onChange: () => void;
+  readonly #stop = new AbortController();
 
   /** @param onChange called after each change of the replica's state */
   constructor(replica: ReplicaState, member: MemberState, onChange: () => void) {
@@ -62,6 +63,15 @@ export class NodeState {
 
   get member(): MemberState {
     return this.#member;
+  }
+
+  get isStopped(): boolean {
+    return this.replica === "stopped";
+  }
+
+  /** Aborted when the replica becomes `stopped`. */
+  get stopSignal(): AbortSignal {
+    return this.#stop.signal;
   }
 
   /** The entry since which the state is wrong; null unless the replica is `diverged` or `adopting`. */
@@ -79,6 +89,7 @@ export class NodeState {
     if (next === this.#replica) return;
     if (next.name === "diverged" && this.divergedAt === null) this.#divergences++;
     this.#replica = next;
+    if (this.isStopped) this.#stop.abort();
     this.#onChange();
   }
 

@@ -11,6 +11,7 @@
  */
 
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import { createAbortableTimers } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { type Effects, type Entry, type LogIndex, type Persist, type RaftInput, step } from "../raft/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
@@ -54,15 +55,17 @@ export class NodeActor {
     const { clock, raft, identity } = resources;
     this.#actor = actor;
     this.#onFatal = onFatal;
+    const state = new NodeState(
+      initialReplicaState(resources.store.divergedAt),
+      initialMemberState(identity.initialMembers),
+      () => this.#handleStateChange(),
+    );
     this.#context = {
       ...resources,
       actor,
       peers: new Peers(raft, (id) => identity.incarnationOf(id)),
-      state: new NodeState(
-        initialReplicaState(resources.store.divergedAt),
-        initialMemberState(identity.initialMembers),
-        () => this.#handleStateChange(),
-      ),
+      state,
+      timers: createAbortableTimers(clock, state.stopSignal),
       submit: (input) => this.#submit(input),
       requestAdvance: () => this.#requestAdvance(),
       readLog: (from, through, maxBytes) => this.#readLog(from, through, maxBytes),
@@ -73,7 +76,7 @@ export class NodeActor {
     this.reports = new Reports(this.#context, this.#parts, this.#maintenance);
     this.#deliveries = new DeliveryHandler(this.#context, this.#parts, () => this.reports.status());
     // If the event loop was blocked, the tick is late. Then messages that have already arrived are handled first.
-    this.#tickAlarm = new Alarm(clock, () => clock.defer(() => this.#submit({ type: "tick" })));
+    this.#tickAlarm = new Alarm(this.#context.timers, () => clock.defer(() => this.#submit({ type: "tick" })));
   }
 
   get keepsVote(): boolean {
@@ -82,7 +85,7 @@ export class NodeActor {
 
   /** One turn. */
   readonly behaviour: Behaviour<NodeMessage, NodeAnswer, WakeUp> = (batch) => {
-    if (this.#stopped) return this.#rejectAll(batch);
+    if (this.#context.state.isStopped) return this.#rejectAll(batch);
     const { clock, raft } = this.#context;
     const inputs = this.#receive(batch);
     try {
@@ -194,7 +197,7 @@ export class NodeActor {
     for (const entry of entries) addRevokedSecret(this.#revokedSecrets, entry);
     wal.append({ reset, entries, state: hardState }).then(
       () => {
-        if (this.#stopped) return;
+        if (this.#context.state.isStopped) return;
         recorder.observeFlush(clock.nowMs() - startMs);
         admission.completeWrite(bytes);
         submit({ type: "persisted", seq });
@@ -247,7 +250,7 @@ export class NodeActor {
     const { state } = this.#context;
     const { proposals, reads, polls } = this.#parts;
     announceState(this.#context);
-    if (state.may("answer") || this.#stopped) return;
+    if (state.may("answer") || state.isStopped) return;
     const error = state.getRejection();
     reads.rejectAll(error);
     polls.rejectAll(error);
@@ -268,7 +271,7 @@ export class NodeActor {
   }
 
   #requestTurn(): void {
-    if (this.#isAwake || this.#stopped) return;
+    if (this.#isAwake || this.#context.state.isStopped) return;
     this.#isAwake = true;
     this.#actor.post({ type: "wake-up" });
   }
@@ -285,7 +288,7 @@ export class NodeActor {
   }
 
   #fail(error: unknown): void {
-    if (this.#stopped) return;
+    if (this.#context.state.isStopped) return;
     const failure = error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error));
     this.stop(failure);
     this.#onFatal(failure);
@@ -302,10 +305,6 @@ export class NodeActor {
       if (message.type === "status") answer?.ok({ type: "status", status: this.reports.status() });
       else answer?.fail(new ConclaveError("UNREACHABLE", `${stopped}: ${reasonFor(sender.peer, failure)}`));
     }
-  }
-
-  get #stopped(): boolean {
-    return this.#context.state.replica === "stopped";
   }
 
   get #isLeader(): boolean {
@@ -350,17 +349,15 @@ export class NodeActor {
    * @param failure why the node stops by itself
    */
   stop(failure: ConclaveError | null = null): void {
-    if (this.#stopped) return;
+    if (this.#context.state.isStopped) return;
     this.#context.state.stepReplica({ type: "stop" });
     this.reports.handleStop(failure);
-    this.#tickAlarm.cancel();
-    this.#maintenance.stop();
     for (const part of Object.values(this.#parts)) if (part !== null && "stop" in part) part.stop();
   }
 
   /** The term that this node leads; null if it does not lead, or has stopped. */
   get ledTerm(): number | null {
-    return this.#isLeader && !this.#stopped ? this.#context.raft.term : null;
+    return this.#isLeader && !this.#context.state.isStopped ? this.#context.raft.term : null;
   }
 
   /** Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers leadership. */
@@ -380,7 +377,7 @@ export class NodeActor {
         reason: "it has its data in a database: join it with the option `storage`",
       };
     }
-    if (!this.#stopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
+    if (!this.#context.state.isStopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
     return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
   }
 }

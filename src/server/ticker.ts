@@ -28,7 +28,7 @@ export class Ticker {
     this.#context = context;
     this.#proposals = proposals;
     this.#leaderClocks = leaderClocks;
-    this.#alarm = new Alarm(context.clock, context.requestAdvance);
+    this.#alarm = new Alarm(context.timers, context.requestAdvance);
   }
 
   /** Called when entries were applied, at its alarm, and after an election before anything else is proposed. */
@@ -52,10 +52,6 @@ export class Ticker {
     if (readings.length === 0 && replica.deadlines.size === 0) return;
     this.#resumedMs = readings.every((reading) => reading.term === term) && noopIndex > 1 ? clock.nowMs() : null;
     this.#tick(readings);
-  }
-
-  stop(): void {
-    this.#alarm.cancel();
   }
 
   /** Returns the time of this node's clock at which the next tick is needed. */

@@ -2,6 +2,7 @@
 
 import { Replica, type StateMachine } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
+import { createAbortableTimers } from "../../src/platform/runtime/abort.ts";
 import { standardRandom } from "../../src/platform/runtime/clock.ts";
 import { UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import {
@@ -80,6 +81,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     markAdmitted: () => Promise.resolve(),
     markRemoved: () => Promise.resolve(),
   };
+  const state = new NodeState({ name: "serving" }, "member", () => {});
   const context: TestContext = {
     clock,
     random: standardRandom,
@@ -111,7 +113,8 @@ export function createContext(options: ContextOptions = {}): TestContext {
       stopForGood: (failure) => void context.failures.push(failure),
     },
     peers: new Peers(raft, identity.incarnationOf),
-    state: new NodeState({ name: "serving" }, "member", () => {}),
+    state,
+    timers: createAbortableTimers(clock, state.stopSignal),
     actor: {
       ref: () => {
         throw new Error("nothing is sent in this test");

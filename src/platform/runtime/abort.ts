@@ -121,3 +121,23 @@ export function sleep(
     if (signals.some(isAborted)) done();
   });
 }
+
+/** Returns a clock whose timers are cancelled when the signal is aborted. Those that are set later never fire. */
+export function createAbortableTimers(clock: Clock, signal: AbortSignal): Pick<Clock, "nowMs" | "setTimer"> {
+  return {
+    nowMs: () => clock.nowMs(),
+    setTimer: (delayMs, fire) => {
+      if (signal.aborted) return { cancel: () => {} };
+      const cancel = (): void => {
+        removeListener();
+        timer.cancel();
+      };
+      const timer = clock.setTimer(delayMs, () => {
+        removeListener();
+        fire();
+      });
+      const removeListener = onAbort(signal, cancel);
+      return { cancel };
+    },
+  };
+}

@@ -16,7 +16,6 @@ export class Departure {
   readonly #context: NodeContext;
   readonly #discovery: Pick<Discovery, "findsNewReplica" | "endClaims">;
   readonly #addresses: Addresses;
-  readonly #stopped = new AbortController();
   #leaving: Promise<void> | null = null;
 
   constructor(context: NodeContext, discovery: Pick<Discovery, "findsNewReplica" | "endClaims">, addresses: Addresses) {
@@ -25,15 +24,11 @@ export class Departure {
     this.#context = context;
   }
 
-  stop(): void {
-    this.#stopped.abort();
-  }
-
   /** See `RunningNode.keepsVote`. The log of a replica that has left may lack its removal. */
   get keepsVote(): boolean {
     const { raft } = this.#context;
     const configuration = getConfiguration(raft);
-    if (this.#context.state.member === "removed" || this.#stopped.signal.aborted) return false;
+    if (this.#context.state.member === "removed" || this.#context.state.isStopped) return false;
     return isVoter(configuration, raft.config.id) && configuration.members.length > 1;
   }
 
@@ -53,7 +48,7 @@ export class Departure {
   async #tryToLeave(): Promise<boolean> {
     const { clock, raft, peers, onEvent } = this.#context;
     const { id, electionTimeoutMinMs: timeoutMs } = raft.config;
-    const { signal } = this.#stopped;
+    const signal = this.#context.state.stopSignal;
     const startMs = clock.nowMs();
     await this.#discovery.endClaims();
     let connectedMs = clock.nowMs();

@@ -45,7 +45,6 @@ export class Discovery {
   readonly #addressBook: Addresses;
   readonly #conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">;
   readonly #applier: Pick<Applier, "isPaused">;
-  readonly #stopped = new AbortController();
   /** The last answer at each address. Members with a link are left out while there is a leader. */
   readonly #findings = new Map<string, Finding>();
   /** The addresses of the last complete search; null before that, and if the name service has failed. */
@@ -75,7 +74,7 @@ export class Discovery {
 
   async start(): Promise<void> {
     const { clock, raft } = this.#context;
-    const { signal } = this.#stopped;
+    const signal = this.#context.state.stopSignal;
     for (let searchedMs = Number.NEGATIVE_INFINITY; !signal.aborted; await sleep(clock, UNSETTLED_MS, signal)) {
       const pauseMs = Math.max(getLeader(raft) === null ? 0 : SETTLED_MS, ADDRESS_MS * this.#findings.size);
       if (clock.nowMs() - searchedMs < pauseMs) continue;
@@ -83,10 +82,6 @@ export class Discovery {
       searchedMs = clock.nowMs();
       void this.#claimIfDue();
     }
-  }
-
-  stop(): void {
-    this.#stopped.abort();
   }
 
   /** @param member the URL of a member that has found this replica. The name may not list it yet, or no longer */
@@ -101,7 +96,7 @@ export class Discovery {
    */
   async findsNewReplica(): Promise<boolean> {
     const { clock, identity } = this.#context;
-    const { signal } = this.#stopped;
+    const signal = this.#context.state.stopSignal;
     for (const endMs = clock.nowMs() + MAX_RESTART_MS; !signal.aborted; await sleep(clock, UNSETTLED_MS, signal)) {
       await this.#search();
       const own = identity.clusterId;
@@ -192,7 +187,7 @@ export class Discovery {
 
   #handle(finding: Finding): void {
     const { raft, identity, system, submit } = this.#context;
-    if (this.#stopped.signal.aborted) return;
+    if (this.#context.state.isStopped) return;
     this.#findings.set(finding.address, finding);
     this.#addressBook.set("discovery", this.#members);
     const { replica } = finding;
@@ -214,7 +209,7 @@ export class Discovery {
 
   #reportForeign(): void {
     const [other] = this.foreign;
-    if (other?.clusterId != null && other.clusterId !== this.#reportedCluster && !this.#stopped.signal.aborted) {
+    if (other?.clusterId != null && other.clusterId !== this.#reportedCluster && !this.#context.state.isStopped) {
       this.#context.onEvent({ type: "second-cluster", id: other.id, url: other.url });
     }
     this.#reportedCluster = other?.clusterId ?? null;
@@ -243,7 +238,7 @@ export class Discovery {
     const { raft, identity, system } = this.#context;
     const { claim } = this.#options;
     const isAlone = (): boolean =>
-      !this.#stopped.signal.aborted &&
+      !this.#context.state.isStopped &&
       identity.clusterId === null &&
       this.#members.length === 0 &&
       this.#foundBy === null;
@@ -264,7 +259,7 @@ export class Discovery {
     const { raft, system } = this.#context;
     void this.#search().then(() => {
       // After a restart, all that this object knows is out of date.
-      if (this.#stopped.signal.aborted)
+      if (this.#context.state.isStopped)
         return answer.fail(new ConclaveError("UNREACHABLE", `${raft.config.id} has stopped, or has restarted.`));
       const reason = isForcing ? this.#whyNotForce() : this.#whyNotFound();
       if (reason !== null)

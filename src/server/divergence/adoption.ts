@@ -42,7 +42,7 @@ export class Adoption {
   constructor(context: NodeContext, parts: Parts) {
     this.#context = context;
     this.#parts = parts;
-    this.#alarm = new Alarm(context.clock, () => this.#abort("No majority has elected the node."));
+    this.#alarm = new Alarm(context.timers, () => this.#abort("No majority has elected the node."));
   }
 
   stop(): void {

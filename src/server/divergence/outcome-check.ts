@@ -52,7 +52,7 @@ export class OutcomeCheck {
     this.#context = context;
     this.#parts = parts;
     this.#hasOutcomes = replica.hasOutcomes;
-    this.#alarm = new Alarm(clock, requestAdvance);
+    this.#alarm = new Alarm(context.timers, requestAdvance);
     this.#startIndex = raft.log.lastIndex;
     this.#records = records;
     replica.outcomes.skippedByLeader = records.skipped;
@@ -126,10 +126,6 @@ export class OutcomeCheck {
     const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
     while (this.#hasOutcomes && isPending() && this.#canPropose && clock.nowMs() < endMs)
       await sleep(clock, FINISH_POLL_MS);
-  }
-
-  stop(): void {
-    this.#alarm.cancel();
   }
 
   /** Records of earlier leaders have to be applied first. */

@@ -58,7 +58,6 @@ export class StateCheck {
   /** The indexes of checks whose result depends on missing digests: since the last maintenance, and since the one before. */
   #unclear = new Set<number>();
   #overdue: ReadonlySet<number> = new Set<number>();
-  #stopped = false;
 
   constructor(context: NodeContext, repair: Pick<StateRepair, "diverge">) {
     this.#context = context;
@@ -132,7 +131,6 @@ export class StateCheck {
   }
 
   stop(): void {
-    this.#stopped = true;
     this.#cancel();
   }
 
@@ -157,7 +155,7 @@ export class StateCheck {
   /** Captures the state now, and computes its digest later. Skips the check if the digest of an earlier one is not complete. */
   #compute(index: number): void {
     const { clock, replica, onEvent } = this.#context;
-    if (this.#computation !== null || this.#stopped) return;
+    if (this.#computation !== null || this.#context.state.isStopped) return;
     try {
       const form = replica.snapshotFormat; // It may change before the digest is complete.
       const pieces = replica.snapshot().pieces[Symbol.iterator]();

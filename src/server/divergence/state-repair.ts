@@ -34,17 +34,13 @@ export class StateRepair {
   constructor(context: NodeContext, snapshots: Pick<Snapshots, "replaceState">) {
     this.#context = context;
     this.#snapshots = snapshots;
-    this.#alarm = new Alarm(context.clock, () => this.maintain());
+    this.#alarm = new Alarm(context.timers, () => this.maintain());
   }
 
   /** Reports a repair that a restart has interrupted. */
   start(): void {
     const { state, onEvent } = this.#context;
     if (state.divergedAt !== null) onEvent({ type: "diverged", index: state.divergedAt, others: [] });
-  }
-
-  stop(): void {
-    this.#alarm.cancel();
   }
 
   /** The state differs from that of the cluster at `index`. */

@@ -5,7 +5,6 @@
 
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
 import { getRetryTimeouts } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { NodeEvent } from "../events.ts";
@@ -21,11 +20,10 @@ export class Joiner {
   readonly #addresses: Addresses;
   /** A node that was named as the leader is not asked at once: two nodes may name each other. */
   readonly #backoff: Backoff;
-  #timer: Timer | null = null;
-  #isAsking = false;
+  /** A request is in progress, or the pause after it. */
+  #isBusy = false;
   /** The reported events, as JSON. */
   readonly #reported = new Set<string>();
-  #stopped = false;
 
   constructor(context: NodeContext, membership: Pick<Membership, "hasToJoin" | "joinRequest">, addresses: Addresses) {
     this.#context = context;
@@ -36,7 +34,7 @@ export class Joiner {
 
   /** Asks the next node, unless a request is in progress or this node does not have to join. */
   run(): void {
-    if (this.#isAsking || this.#timer !== null) return;
+    if (this.#isBusy || this.#context.state.isStopped) return;
     if (!this.#membership.hasToJoin) {
       this.#reported.clear();
       return;
@@ -46,40 +44,33 @@ export class Joiner {
       { timeoutMs: TIMEOUT_MS },
     );
     if (asked === null) {
-      if (this.#context.discovery === null) this.#setTimer(); // Discovery requests a maintenance when it has found one.
+      if (this.#context.discovery === null) this.#pause(); // Discovery requests a maintenance when it has found one.
       return;
     }
     const { url, answer } = asked;
-    this.#isAsking = true;
+    this.#isBusy = true;
     this.#report({ type: "joining", through: url });
     answer
       .catch((error: unknown) => {
-        if (this.#stopped || hasCode(error, "NOT_LEADER")) return;
+        if (this.#context.state.isStopped || hasCode(error, "NOT_LEADER")) return;
         if (hasCode(error, "DATA_TOO_NEW")) this.#context.fail(error);
         else if (!isRetryable(error) || hasCode(error, "DISK_FULL")) {
           this.#report({ type: "join-rejected", by: url, reason: messageOf(error) });
         }
       })
-      .finally(() => {
-        this.#isAsking = false;
-        this.#setTimer();
-      });
+      .finally(() => this.#pause());
   }
 
-  stop(): void {
-    this.#stopped = true;
-    this.#timer?.cancel();
-  }
-
-  #setTimer(): void {
-    if (this.#stopped) return;
-    const { clock, raft } = this.#context;
+  #pause(): void {
+    if (this.#context.state.isStopped) return;
+    const { timers, raft } = this.#context;
     const { isRedirected } = this.#addresses;
     if (isRedirected) this.#backoff.fail(null);
     else this.#backoff.reset();
     const delayMs = isRedirected ? this.#backoff.remainingMs : getRetryTimeouts(raft.config).maxMs;
-    this.#timer = clock.setTimer(delayMs, () => {
-      this.#timer = null;
+    this.#isBusy = true;
+    timers.setTimer(delayMs, () => {
+      this.#isBusy = false;
       this.run();
     });
   }

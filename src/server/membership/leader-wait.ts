@@ -18,7 +18,6 @@ export class LeaderWait {
   readonly #alarm: Alarm;
   /** The last reason of an event; null if there was none since this node had a leader. */
   #reported: string | null = null;
-  #isStopped = false;
 
   constructor(
     context: NodeContext,
@@ -28,18 +27,13 @@ export class LeaderWait {
     this.#discovery = discovery;
     this.#context = context;
     this.#membership = membership;
-    this.#alarm = new Alarm(context.clock, () => this.#report());
-  }
-
-  stop(): void {
-    this.#isStopped = true;
-    this.#alarm.cancel();
+    this.#alarm = new Alarm(context.timers, () => this.#report());
   }
 
   /** Called at every maintenance. */
   maintain(): void {
     const { raft, clock } = this.#context;
-    if (getLeader(raft) === null && !this.#isStopped) {
+    if (getLeader(raft) === null) {
       this.#alarm.setFor(clock.nowMs() + Math.max(MIN_REPORT_MS, 2 * raft.config.electionTimeoutMaxMs));
     } else {
       this.#alarm.cancel();

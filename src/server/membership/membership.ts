@@ -4,7 +4,6 @@
  */
 
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
 import {
   type Configuration,
   countsAsVoter,
@@ -67,8 +66,6 @@ export class Membership {
   #memberLeaderLostMs: number;
   /** The last time when members were asked whether this node is one of them. */
   #askedMs = 0;
-  #timer: Timer | null = null;
-  #stopped = false;
 
   constructor(context: NodeContext, addresses: Addresses) {
     this.#addresses = addresses;
@@ -88,11 +85,6 @@ export class Membership {
     if (this.#state === "bootstrapping") onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
     else if (this.#state === "first-start" && this.isUnregistered)
       onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
-  }
-
-  stop(): void {
-    this.#stopped = true;
-    this.#timer?.cancel();
   }
 
   get others(): Member[] {
@@ -234,7 +226,7 @@ export class Membership {
   get hasToJoin(): boolean {
     const { raft, url, discovery } = this.#context;
     const state = this.#state;
-    if (this.#stopped || state === "leaving" || state === "removed" || raft.role.name === "leader") return false;
+    if (state === "leaving" || state === "removed" || raft.role.name === "leader") return false;
     const own = this.#own;
     if (discovery !== null) {
       // A replica that was removed while it was away hears from no leader, and joins again.
@@ -353,16 +345,16 @@ export class Membership {
   }
 
   #markAdmitted(): void {
-    const { identity, clock, submit, onEvent, fail } = this.#context;
+    const { identity, timers, submit, onEvent, fail } = this.#context;
     identity.markAdmitted().then(
       () => {
-        if (this.#stopped) return;
+        if (this.#context.state.isStopped) return;
         onEvent({ type: "admitted" });
         submit({ type: "admitted" });
       },
       (error) => {
         if (!hasCode(error, "DISK_FULL")) fail(error);
-        else if (!this.#stopped) this.#timer = clock.setTimer(DISK_FULL_RETRY_MS, () => this.#markAdmitted());
+        else timers.setTimer(DISK_FULL_RETRY_MS, () => this.#markAdmitted());
       },
     );
   }
@@ -371,14 +363,12 @@ export class Membership {
   #markRemoved(): void {
     if (this.#state === "removed" || this.#context.discovery !== null) return;
     this.#context.state.stepMember("removed");
-    const { raft, identity, clock, onEvent, fail } = this.#context;
+    const { raft, identity, timers, onEvent, fail } = this.#context;
     const { id } = raft.config;
     const { minMs } = getRetryTimeouts(raft.config);
     onEvent({ type: "removed" });
     identity.markRemoved().then(
-      () => {
-        if (!this.#stopped) this.#timer = clock.setTimer(minMs, () => fail(removedError(id)));
-      },
+      () => timers.setTimer(minMs, () => fail(removedError(id))),
       (error) => {
         // With a full disk, the node finds out again at its next start.
         const isFull = hasCode(error, "DISK_FULL");

@@ -7,7 +7,6 @@
  */
 
 import { hasCode } from "../../platform/errors.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
 import { findMember, getConfiguration, logIndex, type Message, type Raft } from "../../raft/index.ts";
 import type { ObservedMember } from "../../storage/index.ts";
 import type { Hello, Watermark } from "../../transport/link/index.ts";
@@ -33,7 +32,6 @@ export class Watermarks {
   /** Infinite during a write. */
   #nextWriteMs = Number.NEGATIVE_INFINITY;
   #sent: Watermark = [0, 0, 0];
-  #timer: Timer | null = null;
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -41,8 +39,8 @@ export class Watermarks {
   }
 
   start(): void {
-    const { clock } = this.#context;
-    this.#timer = clock.setTimer(SEND_INTERVAL_MS, () => {
+    const { clock, timers } = this.#context;
+    timers.setTimer(SEND_INTERVAL_MS, () => {
       this.#send();
       if (clock.nowMs() >= this.#nextWriteMs) this.#write();
       this.start();
@@ -50,7 +48,6 @@ export class Watermarks {
   }
 
   stop(): void {
-    this.#timer?.cancel();
     this.#send();
     this.#write();
   }

@@ -28,26 +28,22 @@ export class Reports {
     return this.#end?.failure ?? null;
   }
 
-  get #hasStopped(): boolean {
-    return this.#end !== null;
-  }
-
   handleStop(failure: ConclaveError | null): void {
     this.#end = { timeMs: this.#context.clock.timeMs(), failure };
   }
 
   status(): NodeStatus {
-    const { raft, replica, peers } = this.#context;
+    const { raft, replica, peers, state } = this.#context;
     const { admission, applier, membership, memberHealth, stallDetector, stateCheck } = this.#parts;
     const { config, term, log, durableIndex, commitIndex, snapshot } = raft;
     return {
       id: config.id,
       version: VERSION,
-      role: this.#hasStopped ? "stopped" : this.#maintenance.role,
+      role: state.isStopped ? "stopped" : this.#maintenance.role,
       roleSince: this.#end?.timeMs ?? this.#maintenance.roleSince,
       failure: this.failure === null ? null : { code: this.failure.code, message: this.failure.message },
       term,
-      leader: this.#hasStopped ? null : getLeader(raft),
+      leader: state.isStopped ? null : getLeader(raft),
       lastIndex: log.lastIndex,
       durableIndex,
       commitIndex,
@@ -59,7 +55,7 @@ export class Reports {
       state: stateCheck.status,
       isDiskFull: admission.isDiskFull(),
       lagMs: Math.round(stallDetector.lagMs),
-      failureTolerance: this.#hasStopped || getLeader(raft) === null ? 0 : memberHealth.failureTolerance,
+      failureTolerance: state.isStopped || getLeader(raft) === null ? 0 : memberHealth.failureTolerance,
       hasUnprovenVoter: memberHealth.hasUnprovenVoter,
       links: Object.fromEntries(membership.others.map(({ id }) => [id, peers.isLinked(id)])),
     };
@@ -67,13 +63,13 @@ export class Reports {
 
   /** See `readiness.ts`. */
   whyNotReady(): string | null {
-    if (!this.#hasStopped) return this.#parts.readiness.whyNotReady();
+    if (!this.#context.state.isStopped) return this.#parts.readiness.whyNotReady();
     return this.failure === null ? "it has stopped" : `it has stopped with ${this.failure.code}`;
   }
 
   /** Whether the program of this node can start, or has waited long enough for a leader. */
   get hasSettled(): boolean {
-    return this.#hasStopped || this.#parts.readiness.canProgramStart || this.#parts.leaderWait.hasReported;
+    return this.#context.state.isStopped || this.#parts.readiness.canProgramStart || this.#parts.leaderWait.hasReported;
   }
 
   /** The text that Prometheus reads. */

@@ -3,7 +3,6 @@
  * sets a timer, and checks how late the timer fires, or how late it already is.
  */
 
-import type { Timer } from "../../platform/runtime/environment.ts";
 import type { NodeContext } from "../context.ts";
 
 /** Stalls are reported at most this often. */
@@ -13,7 +12,6 @@ const PERIOD_MS = 10_000;
 
 export class StallDetector {
   readonly #context: NodeContext;
-  #timer: Timer | null = null;
   #dueMs = Number.POSITIVE_INFINITY;
   #hasStalled = false;
   #unreported = { lagMs: 0, count: 0 };
@@ -30,7 +28,6 @@ export class StallDetector {
   }
 
   stop(): void {
-    this.#timer?.cancel();
     this.#dueMs = Number.POSITIVE_INFINITY;
   }
 
@@ -56,9 +53,9 @@ export class StallDetector {
   }
 
   #setTimer(): void {
-    const { clock } = this.#context;
+    const { clock, timers } = this.#context;
     this.#dueMs = clock.nowMs() + this.#intervalMs;
-    this.#timer = clock.setTimer(this.#intervalMs, () => {
+    timers.setTimer(this.#intervalMs, () => {
       this.#check();
       this.#setTimer();
     });

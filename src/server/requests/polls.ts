@@ -53,7 +53,7 @@ export class Polls {
   constructor(context: NodeContext, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
-    this.#alarm = new Alarm(context.clock, () => this.#expire());
+    this.#alarm = new Alarm(context.timers, () => this.#expire());
     context.replica.onChange((topic) => this.#handleChange(topic));
   }
 
@@ -87,10 +87,6 @@ export class Polls {
 
   rejectAll(error: ConclaveError): void {
     for (const poll of [...this.#due, ...this.#waiting, ...this.#subscribed]) this.#fail(poll, error);
-  }
-
-  stop(): void {
-    this.#alarm.cancel();
   }
 
   /** Answers what can be answered, for as long as a turn may take. */

@@ -72,7 +72,7 @@ export class Reads {
     this.#leaderClocks = leaderClocks;
     this.#context = context;
     this.#admission = admission;
-    this.#alarm = new Alarm(context.clock, () => this.#expire());
+    this.#alarm = new Alarm(context.timers, () => this.#expire());
   }
 
   /** @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`; RangeError if the queries cannot be decoded */
@@ -142,10 +142,6 @@ export class Reads {
         return;
       }
     }
-  }
-
-  stop(): void {
-    this.#alarm.cancel();
   }
 
   #submit(queries: readonly Uint8Array[], canUseLease: boolean, answer: Answer<NodeAnswer>, link: Origin): void {

@@ -50,7 +50,7 @@ export class Renewals {
     this.#context = context;
     this.#admission = admission;
     this.#proposals = proposals;
-    this.#alarm = new Alarm(context.clock, () => this.#propose());
+    this.#alarm = new Alarm(context.timers, () => this.#propose());
   }
 
   /** The answer fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
@@ -64,10 +64,6 @@ export class Renewals {
     const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, maxWaitMs);
     if (dueMs <= clock.nowMs() || this.#waiting.length === MAX_RENEWALS_PER_ENTRY) this.#propose();
     else this.#alarm.setFor(dueMs);
-  }
-
-  stop(): void {
-    this.#alarm.cancel();
   }
 
   #propose(): void {

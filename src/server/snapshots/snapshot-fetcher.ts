@@ -34,7 +34,6 @@ export class SnapshotFetcher {
   #current: Fetch | null = null;
   #diskFullRetryMs = MIN_DISK_FULL_RETRY_MS;
   #nextMs = 0;
-  #stopped = false;
 
   constructor(
     context: NodeContext,
@@ -44,10 +43,6 @@ export class SnapshotFetcher {
     this.#onDiverged = onDiverged;
     this.#context = context;
     this.#isNeeded = isNeeded;
-  }
-
-  stop(): void {
-    this.#stopped = true;
   }
 
   /**
@@ -72,19 +67,18 @@ export class SnapshotFetcher {
   }
 
   async #run(): Promise<void> {
-    for (let fetch = this.#requested; fetch !== null && !this.#stopped; fetch = this.#requested) {
+    const { state, submit, onEvent } = this.#context;
+    for (let fetch = this.#requested; fetch !== null && !state.isStopped; fetch = this.#requested) {
       this.#current = fetch;
       const { from, snapshot } = fetch.source;
       const received = await this.#fetchOne(fetch.source).catch((error: unknown) => {
         // The leader offers the snapshot again for as long as it is needed.
-        if (!this.#stopped) {
-          const reason = messageOf(error);
-          this.#context.onEvent({ type: "snapshot-interrupted", from, index: snapshot.index, reason });
-        }
+        const reason = messageOf(error);
+        if (!state.isStopped) onEvent({ type: "snapshot-interrupted", from, index: snapshot.index, reason });
         return null;
       });
       if (this.#requested === fetch) this.#requested = null;
-      if (received !== null && !this.#stopped) this.#context.submit({ type: "snapshot-fetched", snapshot: received });
+      if (received !== null && !state.isStopped) submit({ type: "snapshot-fetched", snapshot: received });
       for (const end of fetch.onEnd) end(received !== null);
     }
     this.#current = null;
@@ -113,7 +107,9 @@ export class SnapshotFetcher {
   }
 
   #isOver(source: SnapshotSource): boolean {
-    return this.#stopped || this.#requested?.source !== source || !this.#isNeeded(source.snapshot.index);
+    return (
+      this.#context.state.isStopped || this.#requested?.source !== source || !this.#isNeeded(source.snapshot.index)
+    );
   }
 
   async #receive(file: SnapshotReceiver, source: SnapshotSource, first: Part): Promise<Snapshot | null> {
@@ -130,7 +126,7 @@ export class SnapshotFetcher {
         throw error;
       });
       if (this.#isOver(source)) {
-        if (!this.#stopped) await file.abandon();
+        if (!this.#context.state.isStopped) await file.abandon();
         return null;
       }
       if (part.total !== first.total || part.source !== first.source) {

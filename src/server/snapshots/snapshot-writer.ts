@@ -54,7 +54,6 @@ export class SnapshotWriter {
   #requests: Request[] = [];
   /** No snapshot is due while the log is smaller than this. */
   #nextBytes = 0;
-  #stopped = false;
 
   constructor(context: NodeContext, getHeld: () => readonly number[], applier: Pick<Applier, "workMs">) {
     this.#context = context;
@@ -69,7 +68,7 @@ export class SnapshotWriter {
       this.#rejectRequests(state.getRejection());
       return;
     }
-    if (this.#writing !== null || this.#stopped || replica.appliedIndex === 0) return;
+    if (this.#writing !== null || replica.appliedIndex === 0) return;
     if (replica.outcomes.isUnchecked()) return;
     const maxWorkMs = MAX_WORK_MS + (store.latest?.bytes ?? 0) / BYTES_PER_WORK_MS;
     const isSlow = this.#applier.workMs - this.#lastWorkMs > maxWorkMs && replica.appliedIndex > raft.snapshot.index;
@@ -103,7 +102,7 @@ export class SnapshotWriter {
   next(): Promise<SnapshotInfo> {
     return new Promise((resolve, reject) => {
       this.#requests.push({ resolve, reject });
-      if (this.#stopped) this.stop();
+      if (this.#context.state.isStopped) this.stop();
       else this.#context.requestAdvance();
     });
   }
@@ -114,7 +113,6 @@ export class SnapshotWriter {
   }
 
   stop(): void {
-    this.#stopped = true;
     this.#rejectRequests(stopped());
   }
 
@@ -157,7 +155,7 @@ export class SnapshotWriter {
     const startMs = clock.nowMs();
     const { divergences } = state;
     const checkState = (): void => {
-      if (this.#stopped) throw stopped();
+      if (state.isStopped) throw stopped();
       if (state.divergences !== divergences) throw state.getRejection();
     };
     let pieces: IterableIterator<Uint8Array> | null = null;
@@ -177,7 +175,7 @@ export class SnapshotWriter {
     } catch (error) {
       for (const { reject } of requests) reject(error);
       this.#nextBytes = wal.bytes + limits.maxLogBytes * CHECK_SHARE;
-      if (!this.#stopped) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
+      if (!state.isStopped) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
       if (hasCode(error, "MACHINE_FAILED")) {
         onEvent({ type: "machine-failed", index: replica.appliedIndex, error: error.message });
       }

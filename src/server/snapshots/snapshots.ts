@@ -161,7 +161,6 @@ export class Snapshots {
 
   stop(): void {
     this.#writer.stop();
-    this.#fetcher.stop();
   }
 
   #replace({ source, isNeeded, resolve }: Replacement): void {

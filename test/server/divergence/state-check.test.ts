@@ -276,6 +276,7 @@ test("a stopped node has no timer left, and starts no check", () => {
   one.pieces = 10;
   one.pieceMs = 1;
   one.applyCheck();
+  one.context.state.stepReplica({ type: "stop" });
   one.check.stop();
   one.applyCheck();
   assert.equal([one.clock.timers, one.sent], [0, []]);

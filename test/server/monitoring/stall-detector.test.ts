@@ -12,7 +12,7 @@ function bench() {
   const context = createContext();
   const detector = new StallDetector(context);
   detector.start();
-  return { clock: context.clock, events: context.events, detector };
+  return { clock: context.clock, events: context.events, state: context.state, detector };
 }
 
 test("an event loop that is not blocked has no stalls", () => {
@@ -92,7 +92,8 @@ test("the lag is the longest delay of the last ten to twenty seconds", () => {
 });
 
 test("a stopped detector has no timer left, and reports no stalls", () => {
-  const { clock, events, detector } = bench();
+  const { clock, events, state, detector } = bench();
+  state.stepReplica({ type: "stop" });
   detector.stop();
   assert.is(clock.timers, 0);
   clock.block(10_000);

@@ -268,10 +268,11 @@ test("a read that a majority has confirmed does not expire, unlike stale reads b
   assert.equal(answers, [2]);
 });
 
-test("a node that has stopped leaves no timer", () => {
+test("a node that has stopped leaves no timer, and sets no new one", () => {
   const node = bench();
   readStale(node, 1);
-  node.reads.stop();
+  node.context.state.stepReplica({ type: "stop" });
+  node.context.timers.setTimer(1, () => {});
   assert.is(node.clock.timers, 0);
 });
 

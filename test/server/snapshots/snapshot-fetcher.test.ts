@@ -47,7 +47,7 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
     async () => {},
   );
   const fetch = (): Promise<boolean> => new Promise((resolve) => fetcher.fetch(source, resolve));
-  return { context, disk, fetcher, fetch, requests };
+  return { context, disk, fetch, requests };
 }
 
 test("a snapshot that does not fit on the disk leaves space for votes, and is fetched later", async () => {
@@ -64,8 +64,8 @@ test("a snapshot that does not fit on the disk leaves space for votes, and is fe
 });
 
 test("a node that stops closes the file of a snapshot, and keeps the received part", async () => {
-  const { disk, fetcher, fetch } = await createFetcher((offset) => {
-    if (offset > 0) fetcher.stop();
+  const { context, disk, fetch } = await createFetcher((offset) => {
+    if (offset > 0) context.state.stepReplica({ type: "stop" });
   });
   const operations: DiskOperation[] = [];
   disk.delay = (operation) => {

@@ -170,7 +170,7 @@ test("a node that stops does not finish its snapshot", async () => {
   const started = codeOf(one.writer.next());
   one.writer.run();
   await turns();
-  one.writer.stop();
+  one.node.stepReplica({ type: "stop" });
   one.isDiskBlocked = false;
   assert.is(await started, "CLOSED");
   assert.equal([one.written, one.events], [[], []]);
