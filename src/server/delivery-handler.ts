@@ -313,7 +313,7 @@ export class DeliveryHandler {
       }
       case "pin-machine":
         admission.checkCommand(peer);
-        this.#parts.machinePins.handleRequest(message, peer, answer);
+        this.#parts.machineActivation.pin(message, peer, answer);
         return;
       case "take-snapshot":
         // The snapshot contains everything that any node has acknowledged before.

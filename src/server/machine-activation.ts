@@ -2,20 +2,31 @@
  * Activates named state machines. The leader proposes the newest version of each machine that all members can run. A member
  * that is disconnected counts with the versions that it had last, because it may come back with the same program. If a member was
  * never connected to this leader, no machine is upgraded: its host may still have the previous program, and a rolling upgrade can be
- * undone until the last member is upgraded. But new machines start. A pinned machine keeps its version, see `machine-pins.ts`.
+ * undone until the last member is upgraded. But new machines start.
  *
  * Activates protocol versions in the same way, but only while all members are connected.
+ *
+ * An operator can pin a machine at a version, remove it, or unpin it. Nothing else takes a machine back. An older program
+ * can't apply the log before a pin, so each node that applies one replaces that log by a snapshot. The older program starts
+ * from this snapshot, and a new member receives it.
  */
 
 import type { SupportedMachine } from "../machine/index.ts";
-import { messageOf } from "../platform/errors.ts";
+import { busy, invalidArgument, messageOf } from "../platform/errors.ts";
+import { sleep } from "../platform/runtime/abort.ts";
 import { getConfiguration } from "../raft/index.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
-import type { Peer } from "../transport/mailbox/index.ts";
+import type { Answer, Peer } from "../transport/mailbox/index.ts";
 import type { Applied } from "../transport/protocol/entry.ts";
-import type { Activation } from "../transport/protocol/machine-entries.ts";
+import { type Activation, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
+import type { NodeAnswer } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
+import type { Proposals } from "./requests/proposals.ts";
 import type { Snapshots } from "./snapshots/snapshots.ts";
+
+/** A member has this much time for its snapshot, in addition to twice the time that the leader has needed. */
+const SNAPSHOT_WAIT_MS = 10_000;
+const POLL_MS = 50;
 
 /** The versions of a machine that a program can run. */
 type MachineVersions = Pick<SupportedMachine, "name" | "versions" | "downgrades">;
@@ -23,7 +34,8 @@ type MachineVersions = Pick<SupportedMachine, "name" | "versions" | "downgrades"
 type SupportedVersions = ReadonlyMap<string, MachineVersions>;
 
 interface ActivationParts {
-  readonly snapshots: Pick<Snapshots, "take">;
+  readonly proposals: Pick<Proposals, "propose">;
+  readonly snapshots: Pick<Snapshots, "take" | "replaceLog">;
 }
 
 export class MachineActivation {
@@ -36,6 +48,8 @@ export class MachineActivation {
   readonly #proposed = new Map<string, number>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
+  /** The entry of the last pin, and whether this node has written its snapshot. */
+  #lastPin = { index: 0, isSaved: Promise.resolve(true) };
 
   constructor(context: NodeContext, parts: ActivationParts) {
     this.#context = context;
@@ -56,12 +70,8 @@ export class MachineActivation {
   }
 
   handleLinkLost(peer: Peer): void {
-    const { raft, peers } = this.#context;
-    const { members } = getConfiguration(raft);
-    for (const id of this.#disconnected.keys()) {
-      if (!members.some((member) => member.id === id)) this.#disconnected.delete(id);
-    }
-    if (peers.isMember(peer) === true) {
+    for (const id of this.#disconnected.keys()) if (!this.#memberIds.includes(id)) this.#disconnected.delete(id);
+    if (this.#context.peers.isMember(peer) === true) {
       this.#disconnected.set(peer.hello.name, this.#connected.get(peer) ?? new Map());
     }
   }
@@ -70,11 +80,31 @@ export class MachineActivation {
     this.#hasChanged = true;
   }
 
-  handleApplied({ entry, hasEffect }: Extract<Applied, { type: "machine-switched" }>): void {
-    if (hasEffect) this.#proposed.delete(entry.name);
-    // Then a start needs neither the previous version, nor the `upgrade` as it is now.
-    if (!hasEffect || (entry.type === "activate" && entry.version > 1)) this.#parts.snapshots.take().catch(() => {});
+  /** Handles an operator's request to the leader. @throws ConclaveError `INVALID_ARGUMENT`, `MACHINE_FAILED`, `BUSY` */
+  pin({ name, version }: Omit<Pin, "from">, peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const { raft, replica } = this.#context;
+    if (raft.role.name === "leader" && replica.appliedIndex < raft.role.noopIndex) {
+      throw busy("The leader has not applied its log yet.", POLL_MS);
+    }
+    const pin = { name, version, from: replica.supported.find((one) => one.name === name)?.active ?? NO_VERSION };
+    this.#checkDowngrades(pin);
+    replica.checkPin(pin);
+    new Promise((ok, fail) => this.#parts.proposals.propose({ type: "pin", ...pin }, { ok, fail }, peer))
+      .then(() => (version === null ? [] : this.#findUnprepared()))
+      .then((unprepared) => answer.ok({ type: "pinned", unprepared }), answer.fail);
+  }
+
+  /** Called on every node after the entry at `index`. */
+  handleApplied({ entry, hasEffect }: Extract<Applied, { type: "machine-switched" }>, index: number): void {
+    const { type, name, version } = entry;
+    const { snapshots } = this.#parts;
     this.checkAgain();
+    if (hasEffect) this.#proposed.delete(name);
+    // Then a start needs neither the previous version, nor the `upgrade` as it is now.
+    if (!hasEffect || (type === "activate" && version > 1)) snapshots.take().catch(() => {});
+    if (type !== "pin" || !hasEffect) return;
+    this.#context.onEvent({ type: "machine-pinned", name, version });
+    if (version !== null) this.#lastPin = { index, isSaved: snapshots.replaceLog(index) };
   }
 
   /** Forgets proposals that may be lost with their leader. */
@@ -86,7 +116,7 @@ export class MachineActivation {
   /** Whether the program of another member has the active version of every machine. Otherwise it is going to stop. */
   canRunActive(id: string): boolean {
     return this.#context.replica.supported.every(
-      ({ name, active }) => active === null || this.versionsOf(id, name)?.versions.includes(active) === true,
+      ({ name, active }) => active === null || this.#versionsOf(id, name)?.versions.includes(active) === true,
     );
   }
 
@@ -110,10 +140,10 @@ export class MachineActivation {
     this.#hasChanged = false;
     const { raft, replica, peers } = this.#context;
     const isKnown = (id: string): boolean => peers.isLinked(id) || this.#disconnected.has(id);
-    const others = getConfiguration(raft).members.flatMap(({ id }) => (id === raft.config.id ? [] : id));
+    const others = this.#memberIds.filter((id) => id !== raft.config.id);
     return replica.supported.flatMap(({ name, versions, active, isPinned }) => {
       const canRun = (id: string, version: number): boolean =>
-        (active === null && !isKnown(id)) || this.versionsOf(id, name)?.versions.includes(version) === true;
+        (active === null && !isKnown(id)) || this.#versionsOf(id, name)?.versions.includes(version) === true;
       const version = versions.find((one) => others.every((id) => canRun(id, one))) ?? 0;
       if (isPinned || version <= (active ?? 0) || !this.#addProposal({ name, version })) return [];
       return this.#canActivate({ name, version }) ? [{ name, version }] : [];
@@ -151,10 +181,55 @@ export class MachineActivation {
   }
 
   /** Returns undefined if the program of the member lacks the machine, or has not sent its versions yet. */
-  versionsOf(id: string, name: string): MachineVersions | undefined {
+  #versionsOf(id: string, name: string): MachineVersions | undefined {
     const { raft, replica, peers } = this.#context;
     if (id === raft.config.id) return replica.supported.find((one) => one.name === name);
     const peer = peers.isLinked(id) ? peers.get(id) : null;
     return (peer === null ? this.#disconnected.get(id) : this.#connected.get(peer))?.get(name);
+  }
+
+  /** A `downgrade` needs no new version, so some members may lack it. They would stop when they apply the pin. */
+  #checkDowngrades({ name, version, from }: Pin): void {
+    if (version === null || version === NO_VERSION) return;
+    const { raft, peers } = this.#context;
+    const lacking = this.#memberIds.filter((id) => {
+      const isRunning = id === raft.config.id || peers.isLinked(id);
+      const { versions = [], downgrades = [] } = this.#versionsOf(id, name) ?? {};
+      const steps = versions.filter((one) => one > version && one <= from);
+      return isRunning && versions.includes(from) && !steps.every((one) => downgrades.includes(one));
+    });
+    if (lacking.length === 0) return;
+    throw invalidArgument(
+      `Machine "${name}" can't go back from version ${from} to ${version}, because the program of ${lacking.join(", ")} ` +
+        `has no "downgrade" for that. Deploy version ${from} with a "downgrade" first. Nothing was changed.`,
+    );
+  }
+
+  /** Waits for the snapshots after the last pin, and returns the members that have none. */
+  async #findUnprepared(): Promise<string[]> {
+    const { clock, raft } = this.#context;
+    const { index, isSaved } = this.#lastPin;
+    const startMs = clock.nowMs();
+    await isSaved;
+    const endMs = startMs + 2 * (clock.nowMs() - startMs) + SNAPSHOT_WAIT_MS;
+    const ids = this.#memberIds;
+    const hasSnapshot = await Promise.all(
+      ids.map((id) => (id === raft.config.id ? isSaved : this.#waitForSnapshot(id, index, endMs))),
+    );
+    return ids.filter((_, i) => !hasSnapshot[i]);
+  }
+
+  async #waitForSnapshot(id: string, index: number, endMs: number): Promise<boolean> {
+    const { clock, peers } = this.#context;
+    for (; peers.isLinked(id) && clock.nowMs() < endMs; await sleep(clock, POLL_MS)) {
+      const answer = await peers.ask(id, { type: "status" }).catch(() => null);
+      if (answer?.type !== "status" || answer.status.failure !== null) break;
+      if (answer.status.snapshotIndex >= index) return true;
+    }
+    return false;
+  }
+
+  get #memberIds(): string[] {
+    return getConfiguration(this.#context.raft).members.map(({ id }) => id);
   }
 }

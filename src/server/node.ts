@@ -239,8 +239,7 @@ export class NodeActor {
     if (applied?.type === "secret-revoked") this.#context.rejectSecrets(this.#context.replica.revokedSecrets);
     if (applied?.type === "protocol-activated") this.#context.onEvent(applied);
     if (applied?.type === "machine-switched") {
-      machineActivation.handleApplied(applied);
-      this.#parts.machinePins.handleApplied(applied, entry.index);
+      machineActivation.handleApplied(applied, entry.index);
       this.#maintenance.request();
     }
   }

@@ -12,7 +12,6 @@ import { StateCheck } from "./divergence/state-check.ts";
 import { StateRepair } from "./divergence/state-repair.ts";
 import { LeaderClocks } from "./leader-clocks.ts";
 import { MachineActivation } from "./machine-activation.ts";
-import { MachinePins } from "./machine-pins.ts";
 import { Addresses } from "./membership/addresses.ts";
 import { Conflicts } from "./membership/conflicts.ts";
 import { Joiner } from "./membership/joiner.ts";
@@ -75,8 +74,7 @@ export function createParts(context: NodeContext) {
   const stateCheck = new StateCheck(context, stateRepair);
   const outcomeCheck = new OutcomeCheck(context, { applier, proposals, snapshots, stateRepair });
   const ticker = new Ticker(context, proposals, leaderClocks);
-  const machineActivation = new MachineActivation(context, { snapshots });
-  const machinePins = new MachinePins(context, { machineActivation, proposals, snapshots });
+  const machineActivation = new MachineActivation(context, { proposals, snapshots });
   const quota = new QuotaKeeper(context);
 
   // The cluster.
@@ -114,7 +112,6 @@ export function createParts(context: NodeContext) {
     leaderClocks,
     ticker,
     machineActivation,
-    machinePins,
     quota,
     addresses,
     membership,

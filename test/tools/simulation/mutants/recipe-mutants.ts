@@ -267,7 +267,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["machines"],
     caughtBy: ["rollback-prepared"],
-    edits: [{ file: "server/machine-pins.ts", find: "answer.status.snapshotIndex >= index", replace: "index > 0" }],
+    edits: [
+      { file: "server/machine-activation.ts", find: "answer.status.snapshotIndex >= index", replace: "index > 0" },
+    ],
   },
   {
     name: "pins-not-restored",
