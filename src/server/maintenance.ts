@@ -152,7 +152,7 @@ export class Maintenance {
     for (const input of peers.update()) submit(input);
     membershipChanges.recordIncarnations();
     membership.maintain();
-    this.#parts.linkVerifier.maintain();
+    membership.foundClusterIfDue();
     this.#parts.quota.maintain();
     announcer.update();
     joiner.run();

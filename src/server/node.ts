@@ -14,7 +14,7 @@ import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import { createAbortableTimers } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { type Effects, type Entry, type LogIndex, type Persist, type RaftInput, step } from "../raft/index.ts";
-import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
+import type { Hello, LinkRejection } from "../transport/link/index.ts";
 import { type ActorContext, type Behaviour, reasonFor } from "../transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
 import type { AppliedEntry } from "./applier.ts";
@@ -25,6 +25,7 @@ import { handOver } from "./handover.ts";
 import { isRoutineInput, Maintenance } from "./maintenance.ts";
 import { initialMemberState } from "./membership/member-state.ts";
 import { Peers } from "./membership/peers.ts";
+import { verifyLink } from "./membership/verify-link.ts";
 import { Reports } from "./monitoring/reports.ts";
 import { NodeState } from "./node-state.ts";
 import { createParts, type NodeParts } from "./parts.ts";
@@ -368,15 +369,7 @@ export class NodeActor {
     this.#requestAdvance();
   }
 
-  /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
-  async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
-    if (this.#context.shared !== null && hello.url !== null) {
-      return {
-        code: CloseCode.wrongCluster,
-        reason: "it has its data in a database: join it with the option `storage`",
-      };
-    }
-    if (!this.#context.state.isStopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
-    return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
+  verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+    return verifyLink(this.#context, this.#parts.conflicts, hello, dialedUrl);
   }
 }

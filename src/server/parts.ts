@@ -20,7 +20,6 @@ import { MemberHealth } from "./membership/member-health.ts";
 import { Membership } from "./membership/membership.ts";
 import { MembershipChanges } from "./membership/membership-changes.ts";
 import { Readiness } from "./membership/readiness.ts";
-import { LinkVerifier } from "./membership/verify-link.ts";
 import { Watermarks } from "./membership/watermarks.ts";
 import { RoundTrips } from "./monitoring/round-trips.ts";
 import { StallDetector } from "./monitoring/stall-detector.ts";
@@ -83,7 +82,6 @@ export function createParts(context: NodeContext) {
   const membership = new Membership(context, addresses);
   const watermarks = new Watermarks(context);
   const conflicts = new Conflicts(context, watermarks);
-  const linkVerifier = new LinkVerifier(context, conflicts);
   const discovery = context.discovery && new Discovery(context, context.discovery, addresses, conflicts, applier);
   const memberHealth = new MemberHealth(context, admission, machineActivation);
   const memberKeeper = new MemberKeeper(context, admission, membershipChanges, memberHealth);
@@ -117,7 +115,6 @@ export function createParts(context: NodeContext) {
     membership,
     watermarks,
     conflicts,
-    linkVerifier,
     discovery,
     memberHealth,
     memberKeeper,

@@ -19,6 +19,7 @@ import {
 import { REJOIN_ADVICE } from "../../storage/index.ts";
 import { DEFAULT_BACKOFF, type RedialDelays } from "../../transport/link/index.ts";
 import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
+import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import type { MemberView } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Timing } from "../options.ts";
@@ -26,6 +27,7 @@ import type { Addresses } from "./addresses.ts";
 import { getFirstTerm } from "./generation.ts";
 import type { MemberState } from "./member-state.ts";
 import type { JoinRequest } from "./membership-changes.ts";
+import { HAS_BACKUP } from "./restore.ts";
 
 /** The most by which the term of a message may be ahead: a single message must not use up all safe integers. */
 const MAX_TERM_LEAP = 100_000_000;
@@ -66,6 +68,7 @@ export class Membership {
   #memberLeaderLostMs: number;
   /** The last time when members were asked whether this node is one of them. */
   #askedMs = 0;
+  #isFounding = false;
 
   constructor(context: NodeContext, addresses: Addresses) {
     this.#addresses = addresses;
@@ -150,6 +153,30 @@ export class Membership {
     if (term <= raft.term) return;
     const own = Math.max(raft.term, getFirstTerm(identity.clusterId ?? ""));
     if (term > own + MAX_TERM_LEAP) throw new RangeError(`term ${term} is too far ahead of term ${own}`);
+  }
+
+  /**
+   * If none of the initial members has a cluster id, and all are connected, the first of them by name draws it. If some
+   * of them have a backup, the first of these restores it. Called at every maintenance.
+   */
+  foundClusterIfDue(): void {
+    const { raft, identity, peers, random, system } = this.#context;
+    if (identity.clusterId !== null || this.#isFounding) return;
+    const founders = identity.initialMembers;
+    const { id: own } = raft.config;
+    const ids = founders.map(({ id }) => id).sort();
+    const hasBackup = (id: string): boolean =>
+      id === own ? system.restore !== null : peers.get(id)?.hello.features.includes(HAS_BACKUP) === true;
+    if ((ids.find(hasBackup) ?? ids[0]) !== own || !ids.every((id) => id === own || peers.isLinked(id))) return;
+    this.#isFounding = true;
+    if (system.restore !== null) {
+      system.restore();
+      return;
+    }
+    // With a full disk, the next maintenance tries again.
+    system.adoptClusterId(createClusterId(random, founders)).catch(() => {
+      this.#isFounding = false;
+    });
   }
 
   /** Tells a newly connected node whether this node has registered it. */

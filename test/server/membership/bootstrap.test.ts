@@ -7,7 +7,7 @@ import { hasCode, realEnvironment } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
 import { Conflicts } from "../../../src/server/membership/conflicts.ts";
-import { LinkVerifier } from "../../../src/server/membership/verify-link.ts";
+import { verifyLink } from "../../../src/server/membership/verify-link.ts";
 import { Watermarks } from "../../../src/server/membership/watermarks.ts";
 import { IdentityFile, readIdentity } from "../../../src/storage/index.ts";
 import { CloseCode, type Hello } from "../../../src/transport/link/index.ts";
@@ -145,10 +145,11 @@ function createVerifier(identity: IdentityFile, options?: Parameters<typeof crea
     adoptClusterId: (clusterId: string) => identity.adoptClusterId(clusterId),
     joinExisting: (clusterId: string) => void joined.push(clusterId),
   };
-  const verifier = new LinkVerifier({ ...context, identity, system }, new Conflicts(context, new Watermarks(context)));
+  const conflicts = new Conflicts(context, new Watermarks(context));
   const verify = async (name: string, changes: Partial<Hello>): Promise<number | undefined> => {
     const url = `ws://${name}:7000`;
-    return (await verifier.verify(helloOf(name, { url, ...changes }), url))?.code;
+    const hello = helloOf(name, { url, ...changes });
+    return (await verifyLink({ ...context, identity, system }, conflicts, hello, url))?.code;
   };
   return { verify, joined };
 }

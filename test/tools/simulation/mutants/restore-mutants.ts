@@ -43,7 +43,7 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
     name: "first-node-ignores-backup-of-another",
     rule: "No empty cluster starts if one of its nodes has a backup to restore.",
     caughtBy: ["backup-exact"],
-    edits: [{ file: "server/membership/verify-link.ts", find: "(ids.find(hasBackup) ?? ids[0])", replace: "ids[0]" }],
+    edits: [{ file: "server/membership/membership.ts", find: "(ids.find(hasBackup) ?? ids[0])", replace: "ids[0]" }],
   },
   {
     ...RESTORES,
