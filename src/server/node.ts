@@ -20,6 +20,7 @@ import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
 import type { AppliedEntry } from "./applier.ts";
 import type { NodeContext, NodeResources } from "./context.ts";
 import { DeliveryHandler, type NodeDelivery, type WakeUp } from "./delivery-handler.ts";
+import { keepsVote, leaveCluster } from "./discovery/departure.ts";
 import { announceState } from "./eligibility.ts";
 import { handOver } from "./handover.ts";
 import { isRoutineInput, Maintenance } from "./maintenance.ts";
@@ -50,6 +51,7 @@ export class NodeActor {
   /** `#advance` has to run, even if there is nothing to apply. */
   #isAdvanceDue = true;
   #hasDelayedAdvance = false;
+  #leaving: Promise<void> | null = null;
 
   /** @param onFatal the node has stopped, because its disk has failed or it was removed from the cluster */
   constructor(actor: ActorContext<WakeUp>, resources: NodeResources, onFatal: (error: ConclaveError) => void) {
@@ -81,7 +83,7 @@ export class NodeActor {
   }
 
   get keepsVote(): boolean {
-    return this.#parts.departure?.keepsVote ?? false;
+    return keepsVote(this.#context);
   }
 
   /** One turn. */
@@ -327,9 +329,14 @@ export class NodeActor {
     this.#requestTurn();
   }
 
-  /** See `Departure.leave`. */
+  /** See `leaveCluster`. Calls that overlap share one attempt. */
   async leave(): Promise<void> {
-    await this.#parts.departure?.leave();
+    const { discovery, addresses } = this.#parts;
+    if (discovery === null) return;
+    this.#leaving ??= leaveCluster(this.#context, discovery, addresses).then(() => {
+      this.#leaving = null;
+    });
+    await this.#leaving;
   }
 
   transferLeadership(): Promise<void> {

@@ -3,7 +3,6 @@
 import { Announcer } from "./announcer.ts";
 import { Applier } from "./applier.ts";
 import type { NodeContext } from "./context.ts";
-import { Departure } from "./discovery/departure.ts";
 import { Discovery } from "./discovery/discovery.ts";
 import { MemberKeeper } from "./discovery/member-keeper.ts";
 import { Adoption } from "./divergence/adoption.ts";
@@ -85,7 +84,6 @@ export function createParts(context: NodeContext) {
   const discovery = context.discovery && new Discovery(context, context.discovery, addresses, conflicts, applier);
   const memberHealth = new MemberHealth(context, admission, machineActivation);
   const memberKeeper = new MemberKeeper(context, admission, membershipChanges, memberHealth);
-  const departure = discovery && new Departure(context, discovery, addresses);
   const joiner = new Joiner(context, membership, addresses);
   const leaderWait = new LeaderWait(context, membership, discovery);
   const readiness = new Readiness(context, admission, applier, discovery);
@@ -118,7 +116,6 @@ export function createParts(context: NodeContext) {
     discovery,
     memberHealth,
     memberKeeper,
-    departure,
     announcer,
     joiner,
     leaderWait,

@@ -46,9 +46,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     name: "last-voter-ignores-new-replicas",
     rule: "The last voter waits for new replicas that have not found it yet.",
     ...HIDDEN,
-    edits: [
-      { file: "server/discovery/departure.ts", find: "!(await this.#discovery.findsNewReplica())", replace: "true" },
-    ],
+    edits: [{ file: "server/discovery/departure.ts", find: "!(await discovery.findsNewReplica())", replace: "true" }],
   },
   {
     name: "vote-kept-at-close",
