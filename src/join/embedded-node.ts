@@ -35,7 +35,7 @@ export async function startOnThisThread(
     url: options.url,
     host: options.host,
     joinUrls: options.joinUrls,
-    claim: options.claim,
+    discovery: hooks.discovery && { ...hooks.discovery, claim: options.claim },
     forceNewCluster: options.forceNewCluster,
     restore: options.restore,
     clockOffsetMs: options.clockOffsetMs,
@@ -62,6 +62,7 @@ export async function startOnThisThread(
     leaving = node.leave();
     return leaving.then(leaveAtExit);
   };
-  const { url, status, settle, close } = node;
+  const settle = (): Promise<void> => node.settle(hooks.awaitsReadiness);
+  const { url, status, close } = node;
   return { url, status, settle, leave, leaveAtExit, close, network: loopback.forClient(environment.network) };
 }

@@ -4,12 +4,12 @@ import type { NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Environment, Network } from "../platform/runtime/environment.ts";
-import type { NodeOptions } from "../server/index.ts";
+import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
 
 export interface EmbeddedNodeOptions {
   /** A thread gets a copy. It calls the functions among them on the program's thread, so they return promises there. */
-  readonly options: JoinOptions & Pick<NodeOptions, "claim">;
+  readonly options: JoinOptions & Pick<DiscoveryOptions, "claim">;
   readonly hooks: JoinHooks;
   readonly config: Config;
   /** With a thread, this locks the data directory and sets the quota. The node has the real one there. */

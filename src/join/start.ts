@@ -15,7 +15,6 @@ export const REPLICA_FOLDER = "replica";
 type PassedOptions =
   | "id"
   | "discovery"
-  | "claim"
   | "shared"
   | "environment"
   | "machine"
@@ -26,7 +25,6 @@ type PassedOptions =
   | "onTurn"
   | "onStart"
   | "recorder"
-  | "awaitsReadiness"
   | "hasGracePeriod";
 
 export interface ConfiguredNodeOptions

@@ -23,7 +23,7 @@ import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./membership/peers.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
 import type { NodeState } from "./node-state.ts";
-import type { DiscoveryOptions, NodeOptions, SharedStorage } from "./options.ts";
+import type { DiscoveryOptions, SharedStorage } from "./options.ts";
 
 type NodeIdentityFile = Pick<
   IdentityFile,
@@ -77,7 +77,7 @@ export interface NodeResources {
   readonly rejectSecrets: (ids: ReadonlySet<string>) => void;
 }
 
-export interface DiscoveryResources extends DiscoveryOptions, Pick<NodeOptions, "claim"> {
+export interface DiscoveryResources extends DiscoveryOptions {
   readonly resolver: Pick<Resolver, "lookup">;
 }
 

@@ -27,6 +27,8 @@ export interface DiscoveryOptions {
   /** URLs whose host names have the addresses of all replicas. */
   readonly urls: readonly string[];
   readonly place: Place;
+  /** Returns true for the one replica that founds the cluster. */
+  readonly claim?: ((id: string) => boolean | Promise<boolean>) | undefined;
 }
 
 /**
@@ -65,8 +67,6 @@ export interface NodeOptions extends ReplayOptions {
   readonly joinUrls?: readonly string[] | undefined;
   /** In place of `members` and `joinUrls`. */
   readonly discovery?: DiscoveryOptions | undefined;
-  /** With `discovery`: returns true for the one replica that founds the cluster. */
-  readonly claim?: ((id: string) => boolean | Promise<boolean>) | undefined;
   /**
    * Forces a new cluster from the data of this node alone, after the majority was lost for good. The value is the id of the
    * node, as a confirmation. Entries that this node does not have are lost, and all that it has count as committed. The other
@@ -108,8 +108,6 @@ export interface NodeOptions extends ReplayOptions {
   readonly onStart?: ((raft: Raft) => void) | undefined;
   /** @internal False if no client of an earlier generation can exist, so that new leases need not wait for theirs. */
   readonly hasGracePeriod?: boolean | undefined;
-  /** @internal As long as this returns true, the start waits until the node is ready, as that of a replica does. */
-  readonly awaitsReadiness?: (() => boolean) | undefined;
   /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */
   readonly recorder?: Recorder | undefined;
   /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */

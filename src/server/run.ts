@@ -116,7 +116,7 @@ async function startActor(
   holder: ActorHolder,
 ): Promise<NodeRun> {
   const { environment, limits, cluster, id, host, port, allowedOrigins, restore: backup, restarts } = options;
-  const { discovery, claim, shared = null } = options;
+  const { discovery, shared = null } = options;
   const { clock, random, resolver = realResolver } = environment;
   const { recorder = new Recorder(clock) } = options;
   const onEvent = (event: NodeEvent): void => {
@@ -240,7 +240,7 @@ async function startActor(
     configured: options.members.map((member) => ({ id: member.id, url: normalUrl(member.url) })),
     joinUrls: getJoinUrls(options, identity).map(normalUrl),
     hasJoinOption: (options.joinUrls ?? []).length > 0,
-    discovery: discovery === undefined ? null : { ...discovery, claim, resolver },
+    discovery: discovery === undefined ? null : { ...discovery, resolver },
     shared,
     quotaBytes,
     raft,

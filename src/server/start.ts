@@ -21,9 +21,10 @@ export interface StartedNode extends RunningNode {
    * Waits until a replica is ready, has reported that it has no leader, or leaves. Without a readiness probe, a
    * deployment stops old replicas as soon as the programs of the new ones answer.
    *
+   * @param awaitsReadiness the wait ends when this returns false. By default only replicas wait
    * @throws ConclaveError the failure of a replica that stops before that
    */
-  settle(): Promise<void>;
+  settle(awaitsReadiness?: () => boolean): Promise<void>;
 }
 
 /**
@@ -144,8 +145,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
       status: () => running.status(),
       transferLeadership: () => running.transferLeadership(),
       keepsVote: () => running.keepsVote(),
-      settle: async () => {
-        const { awaitsReadiness = () => options.discovery !== undefined } = options;
+      settle: async (awaitsReadiness = () => options.discovery !== undefined) => {
         const endMs = clock.nowMs() + MAX_SETTLE_MS;
         const isSettling = (): boolean => awaitsReadiness() && (restart !== null || !running.hasSettled());
         while (clock.nowMs() < endMs && !isLeaving && isSettling()) await sleep(clock, SETTLE_POLL_MS);
