@@ -20,8 +20,8 @@ export async function handOver(context: NodeContext): Promise<void> {
 
 /** Whether this node leads, and another voter and a quorum that could elect it are connected. */
 function canHandOver({ raft, peers, state }: NodeContext): boolean {
+  if (raft.role.name !== "leader" || !state.may("campaign")) return false;
   const configuration = getConfiguration(raft);
-  const isConnected = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
   const hasSuccessor = getVoters(configuration).some((id) => peers.isLinked(id));
-  return raft.role.name === "leader" && state.may("campaign") && hasSuccessor && hasQuorum(configuration, isConnected);
+  return hasSuccessor && hasQuorum(configuration, peers.isPresent);
 }

@@ -191,12 +191,11 @@ export class MachineActivation {
   /** A `downgrade` needs no new version, so some members may lack it. They would stop when they apply the pin. */
   #checkDowngrades({ name, version, from }: Pin): void {
     if (version === null || version === NO_VERSION) return;
-    const { raft, peers } = this.#context;
+    const { peers } = this.#context;
     const lacking = this.#memberIds.filter((id) => {
-      const isRunning = id === raft.config.id || peers.isLinked(id);
       const { versions = [], downgrades = [] } = this.#versionsOf(id, name) ?? {};
       const steps = versions.filter((one) => one > version && one <= from);
-      return isRunning && versions.includes(from) && !steps.every((one) => downgrades.includes(one));
+      return peers.isPresent(id) && versions.includes(from) && !steps.every((one) => downgrades.includes(one));
     });
     if (lacking.length === 0) return;
     throw invalidArgument(

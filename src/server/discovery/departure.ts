@@ -33,8 +33,7 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
   await discovery.endClaims();
   let connectedMs = clock.nowMs();
   while (!signal.aborted) {
-    const isPresent = (voter: string): boolean => voter === id || peers.isLinked(voter);
-    if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), isPresent)) connectedMs = clock.nowMs();
+    if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), peers.isPresent)) connectedMs = clock.nowMs();
     if (clock.nowMs() - startMs > MAX_LEAVE_MS || clock.nowMs() - connectedMs > MAX_ISOLATED_MS) break;
     // A replica with an empty log asks, too, because the leader may have its request to join.
     const asked = addresses.askLeader({ type: "leave", term: raft.term }, { timeoutMs, signal });

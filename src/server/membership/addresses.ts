@@ -61,9 +61,7 @@ export class Addresses {
     const found = [...this.#discovered, ...peers.all.flatMap((peer) => this.#introduced.get(peer) ?? [])];
     // The options may name members that were added while this node was away.
     const nodes = [...found.filter(isMember), ...(isMember(raft.config) ? configured : [])];
-    const missing = nodes.filter(
-      ({ id, url }) => id !== raft.config.id && !peers.isLinked(id) && !this.#links.has(url),
-    );
+    const missing = nodes.filter(({ id, url }) => !peers.isPresent(id) && !this.#links.has(url));
     for (const url of new Set(missing.map((node) => node.url))) {
       actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" }); // Both sides use the new link.
     }

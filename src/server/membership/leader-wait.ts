@@ -64,10 +64,9 @@ export class LeaderWait {
     const { isUnregistered, others } = this.#membership;
     const state = this.#context.state.member;
     const configuration = getConfiguration(raft);
-    const isPresent = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
-    const missing = others.filter(({ id, role }) => role !== "learner" && !isPresent(id));
+    const missing = others.filter(({ id, role }) => role !== "learner" && !peers.isPresent(id));
     const isEmpty = configuration.members.length === 0;
-    if (this.#discovery !== null && (isEmpty || !hasQuorum(configuration, isPresent))) {
+    if (this.#discovery !== null && (isEmpty || !hasQuorum(configuration, peers.isPresent))) {
       return this.#discovery.explain(isEmpty ? null : this.#describeAll(missing));
     }
     if (isEmpty) {
@@ -87,7 +86,7 @@ export class LeaderWait {
     if (state === "joining" && isUnregistered) {
       return `It has lost its data, and waits until a majority of the others elects a leader. ${FORCE}`;
     }
-    if (hasQuorum(configuration, isPresent)) {
+    if (hasQuorum(configuration, peers.isPresent)) {
       return (
         explainDivergence(this.#context, getVoters(configuration)) ??
         "It reaches a majority, which has not elected one yet. Check their disks, and the links between them. " +

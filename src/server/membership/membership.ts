@@ -167,7 +167,7 @@ export class Membership {
     const ids = founders.map(({ id }) => id).sort();
     const hasBackup = (id: string): boolean =>
       id === own ? system.restore !== null : peers.get(id)?.hello.features.includes(HAS_BACKUP) === true;
-    if ((ids.find(hasBackup) ?? ids[0]) !== own || !ids.every((id) => id === own || peers.isLinked(id))) return;
+    if ((ids.find(hasBackup) ?? ids[0]) !== own || !ids.every(peers.isPresent)) return;
     this.#isFounding = true;
     if (system.restore !== null) {
       system.restore();

@@ -32,6 +32,9 @@ export class Peers {
     return this.#linked.has(id);
   }
 
+  /** Whether a member is this node, or is linked. */
+  readonly isPresent = (id: string): boolean => id === this.#raft.config.id || this.isLinked(id);
+
   get all(): Peer[] {
     return [...this.#connected.values()].flat();
   }

@@ -120,7 +120,7 @@ export class Readiness {
     if (answer?.type !== "status" || answer.status.term !== raft.term) return;
     const { links, commitIndex, hasUnprovenVoter } = answer.status;
     const lacksLink = getConfiguration(raft).members.some(
-      ({ id, role }) => id !== raft.config.id && role !== "learner" && links[id] === true && !peers.isLinked(id),
+      ({ id, role }) => role !== "learner" && links[id] === true && !peers.isPresent(id),
     );
     this.#startObstacle = lacksLink ? "it cannot reach a voter that the leader reaches" : this.#whyVoteIsDue(links);
     if (this.#startObstacle !== null) return;
@@ -152,8 +152,7 @@ export class Readiness {
   #whyVotesAreUnsettled(): string | null {
     const { raft, peers } = this.#context;
     if (this.#discovery === null || this.#context.state.member === "first-start") return null;
-    const isUp = (id: string): boolean =>
-      (id === raft.config.id || peers.isLinked(id)) && !this.#admission.isDiskFull(id);
+    const isUp = (id: string): boolean => peers.isPresent(id) && !this.#admission.isDiskFull(id);
     for (const configuration of [getConfiguration(raft), getConfigurationAt(raft, raft.commitIndex)]) {
       const votes = findMember(configuration, raft.config.id)?.role === "voter";
       const counted = configuration.members.filter(({ id, role }) => isUp(id) && (role === "voter" || !votes));
