@@ -64,8 +64,8 @@ export interface NodeResources {
   /** The state of the core. Only `step` changes it. */
   readonly raft: Raft;
   readonly replica: Replica;
-  /** The records of outcomes that the log had at the start. */
-  readonly records?: OutcomeRecords;
+  /** The records of outcomes in the log. */
+  readonly records: OutcomeRecords;
   readonly wal: Wal;
   readonly store: SnapshotStore;
   readonly identity: NodeIdentityFile;

@@ -1,5 +1,6 @@
 /** Builds the state of the core from the files of a node, and converts stored entries and snapshots to those of the core. */
 
+import { type ReplayOptions, Replica } from "../machine/index.ts";
 import {
   type ConfigurationEntry,
   createConfiguration,
@@ -20,6 +21,7 @@ import {
 import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry } from "../storage/index.ts";
 import { revokedSecretOf } from "../transport/protocol/entry.ts";
 import { OutcomeRecords } from "./divergence/outcome-records.ts";
+import type { NodeOptions } from "./options.ts";
 
 /** @throws RangeError if the kind is unknown */
 export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {
@@ -119,6 +121,17 @@ export class Recovery implements LogHandler {
       configurations: this.#configurations,
       needsReset: !this.#continuesSnapshot,
     };
+  }
+
+  /** Returns a replica that is set up to replay this log. @param running is used in place of a new one */
+  prepareReplica(options: Pick<NodeOptions, "machine" | "onEvent"> & ReplayOptions, running?: Replica): Replica {
+    const { machine, onEvent } = options;
+    const replica =
+      running ?? new Replica(machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
+    replica.outcomes.options = options;
+    replica.outcomes.skippedByLeader = this.records.skipped;
+    replica.outcomes.lastLogIndex = this.recovered.log.lastIndex;
+    return replica;
   }
 
   /** The next entry follows this position, whose entry is not in the file. */

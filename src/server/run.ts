@@ -1,6 +1,6 @@
 /** Assembles one run of a node: opens its log, restores its state, listens, and creates the actor. */
 
-import { Replica } from "../machine/index.ts";
+import type { Replica } from "../machine/index.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import { resolver as realResolver } from "../platform/runtime/resolver.ts";
@@ -127,8 +127,7 @@ async function startActor(
   const url = urlOf(options);
   const { recovered } = recovery;
   const { hardState, log, snapshot } = recovered;
-  const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
-  replica.outcomes.options = options;
+  const replica = recovery.prepareReplica({ ...options, onEvent });
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
   if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
   // No other member has to register a node that has started its cluster alone.

@@ -17,6 +17,7 @@ import {
   term,
 } from "../../src/raft/index.ts";
 import type { NodeContext } from "../../src/server/context.ts";
+import { OutcomeRecords } from "../../src/server/divergence/outcome-records.ts";
 import type { NodeEvent } from "../../src/server/events.ts";
 import { Peers } from "../../src/server/membership/peers.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";
@@ -96,6 +97,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     shared: null,
     raft,
     replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
+    records: new OutcomeRecords(),
     // Not copied, because tests pass objects with getters.
     wal: (options.wal ?? {}) as Wal,
     store: (options.store ?? {}) as SnapshotStore,

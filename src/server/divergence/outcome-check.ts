@@ -13,7 +13,6 @@ import type { AppliedEntry, Applier } from "../applier.ts";
 import { isAlone, type NodeContext } from "../context.ts";
 import type { Proposals } from "../requests/proposals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
-import { OutcomeRecords } from "./outcome-records.ts";
 import type { StateRepair } from "./state-repair.ts";
 
 /** The time in which a leader usually writes the record of a command. */
@@ -39,7 +38,6 @@ export class OutcomeCheck {
   #trialsResetMs = Number.NEGATIVE_INFINITY;
   /** The end of the log at the start. The last process may have run the commands up to it. */
   readonly #startIndex: number;
-  readonly #records: OutcomeRecords;
   /** Until when a member delays its replay, see `#resumeReplay`; null once that runs. */
   #pausedUntilMs: number | null = null;
   #leaderCommit = Number.POSITIVE_INFINITY;
@@ -48,15 +46,12 @@ export class OutcomeCheck {
   #isProposed = false;
 
   constructor(context: NodeContext, parts: Parts) {
-    const { clock, raft, replica, state, requestAdvance, records = new OutcomeRecords() } = context;
+    const { clock, raft, replica, state, requestAdvance } = context;
     this.#context = context;
     this.#parts = parts;
     this.#hasOutcomes = replica.hasOutcomes;
     this.#alarm = new Alarm(context.timers, requestAdvance);
     this.#startIndex = raft.log.lastIndex;
-    this.#records = records;
-    replica.outcomes.skippedByLeader = records.skipped;
-    replica.outcomes.lastLogIndex = raft.log.lastIndex;
     // A copy from the leader gives nothing up. So the index, which traffic would outdate, limits only the only member.
     const canCopy = replica.outcomes.options.acceptReplay !== undefined && !isAlone(raft);
     replica.outcomes.isReplayAccepted = canCopy || state.divergedAt !== null;
@@ -85,7 +80,7 @@ export class OutcomeCheck {
 
   /** These entries are appended to the log. */
   handleEntries(entries: readonly Entry[]): void {
-    for (const entry of entries) this.#records.add(entry);
+    for (const entry of entries) this.#context.records.add(entry);
   }
 
   /** Answers the proposal of an entry, now or after its record. */
@@ -154,9 +149,9 @@ export class OutcomeCheck {
    */
   #compareEarly(): void {
     const { raft, replica } = this.#context;
-    const { newest, through } = this.#records;
+    const { newest, through } = this.#context.records;
     if (newest === null || replica.appliedIndex < through || this.#parts.applier.isPaused) return;
-    this.#records.newest = null;
+    this.#context.records.newest = null;
     if (raft.role.name === "leader" || raft.log.termAt(newest.index) !== newest.term) return;
     const record = decodePayload(newest.payload);
     const differing = record.type === "record-outcomes" ? replica.outcomes.compareEarly(record) : null;
@@ -183,7 +178,7 @@ export class OutcomeCheck {
   #resumeReplay(untilMs: number): void {
     const { clock, raft } = this.#context;
     const nowMs = clock.nowMs();
-    if (raft.role.name !== "leader" && this.#records.through < this.#startIndex && nowMs < untilMs) {
+    if (raft.role.name !== "leader" && this.#context.records.through < this.#startIndex && nowMs < untilMs) {
       const hasCaughtUp = raft.log.lastIndex >= this.#leaderCommit;
       this.#pausedUntilMs = hasCaughtUp ? Math.min(untilMs, nowMs + RECORD_MS) : untilMs;
       this.#alarm.setFor(this.#pausedUntilMs);
@@ -208,6 +203,6 @@ export class OutcomeCheck {
   #handleRun(run: CommandRun, isSkipped: boolean): void {
     // New members then do not come across the command.
     if (isSkipped) this.#parts.snapshots.force();
-    else if (run.index <= this.#startIndex) this.#records.reportIfUnrecorded(run, this.#context.onEvent);
+    else if (run.index <= this.#startIndex) this.#context.records.reportIfUnrecorded(run, this.#context.onEvent);
   }
 }

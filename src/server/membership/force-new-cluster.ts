@@ -3,7 +3,7 @@
  * option. The new cluster has an id of its own: nodes of the old one cannot connect to it, so their votes do not count.
  */
 
-import { type ReplayOptions, Replica } from "../../machine/index.ts";
+import type { ReplayOptions, Replica } from "../../machine/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { EntryKind, findMember, type LogIndex, logIndex, type Raft } from "../../raft/index.ts";
@@ -74,11 +74,7 @@ export async function forceNewCluster(
   const wal = await Wal.open(disk, folder, walOptions, recovery);
   try {
     const { hardState, log, configurations } = recovery.recovered;
-    const replica =
-      running ?? new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
-    replica.outcomes.options = options;
-    replica.outcomes.skippedByLeader = recovery.records.skipped;
-    replica.outcomes.lastLogIndex = log.lastIndex;
+    const replica = recovery.prepareReplica(options, running);
     replica.outcomes.onRun = (run, isSkipped) => {
       if (!isSkipped) recovery.records.reportIfUnrecorded(run, onEvent);
     };

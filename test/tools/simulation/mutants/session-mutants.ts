@@ -16,13 +16,13 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "server/run.ts",
-        find: 'const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));',
-        replace: `const replica = new (class extends Replica {
-    override apply(index: number, payload: Uint8Array | null): ReturnType<Replica["apply"]> {
-      if (index === commitIndex + 1 && commitIndex > 0) this.forget();
-      return super.apply(index, payload);
-    }
-  })(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));`,
+        find: "replica.setTracer(",
+        replace: `const apply = replica.apply.bind(replica);
+  replica.apply = (index, payload) => {
+    if (index === commitIndex + 1 && commitIndex > 0) replica.forget();
+    return apply(index, payload);
+  };
+  replica.setTracer(`,
       },
     ],
   },
