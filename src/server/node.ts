@@ -345,9 +345,13 @@ export class NodeActor {
 
   /** Rejects further commands first, so that a diverged follower can complete its repair, and take over. */
   async prepareToStop(): Promise<void> {
-    this.#context.state.stepReplica({ type: "close" });
+    const { state, peers, replica } = this.#context;
+    state.stepReplica({ type: "close" });
     await handOver(this.#context);
     await this.#parts.outcomeCheck.finish();
+    // This may be the only right state, and a replay may not give it again. The writer reports a failure.
+    if (this.#isLeader && !replica.outcomes.isUnchecked() && peers.isAnyDiverged)
+      await this.#parts.snapshots.take().catch(() => {});
   }
 
   /**

@@ -99,8 +99,7 @@ export class MemberKeeper {
     }
     const configuration = getConfiguration(raft);
     // Each further command could make a successor diverge again.
-    const isAnyDiverged = configuration.members.some(({ id }) => peers.stateOf(id) === "diverged");
-    if (isAnyDiverged && this.#leaving.has(config.id)) this.#context.state.stepReplica({ type: "close" });
+    if (peers.isAnyDiverged && this.#leaving.has(config.id)) this.#context.state.stepReplica({ type: "close" });
     if (!canChangeMembers(raft, role) || isJoint(configuration) || role.transfer !== null) return;
     for (const id of this.#leaving.keys()) if (findMember(configuration, id) === undefined) this.#release(id);
     // The last voter may stop at any time once it has its answer, so no other replica must depend on it.

@@ -50,6 +50,11 @@ export class Peers {
     return (peer && this.#states.get(peer)) ?? null;
   }
 
+  /** Whether a connected node has reported that it has diverged. */
+  get isAnyDiverged(): boolean {
+    return [...this.#linked.keys()].some((id) => this.stateOf(id) === "diverged");
+  }
+
   /** Returns whether this is the first state that the process has reported. */
   setState(peer: Peer, state: ReplicaState["name"]): boolean {
     const isFirst = !this.#states.has(peer);
