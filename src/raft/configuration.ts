@@ -310,7 +310,7 @@ function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
   return { ...value };
 }
 
-/** Returns how many healthy voters can fail before the healthy ones are no quorum; 0 if they are none already. */
+/** Returns how many healthy voters can fail while the rest remains a quorum; 0 if there is no quorum now. */
 export function getFailureTolerance(configuration: Configuration, isHealthy: (id: NodeId) => boolean): number {
   const spare = getVoterSets(configuration).map((ids) => ids.filter(isHealthy).length - Math.floor(ids.length / 2) - 1);
   return Math.max(0, Math.min(...spare));

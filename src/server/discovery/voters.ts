@@ -32,11 +32,14 @@ export function chooseVoters(members: readonly Candidate[]): Candidate[] {
   const isAllowed = (count: number): boolean => {
     // Three healthy voters tolerate as many failures as five of which one is unhealthy.
     if (count === 5 && (voters.length < 5 ? proven : healthy) < 5) return false;
-    // An unproven replica is better than the unhealthy voter that it replaces, and that one is better than none.
+    // An unproven or unhealthy voter is better than none.
     if (!isHandover && count <= voters.length) return true;
     return 2 * trusted > count;
   };
-  return ranked.slice(0, [5, 3, 2, 1].find((count) => count <= ranked.length && isAllowed(count)) ?? 0);
+  const count = [5, 3, 2, 1].find((one) => one <= ranked.length && isAllowed(one)) ?? 0;
+  if (2 * trusted > count) return ranked.slice(0, count);
+  // Without a proven majority, no unproven learner gets a vote: an unhealthy voter may only be restarting.
+  return rank(members.filter(({ isVoter, state }) => isVoter || state === "proven")).slice(0, count);
 }
 
 /** Proven replicas come first, then healthy voters, healthy learners, and unhealthy voters. */

@@ -12,7 +12,7 @@ import type { MachineActivation } from "../machine-activation.ts";
 import type { Admission } from "../requests/admission.ts";
 
 const STABLE_MS = 10_000;
-/** The stable time beside an only voter that has just started itself, so that a new cluster is ready soon. */
+/** The stable time beside the founder of a cluster, so that a new cluster is ready soon. */
 const FIRST_STABLE_MS = 3_000;
 
 export type Health = "proven" | "healthy" | "unhealthy";
@@ -57,16 +57,18 @@ export class MemberHealth {
   maintain(): void {
     const { raft, peers } = this.#context;
     const configuration = getConfiguration(raft);
-    const isFirstStart = getVoters(configuration).length === 1 && raft.nowMs - this.#startMs < STABLE_MS;
+    const isFirstStart =
+      raft.term <= 1 && getVoters(configuration).length === 1 && raft.nowMs - this.#startMs < STABLE_MS;
     const stableMs = isFirstStart ? FIRST_STABLE_MS : STABLE_MS;
-    const { hasUnprovenVoter } = this;
+    // Learners have to be able to replace an unhealthy voter, even if another one never becomes proven.
+    const areLearnersHeld = this.hasUnprovenVoter && getVoters(configuration).every((id) => this.#healthy.has(id));
     const records = configuration.members.flatMap(({ id, role }) => {
       const link = peers.get(id);
       const before = this.#healthy.get(id);
       const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
       if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
       // A new learner is not ready beside an unproven voter. It gets no requests, so this time proves nothing.
-      const isWaiting = hasUnprovenVoter && role === "learner" && this.get(id) !== "proven";
+      const isWaiting = areLearnersHeld && role === "learner" && this.get(id) !== "proven";
       return [[id, isWaiting ? { ...record, sinceMs: raft.nowMs } : record] as const];
     });
     this.#healthy = new Map(records);
