@@ -24,7 +24,8 @@ export function machineMissing({ name, version }: Pick<AnyMachine, "name" | "ver
     own > version
       ? `Keep version ${version} in its "upgrade"`
       : `Start a program that has it. To roll back, then run \`conclave client pin-machine ${name} ${own}\`, or call ` +
-        `\`client.cluster.pinMachine("${name}", ${own})\`, before you start this program again`;
+        `\`client.cluster.pinMachine("${name}", ${own})\`, before you start this program again. ` +
+        "A member that has missed that command needs the newer program once on its data, or an empty data directory";
   return missing(`but this program has version ${own} and can't convert the state. ${remedy}`);
 }
 

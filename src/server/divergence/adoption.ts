@@ -90,7 +90,7 @@ export class Adoption {
   handleEvent(event: RaftEvent): void {
     if (event.type !== "vote-response-received" || event.rejection !== "outdated-log") return;
     if (this.#attempt?.term !== null || this.#context.raft.role.name === "leader") return;
-    this.#abort(`${event.from} has a longer log: run "adopt-state ${event.from}".`);
+    this.#abort(`${event.from} has a longer log: run ${commandFor(this.#context, event.from)}.`);
   }
 
   /** The decision is applied. Only the process that has proposed it is sure to have the chosen state. */
@@ -134,16 +134,21 @@ export class Adoption {
   }
 }
 
+/** Without a leader, a client can't ask for the URLs of the members. */
+const commandFor = ({ peers, url }: Pick<NodeContext, "peers" | "url">, id: string): string =>
+  `"conclave client --url ${peers.get(id)?.url ?? url} adopt-state ${id}"`;
+
 /** Says what a node without a leader waits for if voters have diverged. Returns null if none has. */
 export function explainDivergence(
-  { raft, peers, state }: Pick<NodeContext, "raft" | "peers" | "state">,
+  { raft, peers, state, url }: Pick<NodeContext, "raft" | "peers" | "state" | "url">,
   voters: readonly string[],
 ): string | null {
   const diverged = voters.filter((id) => (id === raft.config.id ? state.replica : peers.stateOf(id)) === "diverged");
-  if (diverged.length === 0) return null;
+  const [first] = diverged;
+  if (first === undefined) return null;
   const remedy = isAlone(raft)
     ? `Start it with the option acceptReplay: ${Math.max(raft.log.lastIndex, state.divergedAt ?? 0)}`
-    : `Start the last leader with its data and its code. If that does not help, run "conclave client adopt-state ${diverged[0]}"`;
+    : `Start the last leader with its data and its code. If that does not help, run ${commandFor({ peers, url }, first)}`;
   return (
     `The state of ${diverged.join(" and ")} has diverged, and a diverged node never leads. ${remedy}. ` +
     "The cluster then continues with that state, and acknowledged outcomes can be lost."

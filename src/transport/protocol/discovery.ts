@@ -22,6 +22,7 @@ export const descriptionSchema = v.object({
   /** Null until it has founded or found a cluster. */
   clusterId: v.nullable(text),
   hasLeader: v.boolean(),
+  isDiverged: v.boolean(),
   /** The end of its log. */
   lastTerm: count,
   lastIndex: count,

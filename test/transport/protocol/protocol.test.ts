@@ -126,6 +126,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     url,
     clusterId: fc.option(name, { nil: null }),
     hasLeader: fc.boolean(),
+    isDiverged: fc.boolean(),
     lastTerm: count,
     lastIndex: count,
   }),
