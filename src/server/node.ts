@@ -345,13 +345,14 @@ export class NodeActor {
 
   /** Rejects further commands first, so that a diverged follower can complete its repair, and take over. */
   async prepareToStop(): Promise<void> {
-    const { state, peers, replica } = this.#context;
+    const { raft, state, peers, replica } = this.#context;
     state.stepReplica({ type: "close" });
     await handOver(this.#context);
     await this.#parts.outcomeCheck.finish();
     // This may be the only right state, and a replay may not give it again. The writer reports a failure.
-    if (this.#isLeader && !replica.outcomes.isUnchecked() && peers.isAnyDiverged)
-      await this.#parts.snapshots.take().catch(() => {});
+    const hasReplayed =
+      raft.role.name === "leader" && replica.appliedIndex >= raft.role.noopIndex && !replica.outcomes.isUnchecked();
+    if (hasReplayed && peers.isAnyDiverged) await this.#parts.snapshots.take().catch(() => {});
   }
 
   /**
