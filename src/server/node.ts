@@ -381,7 +381,7 @@ export class NodeActor {
     this.#requestAdvance();
   }
 
-  verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+  async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
     return verifyLink(this.#context, this.#parts.conflicts, hello, dialedUrl);
   }
 }
