@@ -194,9 +194,11 @@ class ActiveRegistration implements Registration {
       const meta = this.#meta;
       const expected = { revision: entry?.revision ?? 0 };
       const result = await store.cas(this.#key, expected, this.#encode(meta, token), { ...options, lease });
+      // An `update` without a lease has resolved already, so the instance counts as listed only with the newest value.
+      if (!result.swapped || !Object.is(meta, this.#meta)) continue;
       // The answer may arrive after the lease was replaced.
-      if (result.swapped && lease.isHeld) [this.#lease, this.#token] = [lease, token ?? result.revision];
-      if (result.swapped && Object.is(meta, this.#meta)) return;
+      if (lease.isHeld) [this.#lease, this.#token] = [lease, token ?? result.revision];
+      return;
     }
   }
 
