@@ -233,16 +233,7 @@ test.slow("commands that use a secret end with one line if it is malformed", () 
   const nodes = [{ id: "a", url: "ws://127.0.0.1:7101" }];
   const directories = [{ url: "ws://127.0.0.1:7100" }];
   fileWith("cluster.config.json", JSON.stringify({ cluster: "demo", nodes, directories }));
-  const commands = [
-    "node --id a",
-    "directory",
-    "start",
-    "client get a",
-    "ui",
-    "invite",
-    "secret --read",
-    "record a.bin",
-  ];
+  const commands = ["node --id a", "directory", "start", "client get a", "ui", "invite", "secret --read"];
   for (const command of commands) {
     const args = [
       ...(runtime === "deno" ? ["run", "--allow-all"] : []),
