@@ -164,7 +164,7 @@ export const queues: Feature = {
       const queue = a.queue<string>("work", { maxAttempts: 1 });
       await pushAll(queue, "sum", "bad", "log");
       const waiting = queue.result("sum");
-      const failing = queue.result("bad");
+      const failing = queue.result("bad").catch((reason: unknown) => reason); // It may settle first.
       while ((await c.queue("work").getJobCounts()).waiting < 3) await sleep(10);
       await killLeader();
       await using _worker = b.queue<string>("work", { maxAttempts: 1 }).work(({ data }) => {
@@ -172,7 +172,7 @@ export const queues: Feature = {
         return data === "sum" ? { sum: 7 } : undefined;
       });
       assert.equal(await waiting, { sum: 7 });
-      const error = (await failing.catch((reason: unknown) => reason)) as Error;
+      const error = (await failing) as Error;
       assert.match(error.message, /out of paper/);
       assert.is(await codeOf(Promise.reject(error)), "JOB_FAILED");
       assert.is(await c.queue("work").result("log"), undefined);
