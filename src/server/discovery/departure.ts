@@ -44,7 +44,10 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
     );
     if (isAnswered && asked?.url !== context.url) return state.stepMember("removed");
     // This is the last voter. A new replica that has not found it yet may be the only one to keep the data.
-    if (isAnswered && !(await discovery.findsNewReplica())) return;
+    if (isAnswered && !(await discovery.findsNewReplica())) {
+      if (keepsVote(context)) break;
+      return;
+    }
     await sleep(clock, isAnswered ? raft.config.heartbeatMs : RETRY_MS, signal);
   }
   if (!signal.aborted && isVoter(getConfiguration(raft), id)) onEvent({ type: "vote-kept" });

@@ -84,4 +84,15 @@ test(
   }),
 );
 
+test(
+  "the last voter reports its vote if it stops beside a member that is down",
+  withReplicas(async (replicas) => {
+    await startVoters(replicas, 1);
+    await replicas.start(2);
+    replicas.kill(2);
+    await replicas.stop(1);
+    assert.is(replicas.eventsOf(1, "vote-kept").length, 1);
+  }),
+);
+
 test.run();
