@@ -6,7 +6,7 @@
  * Only the leader sees responses. The other nodes judge without them, so that a new leader knows who is proven.
  */
 
-import { canKeepUp, getConfiguration, getFailureTolerance, getVoters } from "../../raft/index.ts";
+import { type Configuration, canKeepUp, getConfiguration, getFailureTolerance, getVoters } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { MachineActivation } from "../machine-activation.ts";
 import type { Admission } from "../requests/admission.ts";
@@ -60,18 +60,26 @@ export class MemberHealth {
     const isFirstStart =
       raft.term <= 1 && getVoters(configuration).length === 1 && raft.nowMs - this.#startMs < STABLE_MS;
     const stableMs = isFirstStart ? FIRST_STABLE_MS : STABLE_MS;
-    // Learners have to be able to replace an unhealthy voter, even if another one never becomes proven.
-    const areLearnersHeld = this.hasUnprovenVoter && getVoters(configuration).every((id) => this.#healthy.has(id));
-    const records = configuration.members.flatMap(({ id, role }) => {
+    const unready = this.#getUnreadyLearners(configuration);
+    const records = configuration.members.flatMap(({ id }) => {
       const link = peers.get(id);
       const before = this.#healthy.get(id);
       const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
       if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
-      // A new learner is not ready beside an unproven voter. It gets no requests, so this time proves nothing.
-      const isWaiting = areLearnersHeld && role === "learner" && this.get(id) !== "proven";
+      const isWaiting = unready.includes(id) && this.get(id) !== "proven";
       return [[id, isWaiting ? { ...record, sinceMs: raft.nowMs } : record] as const];
     });
     this.#healthy = new Map(records);
+  }
+
+  /** The learners that `Readiness` holds back. Their programs get no requests, so this time proves nothing. */
+  #getUnreadyLearners(configuration: Configuration): string[] {
+    const isHealthy = (id: string): boolean => this.#healthy.has(id);
+    const voters = getVoters(configuration);
+    const learners = configuration.members.flatMap(({ id, role }) => (role === "learner" && isHealthy(id) ? id : []));
+    if (voters.length === 1) return learners.slice(1);
+    // Learners have to be able to replace an unhealthy voter, even if another one never becomes proven.
+    return this.hasUnprovenVoter && voters.every(isHealthy) ? learners : [];
   }
 
   #canServe(id: string): boolean {

@@ -148,14 +148,20 @@ export class Readiness {
     return this.#whyNotServing() === null;
   }
 
-  /** Three ready replicas survive the loss of one. Of those that would not, at most two voters are ready. */
+  /**
+   * Three ready replicas survive the loss of one. Of those that would not, at most two are ready: voters first, and then
+   * learners in the order in which they have joined.
+   */
   #whyVotesAreUnsettled(): string | null {
     const { raft, peers } = this.#context;
     if (this.#discovery === null || this.#context.state.member === "first-start") return null;
     const isUp = (id: string): boolean => peers.isPresent(id) && !this.#admission.isDiskFull(id);
     for (const configuration of [getConfiguration(raft), getConfigurationAt(raft, raft.commitIndex)]) {
-      const votes = findMember(configuration, raft.config.id)?.role === "voter";
-      const counted = configuration.members.filter(({ id, role }) => isUp(id) && (role === "voter" || !votes));
+      const own = configuration.members.findIndex(({ id }) => id === raft.config.id);
+      const votes = configuration.members[own]?.role === "voter";
+      const counted = configuration.members.filter(
+        ({ id, role }, i) => isUp(id) && (role === "voter" || (!votes && i <= own)),
+      );
       if (counted.length >= 3 && getFailureTolerance(configuration, isUp) === 0) {
         return votes ? "too many voters are absent" : "it does not vote yet";
       }

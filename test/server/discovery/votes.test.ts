@@ -85,6 +85,19 @@ test(
 );
 
 test(
+  "a single replica survives a release that crashes a second after its first replica is ready",
+  withReplicas(async (replicas) => {
+    const first = await startVoters(replicas, 1);
+    await sleep(10_000);
+    await Promise.all([replicas.start(2), replicas.start(3)]);
+    await until(async () => (await replicas.areReady(2)) || replicas.areReady(3));
+    await sleep(1_000);
+    for (const number of [2, 3]) replicas.kill(number);
+    await first.client.put("k", "v");
+  }),
+);
+
+test(
   "the last voter reports its vote if it stops beside a member that is down",
   withReplicas(async (replicas) => {
     await startVoters(replicas, 1);
