@@ -291,7 +291,7 @@ const STATUS = {
   quotaBytes: null,
   lagMs: 0,
   failureTolerance: 0,
-  hasUnprovenVoter: false,
+  health: {},
   links: {},
 } as const;
 

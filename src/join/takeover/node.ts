@@ -45,6 +45,6 @@ export const FOLLOWER_STATUS: NodeStatus = {
   isDiskFull: false,
   lagMs: 0,
   failureTolerance: 0,
-  hasUnprovenVoter: false,
+  health: {},
   links: {},
 };

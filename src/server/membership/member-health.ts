@@ -3,10 +3,13 @@
  * disk space, serves, responds and keeps up. It is proven once it has been healthy for the stable time. Any lapse, and
  * any restart, begins that time again.
  *
- * Only the leader sees responses. The other nodes judge without them, so that a new leader knows who is proven.
+ * Only the leader sees responses. The other nodes judge without them, so that a new leader knows who is proven. A node
+ * that has just started can be elected before it has watched the others for long enough, so it asks the leader.
  */
 
 import { type Configuration, canKeepUp, getConfiguration, getFailureTolerance, getVoters } from "../../raft/index.ts";
+import type { Peer } from "../../transport/mailbox/index.ts";
+import type { NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { MachineActivation } from "../machine-activation.ts";
 import type { Admission } from "../requests/admission.ts";
@@ -15,7 +18,13 @@ const STABLE_MS = 10_000;
 /** The stable time beside the founder of a cluster, so that a new cluster is ready soon. */
 const FIRST_STABLE_MS = 3_000;
 
-export type Health = "proven" | "healthy" | "unhealthy";
+export type Health = NodeStatus["health"][string];
+
+/** New learners are not ready while this is true, so that a rolling deployment replaces one voter per stable time. */
+export function hasUnprovenVoter(configuration: Configuration, health: NodeStatus["health"]): boolean {
+  const voters = getVoters(configuration);
+  return voters.length >= 3 && voters.some((id) => health[id] === "healthy");
+}
 
 export class MemberHealth {
   readonly #context: NodeContext;
@@ -24,6 +33,8 @@ export class MemberHealth {
   readonly #startMs: number;
   /** The healthy members, by id. `link` is null for this node. */
   #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
+  /** The links of members that the leader has reported as proven, until this node finds them healthy, too. */
+  readonly #provenByLeader = new WeakSet<Peer>();
 
   constructor(
     context: NodeContext,
@@ -47,10 +58,14 @@ export class MemberHealth {
     return getFailureTolerance(getConfiguration(this.#context.raft), (id) => this.#healthy.has(id));
   }
 
-  /** See `NodeStatus.hasUnprovenVoter`. */
-  get hasUnprovenVoter(): boolean {
-    const voters = getVoters(getConfiguration(this.#context.raft));
-    return voters.length >= 3 && voters.some((id) => this.get(id) === "healthy");
+  /** See `NodeStatus.health`. */
+  get all(): NodeStatus["health"] {
+    return Object.fromEntries(getConfiguration(this.#context.raft).members.map(({ id }) => [id, this.get(id)]));
+  }
+
+  handleLeaderStatus({ health }: NodeStatus): void {
+    for (const peer of this.#context.peers.all)
+      if (health[peer.hello.name] === "proven") this.#provenByLeader.add(peer);
   }
 
   /** Called at every maintenance. */
@@ -66,6 +81,7 @@ export class MemberHealth {
       const before = this.#healthy.get(id);
       const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
       if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
+      if (link !== null && this.#provenByLeader.delete(link)) return [[id, { ...record, stableMs: 0 }] as const];
       const isWaiting = unready.includes(id) && this.get(id) !== "proven";
       return [[id, isWaiting ? { ...record, sinceMs: raft.nowMs } : record] as const];
     });
@@ -79,7 +95,7 @@ export class MemberHealth {
     const learners = configuration.members.flatMap(({ id, role }) => (role === "learner" && isHealthy(id) ? id : []));
     if (voters.length === 1) return learners.slice(1);
     // Learners have to be able to replace an unhealthy voter, even if another one never becomes proven.
-    return this.hasUnprovenVoter && voters.every(isHealthy) ? learners : [];
+    return learners.length > 0 && voters.every(isHealthy) && hasUnprovenVoter(configuration, this.all) ? learners : [];
   }
 
   #canServe(id: string): boolean {

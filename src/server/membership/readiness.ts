@@ -21,6 +21,7 @@ import type { Applier } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
 import type { Discovery } from "../discovery/discovery.ts";
 import type { Admission } from "../requests/admission.ts";
+import { hasUnprovenVoter, type MemberHealth } from "./member-health.ts";
 
 /** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
 const LAG_MAX_MS = 2_000;
@@ -29,6 +30,7 @@ export class Readiness {
   readonly #context: NodeContext;
   readonly #admission: Admission;
   readonly #applier: Pick<Applier, "appliedIndex">;
+  readonly #health: Pick<MemberHealth, "handleLeaderStatus">;
   readonly #discovery: Pick<Discovery, "seesNoCluster"> | null;
   /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
@@ -51,6 +53,7 @@ export class Readiness {
     context: NodeContext,
     admission: Admission,
     applier: Pick<Applier, "appliedIndex">,
+    health: Pick<MemberHealth, "handleLeaderStatus">,
     discovery: Pick<Discovery, "seesNoCluster"> | null,
   ) {
     this.#discovery = discovery;
@@ -58,6 +61,7 @@ export class Readiness {
     this.#context = context;
     this.#admission = admission;
     this.#applier = applier;
+    this.#health = health;
   }
 
   /** The commit index that the last leader has sent; 0 if there was none. */
@@ -118,14 +122,15 @@ export class Readiness {
     const answer = await asked.catch(() => null);
     this.#askMs = this.#startIndex === null ? 0 : raft.nowMs + raft.config.heartbeatMs;
     if (answer?.type !== "status" || answer.status.term !== raft.term) return;
-    const { links, commitIndex, hasUnprovenVoter } = answer.status;
+    const { links, commitIndex, health } = answer.status;
+    this.#health.handleLeaderStatus(answer.status);
     const lacksLink = getConfiguration(raft).members.some(
       ({ id, role }) => role !== "learner" && links[id] === true && !peers.isPresent(id),
     );
     this.#startObstacle = lacksLink ? "it cannot reach a voter that the leader reaches" : this.#whyVoteIsDue(links);
     if (this.#startObstacle !== null) return;
     this.#startIndex ??= commitIndex;
-    this.#awaitsProof &&= hasUnprovenVoter;
+    this.#awaitsProof &&= hasUnprovenVoter(getConfiguration(raft), health);
   }
 
   /** A new replica takes a vacant vote before its program starts: that of an absent voter, or the third one. */

@@ -56,7 +56,7 @@ export class Reports {
       isDiskFull: admission.isDiskFull(),
       lagMs: Math.round(stallDetector.lagMs),
       failureTolerance: state.isStopped || getLeader(raft) === null ? 0 : memberHealth.failureTolerance,
-      hasUnprovenVoter: memberHealth.hasUnprovenVoter,
+      health: memberHealth.all,
       links: Object.fromEntries(membership.others.map(({ id }) => [id, peers.isLinked(id)])),
     };
   }

@@ -47,8 +47,11 @@ export interface NodeStatus {
    * a leader. Use the leader's number, because only the leader sees that a connected voter is silent or lags.
    */
   readonly failureTolerance: number;
-  /** True while one of three or more voters has been healthy for less than 10 s. New replicas become ready after that. */
-  readonly hasUnprovenVoter: boolean;
+  /**
+   * The health of each member, as this node sees it. `healthy`: it responds, keeps up and has disk space. `proven`: it has
+   * been healthy for 10 s. Replicas get their votes by the leader's view.
+   */
+  readonly health: Readonly<Record<string, "proven" | "healthy" | "unhealthy">>;
   /** Whether the node has a link to each of the other members. */
   readonly links: Readonly<Record<string, boolean>>;
 }
@@ -73,6 +76,6 @@ export const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
   isDiskFull: v.boolean(),
   lagMs: count,
   failureTolerance: count,
-  hasUnprovenVoter: v.boolean(),
+  health: v.record(v.string(), v.picklist(["proven", "healthy", "unhealthy"])),
   links: v.record(v.string(), v.boolean()),
 });

@@ -85,6 +85,21 @@ test(
 );
 
 test(
+  "a new replica that leads knows which replicas are proven",
+  withReplicas(async (replicas) => {
+    const { client } = await startVoters(replicas, 3);
+    await Promise.all([replicas.start(4), replicas.start(5)]);
+    await until(() => replicas.areReady(4, 5));
+    await replicas.stop(3);
+    const voter = (await client.cluster.members()).find(({ id, role }) => role === "voter" && /^r[45]/.test(id));
+    await client.cluster.transferLeadership(String(voter?.id));
+    await replicas.stop(2);
+    for (const number of [4, 5]) replicas.kill(number);
+    await client.put("k", "v");
+  }),
+);
+
+test(
   "a single replica survives a release that crashes a second after its first replica is ready",
   withReplicas(async (replicas) => {
     const first = await startVoters(replicas, 1);

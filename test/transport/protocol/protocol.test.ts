@@ -174,7 +174,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
       quotaBytes: fc.option(fc.nat()),
       lagMs: count,
       failureTolerance: count,
-      hasUnprovenVoter: fc.boolean(),
+      health: fc.record({ n1: fc.constantFrom("proven", "healthy", "unhealthy") }),
       links: fc.record({ n1: fc.boolean(), n2: fc.boolean() }),
     }),
   }),

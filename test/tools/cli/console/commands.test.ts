@@ -43,7 +43,7 @@ const REPORTS: readonly NodeReport[] = [
     quotaBytes: 2 ** 30,
     lagMs: 12,
     failureTolerance: 0,
-    hasUnprovenVoter: false,
+    health: {},
     links: { n2: false, n3: true },
   },
   { id: "n2", url: "ws://127.0.0.1:7102", error: new ConclaveError("UNREACHABLE", "no connection") },
