@@ -345,14 +345,10 @@ export class NodeActor {
 
   /** Rejects further commands first, so that a diverged follower can complete its repair, and take over. */
   async prepareToStop(): Promise<void> {
-    const { raft, state, peers, replica } = this.#context;
-    state.stepReplica({ type: "close" });
+    this.#context.state.stepReplica({ type: "close" });
     await handOver(this.#context);
     await this.#parts.outcomeCheck.finish();
-    // This may be the only right state, and a replay may not give it again. The writer reports a failure.
-    const hasReplayed =
-      raft.role.name === "leader" && replica.appliedIndex >= raft.role.noopIndex && !replica.outcomes.isUnchecked();
-    if (hasReplayed && peers.isAnyDiverged) await this.#parts.snapshots.take().catch(() => {});
+    await this.#parts.stateRepair.saveIfSource();
   }
 
   /**

@@ -22,7 +22,7 @@ const COMMIT_POLL_MS = 20;
 
 export class StateRepair {
   readonly #context: NodeContext;
-  readonly #snapshots: Pick<Snapshots, "replaceState">;
+  readonly #snapshots: Pick<Snapshots, "replaceState" | "take">;
   readonly #alarm: Alarm;
   /** Serializes the changes of the mark on the disk. */
   #writing: Promise<unknown> = Promise.resolve();
@@ -30,8 +30,10 @@ export class StateRepair {
   #nextMs = 0;
   #failures = 0;
   #lastReason = "";
+  /** This node has led a diverged follower since its start. */
+  #isSource = false;
 
-  constructor(context: NodeContext, snapshots: Pick<Snapshots, "replaceState">) {
+  constructor(context: NodeContext, snapshots: Pick<Snapshots, "replaceState" | "take">) {
     this.#context = context;
     this.#snapshots = snapshots;
     this.#alarm = new Alarm(context.timers, () => this.maintain());
@@ -63,9 +65,18 @@ export class StateRepair {
   maintain(): void {
     const { clock, raft } = this.#context;
     const leader = getLeader(raft);
+    this.#isSource ||= this.#leadsDiverged;
     if (!this.#isNeeded() || leader === null) return;
     if (clock.nowMs() < this.#nextMs) this.#alarm.setFor(this.#nextMs);
     else void this.#attempt(leader);
+  }
+
+  /**
+   * Called before the node stops. The source of a repair may have the only right state, and a replay may not give it again.
+   * That is also true if its followers are restarting, so that it no longer leads.
+   */
+  async saveIfSource(): Promise<void> {
+    if (this.#isSource) await this.#snapshots.take().catch(() => {}); // The writer reports a failure.
   }
 
   /** The state was replaced by a snapshot of the leader. Nothing is applied until this resolves. */
@@ -91,6 +102,13 @@ export class StateRepair {
       state.stepReplica({ type: "repaired" });
       onEvent({ type: "repaired", index });
     });
+  }
+
+  /** False during the replay, in which no snapshot can be written. */
+  get #leadsDiverged(): boolean {
+    const { raft, replica, peers } = this.#context;
+    const hasReplayed = raft.role.name === "leader" && replica.appliedIndex >= raft.role.noopIndex;
+    return hasReplayed && peers.isAnyDiverged && !replica.outcomes.isUnchecked();
   }
 
   readonly #isNeeded = (): boolean => this.#context.state.replica === "diverged";

@@ -240,27 +240,32 @@ function createDrifting(): Pay {
   return extended((state) => void Object.assign(state, { cents: state.cents - ++runs }));
 }
 
-test("a leader that is closed before its followers are repaired saves its state, which no replay gives again", () =>
-  withBank(3, async (cluster) => {
-    const client = await cluster.client();
-    const drifting = createDrifting();
-    const rename: Disk["rename"] = (from, to) =>
-      from.endsWith(".part")
-        ? sleep(60_000).then(() => Promise.reject(new Error("slow")))
-        : realEnvironment.disk.rename(from, to);
-    await restart(cluster, drifting, {
-      environment: { ...realEnvironment, disk: { ...realEnvironment.disk, rename } },
-    });
-    for (let i = 0; i < 2; i++)
-      await client
-        .machine(bank)
-        .pay(1)
-        .then(() => sleep(100));
-    const cents = await client.machine(bank).cents();
-    await cluster.stop(await cluster.leader());
-    await restart(cluster, original);
-    assert.equal(await balancesOf(cluster), [cents, cents, cents]);
-  }));
+for (const areStopped of [false, true]) {
+  const when = areStopped ? "while its diverged followers restart" : "before its followers are repaired";
+  test(`a leader that is closed ${when} saves its state, which no replay gives again`, () =>
+    withBank(3, async (cluster) => {
+      const client = await cluster.client();
+      const drifting = createDrifting();
+      const rename: Disk["rename"] = (from, to) =>
+        from.endsWith(".part")
+          ? sleep(60_000).then(() => Promise.reject(new Error("slow")))
+          : realEnvironment.disk.rename(from, to);
+      await restart(cluster, drifting, {
+        environment: { ...realEnvironment, disk: { ...realEnvironment.disk, rename } },
+      });
+      for (let i = 0; i < 2; i++)
+        await client
+          .machine(bank)
+          .pay(1)
+          .then(() => sleep(100));
+      const cents = await client.machine(bank).cents();
+      const leader = await cluster.leader();
+      if (areStopped) for (const id of cluster.ids) if (id !== leader) await cluster.stop(id);
+      await cluster.stop(leader);
+      await restart(cluster, original);
+      assert.equal(await balancesOf(cluster), [cents, cents, cents]);
+    }));
+}
 
 test("a state is adopted although the majority needs a node that waits for a snapshot of it", () =>
   withBank(3, async (cluster) => {
