@@ -58,7 +58,10 @@ export class Adoption {
     if (this.#attempt !== null) throw busy("The state of this node is being adopted.", RETRY_MS);
     if (leader === id) {
       this.#parts.admission.checkCommand(null);
-      this.#parts.proposals.propose({ type: "adopt-state", node: id }, answer);
+      this.#commit().then(
+        () => answer.ok({ type: "done" }),
+        (error: unknown) => answer.fail(adoptionFailed(messageOf(error))),
+      );
       return;
     }
     if (leader !== null) throw invalidArgument(`${leader} leads, so only the state of ${leader} can be adopted.`);
@@ -82,7 +85,7 @@ export class Adoption {
     } else if (attempt.term !== null) {
       if (raft.term === attempt.term && leader !== null) return;
       this.#abort("The node has lost its leadership.");
-    } else if (leader === raft.config.id) void this.#record(attempt);
+    } else if (leader === raft.config.id) void this.#complete(attempt);
     else if (leader !== null) this.#abort(`${leader} was elected first, and repairs the other nodes.`);
   }
 
@@ -106,16 +109,20 @@ export class Adoption {
   }
 
   /** Writes the decision to the log, and the state to a snapshot, because a replay could give another state. */
-  async #record(attempt: Attempt): Promise<void> {
-    const { raft } = this.#context;
-    const { proposals, snapshots, stateRepair } = this.#parts;
+  async #commit(): Promise<number> {
+    const node = this.#context.raft.config.id;
+    await new Promise((ok, fail) => this.#parts.proposals.propose({ type: "adopt-state", node }, { ok, fail }));
+    return this.#parts.snapshots.take();
+  }
+
+  /** This node was elected, so it can end its own divergence. */
+  async #complete(attempt: Attempt): Promise<void> {
     const isCurrent = (): boolean => this.#attempt === attempt;
-    attempt.term = raft.term;
+    attempt.term = this.#context.raft.term;
     this.#alarm.cancel();
     try {
-      await new Promise((ok, fail) => proposals.propose({ type: "adopt-state", node: raft.config.id }, { ok, fail }));
-      const index = await snapshots.take();
-      if (isCurrent()) await stateRepair.finish(index, isCurrent);
+      const index = await this.#commit();
+      if (isCurrent()) await this.#parts.stateRepair.finish(index, isCurrent);
       if (!isCurrent()) return;
       this.#attempt = null;
       attempt.answer.ok({ type: "done" });
@@ -128,11 +135,13 @@ export class Adoption {
     const attempt = this.#attempt;
     this.stop();
     this.#context.state.stepReplica({ type: "adoption-failed" });
-    attempt?.answer.fail(
-      new ConclaveError("TRANSFER_FAILED", `The adoption has failed, and can be repeated. ${reason}`),
-    );
+    attempt?.answer.fail(adoptionFailed(reason));
   }
 }
+
+/** Clients do not repeat a request after this error. Each attempt would add an entry. */
+const adoptionFailed = (reason: string): ConclaveError =>
+  new ConclaveError("TRANSFER_FAILED", `The adoption has failed, and can be repeated. ${reason}`);
 
 /** Without a leader, a client can't ask for the URLs of the members. */
 const commandFor = ({ peers, url }: Pick<NodeContext, "peers" | "url">, id: string): string =>
