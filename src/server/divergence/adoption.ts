@@ -67,7 +67,8 @@ export class Adoption {
     if (leader !== null) throw invalidArgument(`${leader} leads, so only the state of ${leader} can be adopted.`);
     if (!countsAsVoter(raft)) throw invalidArgument(`${id} has no vote, so it can't lead. Choose a voter.`);
     if (state.replica !== "diverged") {
-      throw invalidArgument(`${id} has not diverged, so it leads as soon as its log can win an election.`);
+      const remedy = "If a majority runs and does not elect it, its log is too short: choose a node that has diverged";
+      throw invalidArgument(`${id} has not diverged, so it campaigns by itself. ${remedy}.`);
     }
     this.#begin(answer);
     this.#alarm.setFor(clock.nowMs() + ELECTION_TIMEOUTS * electionTimeoutMaxMs);

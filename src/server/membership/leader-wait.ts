@@ -67,7 +67,7 @@ export class LeaderWait {
     const missing = others.filter(({ id, role }) => role !== "learner" && !peers.isPresent(id));
     const isEmpty = configuration.members.length === 0;
     if (this.#discovery !== null && (isEmpty || !hasQuorum(configuration, peers.isPresent))) {
-      return this.#discovery.explain(isEmpty ? null : this.#describeAll(missing));
+      return this.#discovery.explain(isEmpty ? null : this.#describeAll(missing)) + this.#warnOfDivergence();
     }
     if (isEmpty) {
       const asked = joinUrls.map((url) => this.#describeUrl(url)).join(", ");
@@ -84,7 +84,9 @@ export class LeaderWait {
       );
     }
     if (state === "joining" && isUnregistered) {
-      return `It has lost its data, and waits until a majority of the others elects a leader. ${FORCE}`;
+      const canElect = hasQuorum(configuration, (id) => peers.isLinked(id));
+      const divergence = canElect ? explainDivergence(this.#context, getVoters(configuration)) : null;
+      return `It has lost its data, and waits until a majority of the others elects a leader. ${divergence ?? FORCE}`;
     }
     if (hasQuorum(configuration, peers.isPresent)) {
       return (
@@ -95,8 +97,13 @@ export class LeaderWait {
     }
     return (
       `It needs a majority of the voters, and waits for ${this.#describeAll(missing)}. Start them with their data, ` +
-      `or correct their URLs in the configuration. ${FORCE}`
+      `or correct their URLs in the configuration. ${FORCE}${this.#warnOfDivergence()}`
     );
+  }
+
+  #warnOfDivergence(): string {
+    if (this.#context.state.divergedAt === null) return "";
+    return " The state of this node has diverged, so a cluster that is forced from it loses acknowledged outcomes.";
   }
 
   #describeAll(members: readonly Pick<Member, "id" | "url">[]): string {
