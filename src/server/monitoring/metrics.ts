@@ -57,7 +57,7 @@ export function getMetrics(context: NodeContext, parts: NodeParts, measured: Mea
     ),
     gauge(
       "server_failure_tolerance",
-      "Further voters that can fail. Use the value of the leader.",
+      "Further voters that can fail. Use the lowest value of the nodes that know a leader.",
       status.failureTolerance,
     ),
     gauge("server_term", "The current term.", term),

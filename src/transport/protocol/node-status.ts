@@ -44,7 +44,8 @@ export interface NodeStatus {
   readonly lagMs: number;
   /**
    * The number of further voters that can fail while the cluster keeps working: 1 for three healthy voters, and 0 without
-   * a leader. Use the leader's number, because only the leader sees that a connected voter is silent or lags.
+   * a leader. Use the lowest number of the leader and its followers: only the leader sees that a voter is silent or lags,
+   * and only a follower that it can't reach another one.
    */
   readonly failureTolerance: number;
   /**

@@ -133,10 +133,10 @@ const SITUATIONS: readonly Situation[] = [
     firing: '{alertname="ConclaveClusterReplaced"}',
   },
   {
-    name: "a cluster that tolerates no failure",
-    series: { conclave_server_failure_tolerance: both("1x5 0x15") },
+    name: "a follower that sees that the cluster tolerates no failure",
+    series: { conclave_server_failure_tolerance: ["1x20", "1x5 0x15"], conclave_server_has_leader: both("1x20") },
     at: "15m",
-    firing: '{alertname="ConclaveNoFailureTolerance",instance="n1"}',
+    firing: '{alertname="ConclaveNoFailureTolerance",instance="n2"}',
   },
   {
     name: "a replica of another cluster",

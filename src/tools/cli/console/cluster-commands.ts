@@ -81,10 +81,13 @@ const status: ConsoleCommand = {
   },
 };
 
+/** Only the leader sees that a voter lags, and only a follower that it can't reach another one. */
 function toleranceText(reports: readonly NodeReport[]): string {
-  const leaders = reports.flatMap((report) => ("error" in report || report.role !== "leader" ? [] : [report]));
-  const count = leaders.sort((a, b) => b.term - a.term)[0]?.failureTolerance;
-  if (count === undefined) return colours.red("Failure tolerance: unknown, because no leader answers.");
+  const statuses = reports.flatMap((report) => ("error" in report ? [] : [report]));
+  const [leader] = statuses.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
+  if (leader === undefined) return colours.red("Failure tolerance: unknown, because no leader answers.");
+  const followers = statuses.filter((one) => one.role === "follower" && one.leader === leader.id);
+  const count = Math.min(...[leader, ...followers].map(({ failureTolerance }) => failureTolerance));
   if (count === 0) return colours.red("Failure tolerance: 0. The cluster stops if one more voter fails.");
   return `Failure tolerance: ${count}. The cluster keeps working if ${count === 1 ? "one voter fails" : `${count} voters fail`}.`;
 }

@@ -24,14 +24,14 @@ groups:
 
       # Delete this rule if you run one node on purpose, or keep the data in PostgreSQL.
       - alert: ConclaveNoFailureTolerance
-        expr: conclave_server_failure_tolerance == 0 and conclave_server_is_leader == 1
+        expr: conclave_server_failure_tolerance == 0 and conclave_server_has_leader == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The cluster of {{ $labels.instance }} stops if one more voter fails"
           runbook: >-
-            Do not stop a node. `npx --no-install conclave client status` shows which voters are down, behind or have a
-            full disk. Repair or replace them, and run at least three.
+            Do not stop a node. `npx --no-install conclave client status` shows which voters are down, behind, not
+            connected to each other, or have a full disk. Repair or replace them, and run at least three.
 
       - alert: ConclaveManyLeaderChanges
         expr: increase(conclave_server_leader_changes_seen_total[15m]) > 3

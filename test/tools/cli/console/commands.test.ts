@@ -377,6 +377,13 @@ test("status shows every node, also an unreachable one with the reason", async (
   assert.match(second, /^n2 +unreachable/);
 });
 
+test("status reports no failure tolerance if a follower can't reach another one", async () => {
+  const leader = { ...REPORTS[0], failureTolerance: 1 };
+  const run = start("status", [leader, { ...leader, id: "n3", role: "follower", leader: "n1", failureTolerance: 0 }]);
+  await run.result;
+  assert.match(run.printed[1] ?? "", /^Failure tolerance: 0/);
+});
+
 test("status fails with the reason of the client if no node answers", async () => {
   const stub = new Stub([REPORTS[1]]);
   stub.cluster.members = () => Promise.reject(new ConclaveError("SECRET_REQUIRED", "Set CONCLAVE_SECRET."));
