@@ -25,6 +25,7 @@ const POLL_MS = 10;
 const MAX_SETTLE_MS = 60_000;
 /** Longer than the leader keeps an absent learner. */
 const OUTAGE_MS = 12_000;
+const TRANSFER_MS = 200;
 const DISTURBED_CHANCE = 0.4;
 /** The guide says that a replica is proven after this time, and at the first start after the shorter one. */
 const STABLE_MS = 10_000;
@@ -183,29 +184,45 @@ export class Platform {
   }
 
   #planCrashingRelease(prng: Prng): Step {
-    const [size, isRolling] = [prng.pick([1, 2, 3, 5]), prng.chance(0.3)];
+    const [size, isRolling, needsRequest] = [prng.pick([1, 2, 3, 5]), prng.chance(0.3), prng.chance(0.5)];
     const deploy = async (): Promise<void> => {
       const isProven = isRolling || prng.chance(0.5);
       if (isProven) await this.#sleep(2 * STABLE_MS);
       const lifeMs = prng.next() * SHORTLY_BEFORE * (isProven ? STABLE_MS : FIRST_STABLE_MS);
       const old = this.#fleet.pods;
       this.#availability.healthy = old;
+      const release: Pod[] = [];
       const crashes: Promise<void>[] = [];
       for (let i = 0; i < size; i++) {
         const pod = this.#fleet.start();
-        crashes.push(this.#crashAfter(pod, lifeMs, prng));
+        release.push(pod);
+        // Only a ready replica gets requests.
+        crashes.push(this.#untilReady(needsRequest ? [pod] : []).then(() => this.#crashAfter(pod, lifeMs, prng)));
         const replaced = old[i + 1]; // One old replica stays.
         if (!isRolling || replaced === undefined) continue;
         while (pod.process.isAlive && !isReady(pod)) await this.#sleep(POLL_MS);
         if (pod.process.isAlive) await this.#close(replaced);
       }
+      if (isProven && !isRolling) await this.#retireUnder(release, old.slice(1));
       await Promise.all(crashes);
       this.#availability.healthy = null;
     };
-    return [
-      `a ${isRolling ? "rolling" : "blue/green"} deployment of ${size} that crash soon after their start`,
-      deploy,
-    ];
+    const moment = needsRequest ? "they are ready" : "their start";
+    return [`a ${isRolling ? "rolling" : "blue/green"} deployment of ${size} that crash soon after ${moment}`, deploy];
+  }
+
+  /** Stops old replicas while a release runs. A new voter leads in between, as it may after an election. */
+  async #retireUnder(release: readonly Pod[], old: readonly Pod[]): Promise<void> {
+    const isRunning = (): boolean => release.every(({ process }) => process.isAlive);
+    while (isRunning() && !release.every(isReady)) await this.#sleep(POLL_MS);
+    for (const pod of old) {
+      if (!isRunning()) return;
+      await this.#close(pod);
+      const voter = release.find((one) => findVoter(this.#configuration, idOf(one)) !== undefined);
+      if (voter === undefined) continue;
+      this.#fleet.leader?.node?.client.cluster.transferLeadership(idOf(voter)).catch(() => {});
+      await this.#sleep(TRANSFER_MS);
+    }
   }
 
   /** The platform may restart the process with its disk, which then crashes again. */

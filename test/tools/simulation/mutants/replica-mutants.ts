@@ -70,6 +70,25 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     edits: [{ file: VOTERS, find: "isHandover && proven === 0", replace: "isHandover" }],
   },
   {
+    name: "proven-without-requests",
+    rule: "Beside a single voter, the stable time counts only for the learner that is ready.",
+    ...CRASHING,
+    caughtBy: ["majority-stays-healthy"],
+    edits: [
+      { file: "server/membership/readiness.ts", find: "!votes && i <= own", replace: "!votes" },
+      { file: "server/membership/member-health.ts", find: "learners.slice(1)", replace: "[]" },
+    ],
+  },
+  {
+    name: "new-leader-knows-no-proven",
+    rule: "A replica that has just started learns from the leader which members are proven.",
+    ...CRASHING,
+    caughtBy: ["majority-stays-healthy"],
+    edits: [
+      { file: "server/membership/readiness.ts", find: "this.#health.handleLeaderStatus(answer.status);", replace: "" },
+    ],
+  },
+  {
     name: "ready-without-tolerance",
     rule: "A third replica is ready only when the cluster can lose one.",
     ...DEPLOYED,
