@@ -111,6 +111,12 @@ test("no global and no listener has changed after each kind of join has used eve
   // Deno loads these parts of itself at their first use.
   queueMicrotask(() => {});
   await once(new Worker("", { eval: true }), "exit");
+  if ("Deno" in globalThis) {
+    // It keeps an empty list after the last listener of a type is removed.
+    const [target, ignore] = [globalThis as unknown as EventTarget, (): void => {}];
+    target.addEventListener("unload", ignore);
+    target.removeEventListener("unload", ignore);
+  }
   describeProcess();
   const before = describeProcess();
 
