@@ -4,7 +4,7 @@
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
-import { decodePayload, recordHeadOf, timesOf } from "../../../transport/protocol/entry.ts";
+import { decodePayload, timesOf } from "../../../transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -75,11 +75,14 @@ export class Timeline {
   /** A leader has appended a new entry. */
   entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
     const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
-    if (kind === EntryKind.command) this.#lastCommands.set(term, index);
-    // Replicas ignore the times in a record of outcomes.
-    const times = kind === EntryKind.command && recordHeadOf(payload) === null ? timesOf(payload) : null;
     this.#byEntry.set(`${index}/${term}`, last);
+    if (kind !== EntryKind.command) return;
+    this.#lastCommands.set(term, index);
+    const times = timesOf(payload);
     if (times === null) return;
+    const decoded = decodePayload(payload);
+    // Replicas ignore the times in these entries.
+    if (decoded.type === "record-outcomes" || decoded.type === "adopt-state") return;
     const atMs = process.virtualTimeOf(times.clockMs);
     if (atMs > Math.max(this.#nowMs(), process.pausedUntilMs)) {
       this.#report("elapsed-time-rate", `entry ${index} does not have the monotonic time of ${process.name}`);
@@ -95,7 +98,6 @@ export class Timeline {
     };
     this.#byEntry.set(`${index}/${term}`, moment);
     this.#byStamp.set(`${index}/${times.timeMs}`, moment);
-    const decoded = decodePayload(payload);
     if (decoded.type !== "renew-leases") return;
     for (const id of decoded.ids) this.#renewals.set(id, Math.max(this.renewedAt(id), moment.minUptimeMs));
   }
