@@ -106,7 +106,8 @@ export class ClusterAdmin {
    * console.log((await cluster.leader()).id); // n3
    * ```
    *
-   * @throws ConclaveError `TRANSFER_FAILED` if the other node has not become the leader within an election timeout
+   * @throws ConclaveError `TRANSFER_FAILED` if the other node is not connected, or has not become the leader within an
+   * election timeout; `BUSY` if it is still not ready to lead when the call times out
    */
   async transferLeadership(to: string | null = null, options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.transferLeadership", options, CALL_OPTIONS);

@@ -133,8 +133,17 @@ export type PreVoteReason = "election-timeout" | "leader-link-lost" | "split-vot
  * - `quorum-lost`: it has not heard from a majority within an election timeout (check-quorum).
  * - `transferred`: it has transferred its leadership.
  * - `removed`: it is no longer a voter.
+ * - `ineligible`: its state machine is not fit to lead, see `Raft.ineligible`.
  */
 export type StepDownReason = "higher-term" | "quorum-lost" | "transferred" | "removed" | "ineligible";
+
+/**
+ * Why a transfer of leadership fails:
+ * - `unreachable`: the target is not a voter to which this server has a link.
+ * - `ineligible`: the target is not fit to lead now, see `Raft.ineligible`.
+ * - `timeout`: the target was not elected within an election timeout.
+ */
+export type TransferFailure = "unreachable" | "ineligible" | "timeout";
 
 /** An event for logs and monitoring. `term` is the term of the server that reports it, if not said otherwise. */
 export type RaftEvent =
@@ -180,7 +189,12 @@ export type RaftEvent =
   | { readonly type: "quorum-regained"; readonly term: Term }
   | { readonly type: "leadership-transfer-started"; readonly term: Term; readonly to: NodeId }
   /** This server is still the leader. `to` is null if no server was requested and none could be chosen. */
-  | { readonly type: "leadership-transfer-failed"; readonly term: Term; readonly to: NodeId | null }
+  | {
+      readonly type: "leadership-transfer-failed";
+      readonly term: Term;
+      readonly to: NodeId | null;
+      readonly reason: TransferFailure;
+    }
   /** A follower needs entries that are compacted. It fetches the snapshot at `index` from this leader. */
   | { readonly type: "snapshot-offered"; readonly term: Term; readonly to: NodeId; readonly index: LogIndex }
   /** The state machine continues from the fetched snapshot at `index`. */

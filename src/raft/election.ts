@@ -31,7 +31,7 @@ import {
   randomElectionTimeoutMs,
   randomRetryTimeoutMs,
 } from "./state.ts";
-import { nextPriorityCheckMs, transferAtOnce } from "./transfer.ts";
+import { checkTransfer, nextPriorityCheckMs, transferAtOnce } from "./transfer.ts";
 import { EntryKind, logIndex, NO_INDEX, type NodeId, type Term, term } from "./types.ts";
 
 /** The election deadline has passed. */
@@ -310,7 +310,7 @@ export function handleIneligible(raft: Raft, effects: Effects, ids: ReadonlySet<
   } else if (isIneligible) {
     transferAtOnce(raft, effects, role);
     stepDown(raft, effects, "ineligible");
-  } else if (role.transfer !== null && ids.has(role.transfer.to)) role.transfer.deadlineMs = raft.nowMs;
+  } else checkTransfer(raft, effects, role);
 }
 
 /**
@@ -385,8 +385,8 @@ export function handleLinkLost(raft: Raft, effects: Effects, peer: NodeId): void
     role.electionDeadlineMs = Math.min(role.electionDeadlineMs, earliestMs + randomEarlyElectionDelayMs(raft));
   } else if (role.name === "candidate" || role.name === "pre-candidate") {
     checkElectionResult(raft, effects, role);
-  } else if (role.name === "leader" && role.transfer?.to === peer) {
-    role.transfer.deadlineMs = raft.nowMs;
+  } else if (role.name === "leader") {
+    checkTransfer(raft, effects, role);
   }
 }
 

@@ -85,7 +85,7 @@ export interface Leader {
   /** The leader has sent a TimeoutNow, so another server may be elected at any time, in spite of the lease. */
   hasForfeitedLease: boolean;
   /** The leadership transfer in progress. */
-  transfer: { readonly to: NodeId; deadlineMs: number; hasSentTimeoutNow: boolean } | null;
+  transfer: { readonly to: NodeId; readonly deadlineMs: number; hasSentTimeoutNow: boolean } | null;
   /** When to look for a follower with a higher priority. */
   priorityCheckMs: number;
 }

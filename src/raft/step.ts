@@ -50,7 +50,7 @@ import {
   recordSnapshot,
 } from "./snapshots.ts";
 import { awaitFirstLeader, getConfigurationAt, getLeader, type Raft } from "./state.ts";
-import { checkTransferTimeout, continueTransfer, startTransfer, transferByPriority } from "./transfer.ts";
+import { checkTransfer, continueTransfer, startTransfer, transferByPriority } from "./transfer.ts";
 import { EntryKind, type HardState, type LogIndex, logIndex, type NodeId } from "./types.ts";
 
 /**
@@ -276,7 +276,7 @@ function handleTimers(raft: Raft, effects: Effects): void {
     if (nowMs >= role.electionDeadlineMs) handleElectionTimeout(raft, effects, role);
     return;
   }
-  checkTransferTimeout(raft, effects, role);
+  checkTransfer(raft, effects, role);
   // Before the heartbeats: a leader that was suspended for long must not delay the election of its successor.
   if (nowMs >= role.quorumDeadlineMs) checkQuorum(raft, effects, role);
   if (raft.role !== role) return;

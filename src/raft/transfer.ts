@@ -1,7 +1,7 @@
 /** Leadership transfer (thesis, section 3.10): on request, on removal of the leader, and by priority. */
 
 import { findMember, getVoterSets } from "./configuration.ts";
-import type { Effects } from "./effects.ts";
+import type { Effects, TransferFailure } from "./effects.ts";
 import { canKeepUp, getConfiguration, getRetryTimeouts, type Leader, type Raft } from "./state.ts";
 import type { NodeId } from "./types.ts";
 
@@ -11,7 +11,9 @@ export function startTransfer(raft: Raft, effects: Effects, to: NodeId | null): 
   if (role.name !== "leader" || role.transfer !== null) return;
   const target = chooseTarget(raft, role, to);
   if (target === undefined) {
-    effects.events.push({ type: "leadership-transfer-failed", term: raft.term, to });
+    const isIneligible = [...raft.ineligible].some((id) => raft.linked.has(id) && (to === null || id === to));
+    const reason = isIneligible ? "ineligible" : "unreachable";
+    effects.events.push({ type: "leadership-transfer-failed", term: raft.term, to, reason });
     return;
   }
   const deadlineMs = raft.nowMs + raft.config.electionTimeoutMinMs;
@@ -44,12 +46,20 @@ export function continueTransfer(raft: Raft, effects: Effects, leader: Leader): 
   sendTimeoutNow(raft, effects, leader, transfer.to);
 }
 
-/** Ends a transfer that takes longer than an election timeout. The leader then accepts proposals again. */
-export function checkTransferTimeout(raft: Raft, effects: Effects, leader: Leader): void {
-  const { transfer } = leader;
-  if (transfer === null || raft.nowMs < transfer.deadlineMs) return;
-  effects.events.push({ type: "leadership-transfer-failed", term: raft.term, to: transfer.to });
+/** Ends a transfer that has failed. The leader then accepts proposals again. */
+export function checkTransfer(raft: Raft, effects: Effects, leader: Leader): void {
+  if (leader.transfer === null) return;
+  const { to, deadlineMs } = leader.transfer;
+  const reason = findFailure(raft, to, deadlineMs);
+  if (reason === null) return;
+  effects.events.push({ type: "leadership-transfer-failed", term: raft.term, to, reason });
   leader.transfer = null;
+}
+
+function findFailure(raft: Raft, to: NodeId, deadlineMs: number): TransferFailure | null {
+  if (!raft.linked.has(to)) return "unreachable";
+  if (raft.ineligible.has(to)) return "ineligible";
+  return raft.nowMs < deadlineMs ? null : "timeout";
 }
 
 /** Asks the follower with the most complete log to take over, without waiting until it has the whole log. */

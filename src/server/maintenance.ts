@@ -121,7 +121,7 @@ export class Maintenance {
     const { proposals, membershipChanges, transfers } = this.#parts;
     if (this.#situation.role !== "leader") proposals.abandon();
     membershipChanges.settle();
-    transfers.settle(false);
+    transfers.settle();
   }
 
   #handleLeadership(isLeader: boolean): void {

@@ -160,7 +160,7 @@ export class NodeActor {
     for (const event of effects.events) {
       this.#context.onEvent(event);
       this.#isAdvanceDue = true;
-      if (event.type === "leadership-transfer-failed") transfers.settle(true);
+      transfers.handleEvent(event);
       this.#parts.adoption.handleEvent(event);
     }
     if (effects.proposals.length > 0) proposals.handleOutcomes(effects.proposals);

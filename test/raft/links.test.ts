@@ -55,7 +55,7 @@ test("a transfer fails at once if the link to its target is lost", () => {
   const a = serverA();
   makeLeader(a);
   a.step({ type: "transfer", to: "b" }, { type: "link-lost", peer: "b" });
-  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b" });
+  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b", reason: "unreachable" });
 });
 
 test("a crashed leader is replaced within half an election timeout", () => {

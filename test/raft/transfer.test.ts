@@ -66,7 +66,7 @@ test("a transfer fails after an election timeout, and the leader accepts proposa
 
   assert.is(a.clock.nowMs, startedMs + a.config.electionTimeoutMinMs);
   assert.is(a.role, "leader");
-  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b" });
+  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b", reason: "timeout" });
   a.propose("x = 1", 9);
   assert.equal(a.proposals, [{ ticket: 9, index: 2, term: 1 }]);
 });
@@ -89,7 +89,7 @@ test("a transfer to an unreachable server, an unknown server or the leader itsel
   a.step({ type: "link-lost", peer: "b" });
   for (const to of ["b", "x", "a"]) {
     a.step({ type: "transfer", to });
-    assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to });
+    assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to, reason: "unreachable" });
   }
   a.propose("x = 1", 9);
   assert.equal(a.proposals, [{ ticket: 9, index: 2, term: 1 }]);
@@ -192,11 +192,11 @@ test("leadership is not transferred to a learner, nor to a voter that is about t
   for (const peer of ["b", "c"]) a.receive(peer, appendEntriesAccepted(1, 1));
   a.change({ type: "demote", id: "b" });
   a.step({ type: "transfer", to: "b" });
-  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b" });
+  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b", reason: "unreachable" });
   a.receive("c", appendEntriesAccepted(1, 2));
   a.receive("c", appendEntriesAccepted(1, 3));
   a.step({ type: "transfer", to: "b" });
-  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b" });
+  assert.equal(a.events.at(-1), { type: "leadership-transfer-failed", term: 1, to: "b", reason: "unreachable" });
 });
 
 test.run();

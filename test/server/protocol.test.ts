@@ -105,6 +105,14 @@ test("commands and sessions are rejected with BUSY during a transfer of leadersh
     assert.equal(typesOf(await sendCommands(node, session, [put("a", "1")])), ["applied"]);
   }));
 
+test("a transfer to a node that replays can be repeated, also if that node is ready again in the same turn", () =>
+  withLeader(async ({ n2, node }) => {
+    const transfer = codeOf(node.ask({ type: "transfer", to: "n2" }, ASK));
+    await n2.received.when("the request to take over", ({ type }) => type === "timeout-now");
+    for (const state of ["replaying", "serving"] as const) n2.n1.tell({ type: "replica-state", state });
+    assert.is(await transfer, "BUSY");
+  }));
+
 test("a session that was rejected during a transfer of leadership does not count towards the limit", () =>
   withLeader(
     async ({ node }) => {

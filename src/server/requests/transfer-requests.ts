@@ -1,7 +1,7 @@
 /** Requests to transfer leadership, until another node leads or the transfer has failed. */
 
 import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { findMember, getConfiguration } from "../../raft/index.ts";
+import { findMember, getConfiguration, type RaftEvent, type TransferFailure } from "../../raft/index.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
@@ -13,7 +13,7 @@ const RETRY_MS = 100;
 export class TransferRequests {
   readonly #context: NodeContext;
   readonly #admission: Admission;
-  #waiting: { readonly to: string | null; readonly answer: Answer<NodeAnswer> }[] = [];
+  readonly #waiting: Answer<NodeAnswer>[] = [];
 
   constructor(context: NodeContext, admission: Admission) {
     this.#context = context;
@@ -37,23 +37,24 @@ export class TransferRequests {
       throw invalidArgument(`${to} is a learner and cannot lead. Promote it first.`);
     }
     if (this.#waiting.length >= MAX_REQUESTS) throw busy("Leadership is being transferred.", RETRY_MS);
-    this.#waiting.push({ to, answer });
+    this.#waiting.push(answer);
     submit({ type: "transfer", to });
   }
 
-  /** Called at every maintenance, and after a failure. @param hasFailed the core has reported that the transfer has failed */
-  settle(hasFailed: boolean): void {
-    const { role, ineligible, linked } = this.#context.raft;
-    const isLeader = role.name === "leader";
-    if (this.#waiting.length === 0 || (isLeader && !hasFailed)) return;
-    for (const { to, answer } of this.#waiting.splice(0)) {
-      const unready = [...ineligible].find((id) => linked.has(id) && (to === null || id === to));
-      if (!isLeader) answer.ok({ type: "done" });
-      else if (unready !== undefined) answer.fail(busy(`${unready} is not ready to lead.`, RETRY_MS));
-      else {
-        const message = "The other node is not connected, or was not elected in time.";
-        answer.fail(new ConclaveError("TRANSFER_FAILED", message));
-      }
-    }
+  handleEvent(event: RaftEvent): void {
+    if (event.type !== "leadership-transfer-failed" || this.#context.raft.role.name !== "leader") return;
+    for (const answer of this.#waiting.splice(0)) answer.fail(errorOf(event.reason, event.to ?? "The other node"));
   }
+
+  /** Called at every maintenance. */
+  settle(): void {
+    if (this.#context.raft.role.name === "leader") return;
+    for (const answer of this.#waiting.splice(0)) answer.ok({ type: "done" });
+  }
+}
+
+function errorOf(reason: TransferFailure, target: string): ConclaveError {
+  if (reason === "ineligible") return busy(`${target} is not ready to lead.`, RETRY_MS);
+  const problem = reason === "timeout" ? "was not elected in time" : "is not connected";
+  return new ConclaveError("TRANSFER_FAILED", `${target} ${problem}. Check that it runs and has caught up.`);
 }

@@ -105,7 +105,7 @@ const SAMPLES: Samples = {
   ],
   "quorum-regained": { type: "quorum-regained", ...at },
   "leadership-transfer-started": { type: "leadership-transfer-started", ...at, to: "n2" },
-  "leadership-transfer-failed": { type: "leadership-transfer-failed", ...at, to: null },
+  "leadership-transfer-failed": { type: "leadership-transfer-failed", ...at, to: null, reason: "unreachable" },
   "configuration-changed": [
     { type: "configuration-changed", ...at, index: logIndex(7), configuration: members, isCommitted: true },
     { type: "configuration-changed", ...at, index: logIndex(7), configuration: members, isCommitted: false },
