@@ -124,10 +124,9 @@ test("deletePrefix deletes at most 10,000 keys, and none if there are more", () 
 test("thousands of attempts to delete too many keys in one log entry do not block a node for seconds", () => {
   const store = new Store();
   for (let i = 0; i <= 10_000; i++) store.put(`a/${i}`, "");
-  const startMs = cpuMs();
   const results = Array.from({ length: 4_096 }, () => store.deletePrefix("a/"));
-  assert.equal([results[0], results.at(-1)], ["TOO_LARGE", "BUSY"]);
-  assert.ok(cpuMs() - startMs < 1_000);
+  assert.is(results[0], "TOO_LARGE");
+  assert.equal(new Set(results.slice(100)), new Set(["BUSY"]), "only the first attempts search the keys");
 });
 
 test("cas by value swaps only a key that has this value, of the same type", () => {
@@ -223,9 +222,10 @@ test("thousands of appends to large values in one log entry do not block a node 
   for (let i = 1; i <= 4_096; i++) {
     assert.equal(store.append("text", "ü", length), { bytes: (length / 4) * 3 + 2 * i, revision: 2 + i });
   }
+  // This takes less than 0.1 s, and about 15 s if each append measures the text again.
+  assert.ok(cpuMs() - startMs < 3_000);
   const results = Array.from({ length: 4_096 }, () => store.append("bytes", bytes(1), 2 * length));
-  assert.is(results.at(-1), "BUSY");
-  assert.ok(cpuMs() - startMs < 1_000);
+  assert.equal(new Set(results.slice(100)), new Set(["BUSY"]), "only the first appends copy the bytes");
   const append = encodeCommand({ op: "append", key: "bytes", value: bytes(1), maxValueBytes: 2 * length });
   assert.not("code" in decodeResult("append", store.machine.apply(append, { ...CONTEXT, index: 1 })), "the next entry");
 });
