@@ -6,7 +6,7 @@
 
 /** Each takes linear time, because some texts come from clients. */
 const SIGNS_OF_SECRETS = [
-  /^[^:]*:(?!\\).*@/s, // user:password@host, but not a path of Windows
+  /^(?![a-z]:\\)[^:]*:.*@/is, // user:password@host, but not a path of Windows
   /^\w+:\/\/[^/[:]*:(?!\d*(\/|$))/, // The same in a URL that was cut off, as at a "#" in a .env file
   /(pass|password|pwd|secret|token|key)\s*=/i,
   /conclave-(secret|access|invitation)-[\w-]{30}/,

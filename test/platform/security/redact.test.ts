@@ -95,7 +95,7 @@ test("no error about an address or a setting has a part of a password or secret 
     for (const text of texts)
       for (const use of USES) assert.not.match(await errorOf(use(text)), WORDS, `${use} ${text}`);
   };
-  await check([`${createSecret()}zqxj`, "ws://ann:zqxj", ...textsWith("ws", "54329/zqxj")]);
+  await check([`${createSecret()}zqxj`, "ws://ann:zqxj", "ann:\\zqxj@db", ...textsWith("ws", "54329/zqxj")]);
   await fc.assert(
     fc.asyncProperty(passwords, (password) => check(textsWith("ws", password))),
     { numRuns: 2 },
