@@ -19,10 +19,12 @@ export * from "./client.ts";
 export {
   bootstrap,
   type ClusterNode,
+  connect,
   type JoinOptions,
   join,
   type OneHostOptions,
   type ReplicaOptions,
+  type ScriptOptions,
   type StorageOptions,
 } from "./join/index.ts";
 export {

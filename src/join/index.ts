@@ -2,6 +2,7 @@
 
 export { bootstrap } from "./bootstrap.ts";
 export type { ClusterNode } from "./cluster-node.ts";
+export { connect, type ScriptOptions } from "./connect.ts";
 export { join } from "./join.ts";
 export type { OneHostOptions } from "./one-host/options.ts";
 export type { JoinOptions } from "./options.ts";

@@ -1,16 +1,20 @@
 /** The options of `join` for replicas that keep their data in a database. `adapters/postgres` implements this shape. */
 
+import type { Client } from "../client.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { checkJoinOptions, type JoinOptions } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
+import type { FollowOptions } from "./takeover/client.ts";
 
 /** A database for the log and the snapshots: the result of `postgres` in `conclave/postgres`. */
 export interface NodeStorage {
   readonly type: "postgres";
   /** @internal */
   join(options: StorageOptions): Promise<ClusterNode>;
+  /** @internal */
+  connect(options: FollowOptions): Promise<Client>;
 }
 
 /** The options of other shapes that have no effect beside `storage`. */
@@ -48,13 +52,17 @@ const MAX_PORT = 65_535;
 export const hasStorage = (options: object | null): options is StorageOptions =>
   (options as Partial<StorageOptions> | null)?.storage !== undefined;
 
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkStorage(owner: string, storage: NodeStorage): void {
+  if (typeof storage?.join === "function" && storage.type === "postgres") return;
+  throw invalidArgument(`The option "storage" of ${owner} must be the result of \`postgres\` in "conclave/postgres".`);
+}
+
 /** @throws ConclaveError as `join` */
 export async function joinStorage(options: StorageOptions): Promise<ClusterNode> {
   checkOptions("join", options, STORAGE_OPTIONS as OptionTypes<StorageOptions>);
   const { storage, port = 0, ...common } = options;
-  if (typeof storage?.join !== "function" || storage.type !== "postgres") {
-    throw invalidArgument('The option "storage" of join must be the result of `postgres` in "conclave/postgres".');
-  }
+  checkStorage("join", storage);
   const other = OTHER_OPTIONS.find((name) => Reflect.get(options, name) !== undefined);
   if (other !== undefined) {
     throw invalidArgument(`The option "${other}" of join has no effect beside "storage". Leave it out.`);

@@ -22,7 +22,7 @@
 
 import type { NodeStorage } from "../../join/storage.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { joinPostgres } from "./join.ts";
+import { connectToPostgres, joinPostgres } from "./join.ts";
 import type { PostgresPool } from "./pool.ts";
 
 export type { PostgresPool } from "./pool.ts";
@@ -34,8 +34,8 @@ export interface PostgresOptions {
 }
 
 /**
- * Returns the option `storage` of `join`. Connects to nothing yet: `join` does, and creates the tables if they are
- * missing.
+ * Returns the option `storage` of `join` and `connect`. Connects to nothing yet: they do, and `join` creates the tables
+ * if they are missing.
  *
  * @example
  * ```ts
@@ -52,5 +52,9 @@ export interface PostgresOptions {
 export function postgres(database: string | PostgresPool | undefined, options: PostgresOptions = {}): NodeStorage {
   checkOptions("postgres", options, { schema: "string?" });
   const { schema } = options;
-  return { type: "postgres", join: (joinOptions) => joinPostgres(database, schema, joinOptions) };
+  return {
+    type: "postgres",
+    join: (given) => joinPostgres(database, schema, given),
+    connect: (given) => connectToPostgres(database, schema, given),
+  };
 }

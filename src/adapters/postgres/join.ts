@@ -7,7 +7,7 @@ import { startOnThisThread } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
 import type { JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
-import { followNode } from "../../join/takeover/client.ts";
+import { type FollowOptions, followNode } from "../../join/takeover/client.ts";
 import { NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
@@ -65,17 +65,22 @@ export async function joinPostgres(
  *
  * @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, and as `join`
  */
-export async function connectToPostgres(url: string, schema: string | undefined): Promise<Client> {
-  const tables = await openTables(url, schema);
+export async function connectToPostgres(
+  database: unknown,
+  schema: string | undefined,
+  options: FollowOptions = {},
+): Promise<Client> {
+  const tables = await openTables(database, schema, options.environment);
   return closeIfFails(tables, async () => {
     const secret = await tables.readSecret();
     if (secret === null) throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
-    const environment = await withSecret({}, sharedConfigOf({}), secret);
+    const environment = await withSecret(options, sharedConfigOf({}), secret);
     const lock = new DatabaseLock(tables, environment, "a command");
     if ((await lock.findHolder(new AbortController().signal)) === null) {
       throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
     }
-    return followNode(lock, { ...environment, network: lock.observe(environment.network) });
+    const network = lock.observe(environment.network);
+    return followNode(lock, { ...environment, network }, { maxRedialMs: MAX_REDIAL_MS, ...options });
   });
 }
 

@@ -6,6 +6,13 @@ import type { Environment } from "../../platform/runtime/environment.ts";
 import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
 
+/** The options of `connect` that have an effect if a folder or a database leads to the node. */
+export interface FollowOptions
+  extends Omit<ConnectOptions, "nodes" | "directories" | "cluster" | "accessToken" | "environment"> {
+  /** Clock, randomness and network. Default: those of the runtime. */
+  readonly environment?: Environment;
+}
+
 /** An attempt to connect costs nothing while no process runs the node. */
 const MAX_REDIAL_MS = 20;
 
@@ -20,11 +27,16 @@ export function createClient(
   return new Client({ ...own, ...options }, { ...environment, network: takeover.network });
 }
 
-/** Returns a client that never runs the node itself, because it does not have the machines of the program. */
-export function followNode(lock: NodeLock, environment: Environment): Client {
+/** Returns a client that never runs the node itself. It closes the lock with itself. */
+export async function followNode(lock: NodeLock, environment: Environment, options: ConnectOptions): Promise<Client> {
   const takeover = new Takeover({ environment, lock, start: null, onFailure: () => {} });
-  const client = createClient(takeover, environment, {});
-  const close = client.close.bind(client);
-  client.close = () => close().then(() => takeover.close());
-  return client;
+  try {
+    const client = createClient(takeover, environment, options);
+    const close = client.close.bind(client);
+    client.close = () => close().then(() => takeover.close());
+    return client;
+  } catch (error) {
+    await takeover.close();
+    throw error;
+  }
 }

@@ -1,0 +1,63 @@
+/** `connect` of the main entry, which also reaches the node that the processes of a program share. */
+
+import { type Client, connect as connectToAddresses } from "../client.ts";
+import { CONNECT_OPTIONS, type ConnectOptions } from "../features/options.ts";
+import { invalidArgument } from "../platform/errors.ts";
+import { checkOptions } from "../platform/options.ts";
+import { bindCallbacks, withoutContext } from "../platform/runtime/async-context.ts";
+import { isNextBuild, joinNothing } from "./next-build.ts";
+import { connectToOneHost } from "./one-host/client.ts";
+import { checkStorage, type NodeStorage } from "./storage.ts";
+import type { FollowOptions } from "./takeover/client.ts";
+
+/** The options of `connect` for a script whose program calls `join` on one host, or with `storage`. */
+export interface ScriptOptions extends FollowOptions {
+  /** The data directory of the program on one host, by default ".conclave". A relative path is found as in `join`. */
+  readonly dataDir?: string | undefined;
+  /** The database of the program. */
+  readonly storage?: NodeStorage | undefined;
+}
+
+const ALL_OPTIONS = { ...CONNECT_OPTIONS, dataDir: "string?", storage: "unknown?" };
+
+/** The folder or the database leads to the node. */
+const ADDRESS_OPTIONS = ["nodes", "directories", "cluster", "accessToken"];
+/** On one host, the process that runs the node hands out the secret. */
+const NETWORK_OPTIONS = ["secret", "tls", "insecure", "environment"];
+
+/**
+ * Connects to a cluster: by the addresses of its nodes, or by the `dataDir` or `storage` that a program passes to `join`.
+ * Calls wait, within their deadline, for the cluster. The client never runs a node, so it needs no `machines`, and it
+ * creates neither a folder nor tables.
+ *
+ * @example
+ * ```ts
+ * import { connect, join } from "conclave";
+ *
+ * await using node = await join({ dataDir: folder }); // In your program.
+ *
+ * await using client = await connect({ dataDir: folder }); // In a script.
+ * await client.queue("mails").push({ to: "ann@example.com" });
+ * ```
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or none names a cluster; `SECRET_INVALID`; with
+ * `storage` also `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` and `DATA_TOO_NEW`
+ */
+export async function connect(options: ConnectOptions | ScriptOptions): Promise<Client> {
+  checkOptions<object>("connect", options, ALL_OPTIONS);
+  const { dataDir, storage, ...rest } = options as ScriptOptions;
+  if (dataDir === undefined && storage === undefined) return connectToAddresses(rest);
+  const [name, others] =
+    storage === undefined
+      ? ["dataDir", [...ADDRESS_OPTIONS, ...NETWORK_OPTIONS]]
+      : ["storage", [...ADDRESS_OPTIONS, "dataDir"]];
+  const other = others.find((one) => Reflect.get(options, one) !== undefined);
+  if (other !== undefined) {
+    throw invalidArgument(`The option "${other}" of connect has no effect beside "${name}". Leave it out.`);
+  }
+  if (dataDir === "") throw invalidArgument('The option "dataDir" of connect is empty. Name a folder.');
+  if (storage !== undefined) checkStorage("connect", storage);
+  if (isNextBuild()) return joinNothing().client;
+  const bound = bindCallbacks(rest);
+  return withoutContext(() => storage?.connect(bound) ?? connectToOneHost(dataDir as string, bound));
+}
