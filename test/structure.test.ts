@@ -107,7 +107,7 @@ const BLOCKING = /\b(?!(?:trace|hkdf|generateKeyPair|query|request)Sync\b)\w+Syn
 /** The files that may block, each with the beginnings of the paths that may import it. */
 const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
   "join/thread/exit.ts": ["join/thread/start.ts"], // Only while the process exits.
-  "platform/runtime/direct-disk.ts": ["tools/cli/", "join/thread/conclave-thread.ts"],
+  "platform/runtime/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
   // test/join/stalled-disk.test.ts checks that `join` and `connect` use its other function.
   "platform/security/secret-files.ts": ["platform/security/", "join/environment.ts"],
 };

@@ -4,20 +4,23 @@ import { machineOf } from "../features/machines.ts";
 import { Loopback } from "../platform/runtime/loopback.ts";
 import { networkOn } from "../platform/runtime/network.ts";
 import { threads } from "../platform/runtime/thread/start.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions } from "./node-interface.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "./node-interface.ts";
 import { startConfiguredNode } from "./start.ts";
 import { noThread, startInThread } from "./thread/start.ts";
 import { warnOfFailures } from "./warnings.ts";
 
 /** @throws ConclaveError as `startConfiguredNode` */
-export async function startEmbeddedNode(given: EmbeddedNodeOptions): Promise<EmbeddedNode> {
+export async function startEmbeddedNode<Own>(
+  shape: Shape<Own>,
+  given: EmbeddedNodeOptions<Own>,
+): Promise<EmbeddedNode> {
   const { thread } = given.options;
   if (thread ?? threads.isDefault) {
-    const node = await startInThread(given);
+    const node = await startInThread(shape.threadFile, given);
     if (!("obstacle" in node)) return node;
     if (thread) throw noThread(node.obstacle);
   }
-  return startOnThisThread(given, new Loopback(given.environment.clock));
+  return shape.start(given, new Loopback(given.environment.clock));
 }
 
 export async function startOnThisThread(

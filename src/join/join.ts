@@ -10,7 +10,7 @@ import type { Environment } from "../platform/runtime/environment.ts";
 import { warn } from "../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { startEmbeddedNode } from "./embedded-node.ts";
+import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
@@ -20,6 +20,7 @@ import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
+import { THREAD_FILE } from "./thread/start.ts";
 
 /**
  * Runs a node of a cluster in this process, with the directories that the configuration assigns to it. A process can
@@ -91,18 +92,21 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
       resolve(reason);
     };
   });
-  const starting = startEmbeddedNode({
-    options,
-    hooks,
-    config,
-    environment,
-    readSecret,
-    onFatal: (error) => {
-      // The program runs on, with one node less in the cluster.
-      if (options.onEvent === undefined) warn("node-stopped", `Node ${id} has stopped: ${error.message}`);
-      stop(error);
+  const starting = startEmbeddedNode(
+    { threadFile: THREAD_FILE, start: startOnThisThread },
+    {
+      options,
+      hooks,
+      config,
+      environment,
+      readSecret,
+      onFatal: (error) => {
+        // The program runs on, with one node less in the cluster.
+        if (options.onEvent === undefined) warn("node-stopped", `Node ${id} has stopped: ${error.message}`);
+        stop(error);
+      },
     },
-  });
+  );
   let client: Client | undefined;
   let closing: Promise<void> | null = null;
   const close = async (): Promise<void> => {

@@ -4,12 +4,21 @@ import type { NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Environment, Network } from "../platform/runtime/environment.ts";
+import type { Loopback } from "../platform/runtime/loopback.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
 
-export interface EmbeddedNodeOptions {
+/** The part of a deployment's shape that runs on the thread of the node. `Own` has the options that only it reads. */
+export interface Shape<Own = unknown> {
+  /** The file that passes `start` to `serveNode`: its name without an extension, and the URL of a module beside it. */
+  readonly threadFile: { readonly name: string; readonly beside: string | undefined };
+  /** @param onTurn is called after each turn of the node */
+  start(given: EmbeddedNodeOptions<Own>, loopback: Loopback, onTurn?: () => void): Promise<EmbeddedNode>;
+}
+
+export interface EmbeddedNodeOptions<Own = unknown> {
   /** A thread gets a copy. It calls the functions among them on the program's thread, so they return promises there. */
-  readonly options: JoinOptions & Pick<DiscoveryOptions, "claim">;
+  readonly options: JoinOptions & Pick<DiscoveryOptions, "claim"> & Own;
   readonly hooks: JoinHooks;
   readonly config: Config;
   /** With a thread, this locks the data directory and sets the quota. The node has the real one there. */

@@ -84,7 +84,7 @@ export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<Connec
   readonly checkDeterminism?: boolean | undefined;
   /**
    * Runs the node in a worker thread, so that it keeps answering while the program blocks its event loop. With true, `join`
-   * rejects with the reason if that is not possible. Default: a thread where it is possible; on one host, none.
+   * rejects with the reason if that is not possible. Default: a thread where it is possible.
    */
   readonly thread?: boolean | undefined;
   /** Clock, random numbers, network and disk. Default: the real ones. */

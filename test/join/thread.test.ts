@@ -146,6 +146,22 @@ test("a crash of the thread stops the node, frees its port and data directory, a
   assert.is((await node.client.get("a", LONG))?.value, "1");
 });
 
+test("on one host, a new process gets its answers while the program of the holder is blocked", async () => {
+  threads.isDefault = true;
+  afterTest(() => {
+    threads.isDefault = false;
+  });
+  const options = { oneHost: true, dataDir: (await createOptions()).dataDir };
+  await using holder = await join(options);
+  await holder.client.counter("calls").add(1, LONG);
+  const output = runBlocking(`
+    import { join } from "${SOURCES}index.ts";
+    const node = await join(${JSON.stringify(options)});
+    console.log(String(await node.client.counter("calls").add(1, ${JSON.stringify(LONG)})));
+    await node.close();`);
+  assert.is(output.trim(), "2");
+});
+
 test("a node that can't have a thread runs on that of its program, unless `thread` is true", async () => {
   threads.isDefault = true;
   afterTest(() => {

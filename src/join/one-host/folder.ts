@@ -27,7 +27,7 @@ import { resolveDataDir } from "../data-dir.ts";
 import { environmentOf } from "../environment.ts";
 import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
-import { isOffered, offerSecret, requestSecret, type SecretOffer } from "./secret-exchange.ts";
+import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 
 export const DEFAULT_DATA_DIR = ".conclave";
 const FOLDER = "one-host";
@@ -43,8 +43,10 @@ interface Address {
 }
 
 export interface HeldFolder extends HeldNodeLock {
-  /** The secret that this process offers, and that its node has to use. */
+  /** The secret that the node has to use, and to offer. */
   readonly secret: string;
+  /** Has to be called before `publish`. */
+  onOffer(offer: SecretOffer): void;
 }
 
 export class HostFolder implements NodeLock<HeldFolder> {
@@ -116,18 +118,18 @@ export class HostFolder implements NodeLock<HeldFolder> {
         throw error;
       });
       if (lock === null) return null;
-      const secret = this.#secret;
-      let endOffer = async (): Promise<void> => {};
+      let offer: SecretOffer;
       const publish = async (url: string): Promise<void> => {
-        const { offer, close } = await offerSecret(this.path, secret);
-        endOffer = close;
         const address: Address = { url, offer, owner: idOf(lock.owner), networkNamespace: await getNetworkNamespace() };
         await fsp.writeFile(path.join(this.path, "address"), JSON.stringify(address), { mode: 0o600 });
       };
       return {
-        secret,
+        secret: this.#secret,
+        onOffer: (given) => {
+          offer = given;
+        },
         publish: (url) => onDisk(this.path, () => publish(url)),
-        release: () => onDisk(this.path, () => endOffer().finally(lock.release)),
+        release: () => onDisk(this.path, lock.release),
       };
     });
   }

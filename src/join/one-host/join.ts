@@ -8,7 +8,7 @@ import { sharedConfigOf } from "../takeover/node.ts";
 import { Participant } from "../takeover/participant.ts";
 import { requireThread } from "../thread/start.ts";
 import { DEFAULT_DATA_DIR, type HeldFolder, HostFolder } from "./folder.ts";
-import { nodeStarter } from "./node.ts";
+import { nodeStarter, ONE_HOST } from "./node.ts";
 import { checkOneHostOptions, type OneHostOptions } from "./options.ts";
 
 const participants = new GlobalMap<string, Participant<OneHostOptions, HeldFolder>>("oneHost");
@@ -19,7 +19,7 @@ export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
   // These must fail now, and not at a takeover.
   sharedConfigOf(options);
   machineOf(options);
-  if (options.thread) await requireThread(options);
+  if (options.thread) await requireThread(ONE_HOST.threadFile, options);
   const folder = await HostFolder.create(options.dataDir ?? DEFAULT_DATA_DIR);
   const name = `${VERSION} ${folder.path} ${folder.id}`;
   const starterOf = (merged: OneHostOptions) => nodeStarter(folder, merged);

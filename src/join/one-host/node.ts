@@ -3,37 +3,61 @@
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { NodeEvent } from "../../server/index.ts";
-import { startEmbeddedNode } from "../embedded-node.ts";
+import { toDiskError } from "../../storage/index.ts";
+import { startEmbeddedNode, startOnThisThread } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
+import type { Shape } from "../node-interface.ts";
 import { NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
 import type { HeldFolder, HostFolder } from "./folder.ts";
 import type { OneHostOptions } from "./options.ts";
+import { offerSecret, type SecretOffer } from "./secret-exchange.ts";
 
 /** A process or thread that ends does not release its two locks in the same instant. */
 const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
 
+interface OfferOptions {
+  readonly secret: string;
+  onOffer(offer: SecretOffer): unknown;
+}
+
+/** The thread of the node also offers the secret, so that new processes connect while the holder's program is blocked. */
+export const ONE_HOST: Shape<OfferOptions> = {
+  threadFile: { name: "conclave-host-thread", beside: import.meta.url },
+  async start(given, loopback, onTurn) {
+    const { dataDir, secret, onOffer } = given.options;
+    const node = await startOnThisThread(given, loopback, onTurn);
+    try {
+      const { offer, close } = await offerSecret(dataDir, secret);
+      await onOffer(offer);
+      return { ...node, close: () => close().finally(node.close) };
+    } catch (error) {
+      await node.close();
+      throw toDiskError(error, `The folder ${dataDir} can't be used`);
+    }
+  },
+};
+
 export const nodeStarter =
   (folder: HostFolder, given: OneHostOptions): StartNode<HeldFolder> =>
-  async (report, { secret }) => {
+  async (report, { secret, onOffer }) => {
     const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
-    // All processes would wait for the start of a thread, at each takeover.
-    const { oneHost: _, onEvent: log = warnOfFailures, thread = false, ...rest } = given;
+    const { oneHost: _, onEvent: log = warnOfFailures, ...rest } = given;
     let onListening: (url: string) => void;
     const listening = new Promise<string>((resolve) => (onListening = resolve));
     const onEvent = (event: NodeEvent): void => {
       if (event.type === "listening") onListening(event.url);
       log(event);
     };
-    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onEvent, thread };
+    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onOffer, onEvent };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options, config);
     for (let attempt = 1; ; attempt++) {
       try {
-        const node = await startEmbeddedNode({ options, hooks: {}, config, environment, onFatal });
+        const node = await startEmbeddedNode(ONE_HOST, { options, hooks: {}, config, environment, onFatal });
         return { node, address: await listening };
       } catch (error) {
         if (hasCode(error, "DATA_CORRUPT")) throw withRemedy(error, remedy);

@@ -1,4 +1,4 @@
-/** Starts a node in a worker thread, and represents it on the program's thread. `conclave-thread.ts` is the other side. */
+/** Starts a node in a worker thread, and represents it on the program's thread. `serve.ts` is the other side. */
 
 import process from "node:process";
 import { fileURLToPath } from "node:url";
@@ -17,9 +17,14 @@ import { tracing } from "../../platform/runtime/tracing.ts";
 import { listSecurityFiles } from "../../platform/security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
 import { harmless } from "../../transport/mailbox/index.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions } from "../node-interface.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../node-interface.ts";
 import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
+
+type ThreadFile = Shape["threadFile"];
+
+/** For a node that needs no other code on its thread. */
+export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: import.meta.url };
 
 /** The node uses these options synchronously, and they can't be copied. */
 const BOUND_OPTIONS = ["machine", "machines", "server", "environment"] as const;
@@ -35,10 +40,10 @@ export const noThread = (obstacle: string): ConclaveError =>
   invalidArgument(`The node can't have a thread: ${obstacle}. Leave out the option "thread".`);
 
 /** Finds the obstacles that need no start. @throws ConclaveError `INVALID_ARGUMENT` */
-export async function requireThread(options: BoundOptions): Promise<void> {
+export async function requireThread(file: ThreadFile, options: BoundOptions): Promise<void> {
   try {
     checkBoundOptions(options);
-    await checkThread(getThreadFile());
+    await checkThread(pathOf(file));
   } catch (error) {
     throw noThread(messageOf(error));
   }
@@ -50,14 +55,14 @@ function checkBoundOptions(options: BoundOptions): void {
 }
 
 /** @throws ConclaveError as `startConfiguredNode` */
-export async function startInThread(given: EmbeddedNodeOptions): Promise<EmbeddedNode | Obstacle> {
+export async function startInThread(file: ThreadFile, given: EmbeddedNodeOptions): Promise<EmbeddedNode | Obstacle> {
   const { options, hooks, config, environment, readSecret } = given;
   const { actors: _actors, config: _config, ...passed } = options;
   const functions = Object.entries(passed).flatMap(([name, value]) => (typeof value === "function" ? [name] : []));
   try {
     checkBoundOptions(options);
     const status = new SharedJson<NodeStatus>();
-    const worker = await startThread(getThreadFile(), {
+    const worker = await startThread(pathOf(file), {
       version: VERSION,
       options: { ...passed, ...Object.fromEntries(functions.map((name) => [name, undefined])) },
       functions,
@@ -76,11 +81,11 @@ export async function startInThread(given: EmbeddedNodeOptions): Promise<Embedde
 }
 
 /** Not `new URL("./file", import.meta.url)`: bundlers would copy that file without its imports, or fail. */
-function getThreadFile(): string {
-  const url = (import.meta as { readonly url?: string }).url ?? ""; // Bundles for CommonJS have none.
+function pathOf({ name, beside }: ThreadFile): string {
+  const url = beside ?? ""; // Bundles for CommonJS have none.
   const [, folder, extension] = /^(file:.*\/)[^/]*(\.[jt]s)(\?.*)?$/.exec(url) ?? [];
   if (folder === undefined) throw new Error("Conclave is not loaded from its files, as in a bundle or from JSR");
-  return fileURLToPath(`${folder}conclave-thread${extension}`);
+  return fileURLToPath(`${folder}${name}${extension}`);
 }
 
 async function startNodeIn(

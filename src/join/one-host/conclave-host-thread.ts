@@ -1,0 +1,6 @@
+/** The file of the thread of the node on one host. */
+
+import { serveNode } from "../thread/serve.ts";
+import { ONE_HOST } from "./node.ts";
+
+serveNode(ONE_HOST.start);

@@ -1,0 +1,90 @@
+/** The code of a node's worker thread. It starts the same node as the program's thread would. See `start.ts`. */
+
+import process from "node:process";
+import { parentPort, workerData } from "node:worker_threads";
+import type { NodeStatus } from "../../client.ts";
+import { standardClock } from "../../platform/runtime/clock.ts";
+import { directDisk } from "../../platform/runtime/direct-disk.ts";
+import type { Disk } from "../../platform/runtime/environment.ts";
+import { Loopback } from "../../platform/runtime/loopback.ts";
+import { ownPorts, thisProcess } from "../../platform/runtime/network.ts";
+import { Bridge, encodeError } from "../../platform/runtime/thread/bridge.ts";
+import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
+import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
+import { tracing } from "../../platform/runtime/tracing.ts";
+import { VERSION } from "../../server/version.ts";
+import { environmentOf } from "../environment.ts";
+import type { EmbeddedNode, Shape } from "../node-interface.ts";
+import { LeaveResult, type ProgramFunctions, type ThreadData, type ThreadFunctions } from "./protocol.ts";
+
+/** Answers the calls of the program's thread. */
+export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
+  const data: ThreadData = workerData;
+  if (parentPort === null || data.version !== VERSION) throw new Error(`its file is that of version ${VERSION}`);
+  const bridge = new Bridge<ProgramFunctions>(parentPort);
+  const sockets = new ThreadSockets(bridge);
+  const status = new SharedJson<NodeStatus>(data.status);
+  const loopback = new Loopback(standardClock);
+  let node: EmbeddedNode | undefined;
+
+  /** Calls the program after this turn, so that it finds the new status. Callers may ignore the result. */
+  const askProgram: typeof bridge.ask = (name, ...args) => {
+    const answer = Promise.resolve().then(() => bridge.ask(name, ...args));
+    answer.catch(() => {});
+    return answer;
+  };
+
+  function shareStatus(): void {
+    if (node !== undefined) status.write(node.status());
+  }
+
+  async function start(): Promise<string> {
+    const { hooks, config, secrets, memoryBytes } = data;
+    const functions = data.functions.map((name) => [name, (...args: unknown[]) => askProgram("call", name, args)]);
+    const options = { ...data.options, ...Object.fromEntries(functions) };
+    const lock: Disk["lock"] = (folder) => bridge.ask("lock", folder).then(() => ({ release: async () => {} }));
+    const real = environmentOf(options, config, (path) => secrets.get(path) ?? "");
+    const environment = { ...real, disk: { ...directDisk, lock }, memoryBytes };
+    const onFatal = (error: Error): void => {
+      shareStatus();
+      bridge.tell("fail", encodeError(error));
+    };
+    node = await startNode({ options, hooks, config, environment, onFatal }, loopback, shareStatus);
+    shareStatus();
+    return node.url;
+  }
+
+  const functions: ThreadFunctions = {
+    ...sockets.functions,
+    start,
+    accept: (end) => loopback.accept(sockets.attach(end)),
+    settle: async () => node?.settle().finally(shareStatus),
+    leave: async () => node?.leave() ?? true,
+    leaveAndNotify: async (result) => {
+      const hasLeft = await functions.leave().catch(() => false);
+      Atomics.store(result, 0, hasLeft ? LeaveResult.left : LeaveResult.voteKept);
+      Atomics.notify(result, 0);
+    },
+    close: async () => node?.close().finally(shareStatus),
+  };
+  adoptProcess(data, askProgram);
+  parentPort.on("message", bridge.serve(functions));
+  bridge.tell("loaded");
+}
+
+/** A thread has its own state of the process, its own warnings, and its own tracing channels. */
+function adoptProcess(data: ThreadData, askProgram: Bridge<ProgramFunctions>["ask"]): void {
+  thisProcess.isWorker = data.thisProcess.isWorker;
+  for (const port of data.ownPorts) ownPorts.set(port, true);
+  process.emitWarning = (warning: string | Error, details?: unknown): void =>
+    void askProgram("warn", String(warning), typeof details === "string" ? { type: details } : Object(details));
+  let startedMs = 0;
+  tracing.apply.subscribe("start", () => {
+    startedMs = standardClock.nowMs();
+  });
+  tracing.apply.subscribe("end", ({ error, ...context }) => {
+    const endedAt = standardClock.timeMs();
+    const ran = { startedAt: endedAt - (standardClock.nowMs() - startedMs), endedAt };
+    void askProgram("trace", { ...context, ran }, error === undefined ? undefined : encodeError(error));
+  });
+}
