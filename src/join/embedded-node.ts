@@ -1,6 +1,7 @@
 /** Starts the node of a program: in a worker thread where that is possible, and otherwise on the program's thread. */
 
 import { machineOf } from "../features/machines.ts";
+import { relateToHost } from "../platform/runtime/host-clock.ts";
 import { Loopback } from "../platform/runtime/loopback.ts";
 import { networkOn } from "../platform/runtime/network.ts";
 import { threads } from "../platform/runtime/thread/start.ts";
@@ -30,6 +31,7 @@ export async function startOnThisThread(
 ): Promise<EmbeddedNode> {
   const { options, hooks, config, environment, onFatal } = given;
   const { server, onEvent = warnOfFailures } = options;
+  const { downtime } = hooks;
   let onServerClose = async (): Promise<void> => {};
   const node = await startConfiguredNode({
     ...hooks,
@@ -39,6 +41,7 @@ export async function startOnThisThread(
     host: options.host,
     joinUrls: options.joinUrls,
     discovery: hooks.discovery && { ...hooks.discovery, claim: options.claim },
+    downtime: downtime && { host: relateToHost(environment.clock, downtime.hostId), idleMs: downtime.idleMs },
     forceNewCluster: options.forceNewCluster,
     restore: options.restore,
     clockOffsetMs: options.clockOffsetMs,

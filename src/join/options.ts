@@ -129,6 +129,11 @@ export interface JoinHooks
   extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "discovery" | "shared"> {
   /** As long as this returns true, the start waits until the node is ready, as that of a replica does. */
   readonly awaitsReadiness?: (() => boolean) | undefined;
+  /**
+   * Lets leases age while no process runs the node, see `Downtime`.
+   * `hostId` is the same for processes that share the clock of a host, and null if the host is not known.
+   */
+  readonly downtime?: { readonly hostId: string | null; readonly idleMs: number };
   /** Replaces the signals and the exit of the real process. */
   readonly onProcessStop?: (actions: StopActions) => () => void;
   /** Replaces the port of the URL. */

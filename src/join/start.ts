@@ -16,6 +16,7 @@ type PassedOptions =
   | "id"
   | "discovery"
   | "shared"
+  | "downtime"
   | "environment"
   | "machine"
   | "acceptReplay"

@@ -7,6 +7,7 @@
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { Shares } from "../platform/security/shares.ts";
+import { readHostClock, writeHostClock } from "../transport/protocol/entry.ts";
 import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
 import { COLON, DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Timers } from "./machine.ts";
@@ -18,6 +19,8 @@ import { packPieces } from "./pieces.ts";
  */
 const KINDS = ["lease", "monotonic", "timer"] as const;
 export type DeadlineKind = (typeof KINDS)[number];
+/** In a snapshot, this takes the place of the kind in the piece with `ClusterTime.host`. */
+const HOST = KINDS.length;
 
 export interface Deadline {
   readonly kind: DeadlineKind;
@@ -130,8 +133,13 @@ export class Deadlines {
   /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
   read(reader: ByteReader): void {
     const [term, timeMs, clockMs] = [reader.u53(), reader.u53(), reader.u53()];
-    this.time = { term, timeMs, clockMs, elapsedMs: reader.u53(), uptimeMs: reader.u53() };
-    const kind = KINDS[reader.u8()];
+    this.time = { term, timeMs, clockMs, elapsedMs: reader.u53(), uptimeMs: reader.u53(), host: null };
+    const code = reader.u8();
+    if (code === HOST) {
+      this.time = { ...this.time, host: readHostClock(reader) };
+      return;
+    }
+    const kind = KINDS[code];
     if (kind === undefined) throw new RangeError("unknown kind of deadline");
     while (reader.remaining > 0)
       this.#add(kind, reader.text(), reader.u53(), reader.bytes(), reader.knownText() || null);
@@ -176,12 +184,13 @@ export function checkTimer(id: string, delayMs: number): void {
   if (!(delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`invalid delay: ${delayMs} ms`);
 }
 
-/** Each piece has the time, and then deadlines of one kind. */
+/** Each piece has the time, and then deadlines of one kind. The host comes last. */
 function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Generator<Uint8Array> {
-  const { term, timeMs, clockMs, elapsedMs, uptimeMs } = time;
+  const { term, timeMs, clockMs, elapsedMs, uptimeMs, host } = time;
+  const start = (code: number): ByteWriter =>
+    new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs).u8(code);
   for (const [kind, order] of orders.entries()) {
-    const head = new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs).u8(kind);
-    yield* packPieces(head.finish(), order.keys(), (piece, { id, dueMs, data, account }) =>
+    yield* packPieces(start(kind).finish(), order.keys(), (piece, { id, dueMs, data, account }) =>
       piece
         .text(id)
         .u53(dueMs)
@@ -189,4 +198,5 @@ function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Ge
         .shortText(account ?? ""),
     );
   }
+  if (host !== null) yield writeHostClock(start(HOST), host).finish();
 }

@@ -216,7 +216,8 @@ export class Replica {
       return { type: "state-adopted", node: decoded.node };
     }
     this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
-    this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
+    const tick = decoded.type === "tick" ? decoded : null;
+    this.#deadlines.time = advanceTime(this.time, term, times, tick?.readings ?? [], tick?.downtime);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
     this.#leases.beginEntry(this.#quota.bytes);
     const applied = shareChecks(() => this.#applyPayload(index, decoded, times.timeMs));
@@ -335,6 +336,8 @@ export class Replica {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
     this.#machine.skipNumbers?.(index);
+    // Lost entries may have renewed leases, so the time since the last entry of this state must not count.
+    this.#deadlines.time = { ...this.time, host: null };
     this.#leases.revokeAll(index, hasGracePeriod);
     this.#sessions = new ClientSessions();
     this.outcomes.restore(index, []);

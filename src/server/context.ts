@@ -16,6 +16,7 @@ import {
 import type { Failure, IdentityFile, SnapshotStore, Wal } from "../storage/index.ts";
 import type { ActorContext } from "../transport/mailbox/index.ts";
 import { isFoundedBy } from "../transport/protocol/cluster-id.ts";
+import type { Downtime } from "../transport/protocol/entry.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
 import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
 import type { OutcomeRecords } from "./divergence/outcome-records.ts";
@@ -59,6 +60,8 @@ export interface NodeResources {
   readonly discovery: DiscoveryResources | null;
   /** Null unless other processes can take the storage of this node over. */
   readonly shared: Pick<SharedStorage, "confirm"> | null;
+  /** See `NodeOptions.downtime`. */
+  readonly downtime?: Downtime | undefined;
   /** The largest quota that this node can hold; undefined if it has no limit. */
   readonly quotaBytes?: number | undefined;
   /** The state of the core. Only `step` changes it. */

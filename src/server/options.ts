@@ -8,6 +8,7 @@ import type { Raft } from "../raft/index.ts";
 import type { InitialMember } from "../storage/index.ts";
 import type { Place } from "../transport/link/index.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
+import type { Downtime } from "../transport/protocol/entry.ts";
 import type { Member } from "../transport/protocol/node.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
@@ -88,6 +89,8 @@ export interface NodeOptions extends ReplayOptions {
   readonly dataDir: string;
   /** In place of the disk of the environment. */
   readonly shared?: SharedStorage | undefined;
+  /** @internal For the only node of a cluster, if processes take turns to run it. Leases then age while none does. */
+  readonly downtime?: Downtime | undefined;
   readonly machine: StateMachine;
   readonly timing: Timing;
   readonly limits: Limits;

@@ -241,6 +241,7 @@ async function startActor(
     hasJoinOption: (options.joinUrls ?? []).length > 0,
     discovery: discovery === undefined ? null : { ...discovery, resolver },
     shared,
+    downtime: options.downtime,
     quotaBytes,
     raft,
     replica,

@@ -4,6 +4,7 @@
  */
 
 import { Alarm } from "../platform/runtime/alarm.ts";
+import type { Downtime } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 import type { LeaderClocks } from "./leader-clocks.ts";
 import type { Proposals } from "./requests/proposals.ts";
@@ -46,12 +47,12 @@ export class Ticker {
 
   /** Proposes the first tick of a term, which links the clock of its leader to that of the last one. */
   #linkClocks(noopIndex: number): void {
-    const { clock, raft, replica } = this.#context;
+    const { clock, raft, replica, downtime } = this.#context;
     const { term } = raft;
     const { readings } = this.#leaderClocks;
-    if (readings.length === 0 && replica.deadlines.size === 0) return;
+    if (readings.length === 0 && replica.deadlines.size === 0 && downtime === undefined) return;
     this.#resumedMs = readings.every((reading) => reading.term === term) && noopIndex > 1 ? clock.nowMs() : null;
-    this.#tick(readings);
+    this.#tick(readings, downtime);
   }
 
   /** Returns the time of this node's clock at which the next tick is needed. */
@@ -65,12 +66,12 @@ export class Ticker {
     return time.clockMs + Math.min(firstDueInMs, Math.max(FIRST_PROGRESS_MS, time.clockMs - this.#resumedMs));
   }
 
-  #tick(readings: LeaderClocks["readings"]): void {
+  #tick(readings: LeaderClocks["readings"], downtime?: Downtime): void {
     const end = (): void => {
       this.#isPending = false;
     };
     this.#isPending = true;
     this.#tickedMs = this.#context.clock.nowMs();
-    this.#proposals.propose({ type: "tick", readings }, { ok: end, fail: end });
+    this.#proposals.propose({ type: "tick", readings, downtime }, { ok: end, fail: end });
   }
 }

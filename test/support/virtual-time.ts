@@ -11,9 +11,11 @@ import { loadCroner } from "../../src/features/schedule/cron.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
 import { disk } from "../../src/platform/runtime/disk.ts";
 import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/platform/runtime/environment.ts";
+import { hostClock } from "../../src/platform/runtime/host-clock.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { MemoryNetwork } from "../../src/platform/runtime/memory-network.ts";
 import { network } from "../../src/platform/runtime/network.ts";
+import { resolver } from "../../src/platform/runtime/resolver.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { Prng } from "../../src/tools/simulation/engine/prng.ts";
 import { Scheduler } from "../../src/tools/simulation/engine/scheduler.ts";
@@ -25,6 +27,8 @@ const TURN_MS = 0.05;
 const SYNC_MS = 0.2;
 const FIRST_PORT = 10_000;
 const EPOCH_MS = Date.UTC(2027, 0, 1);
+/** The time for which the host has run when a test starts. */
+const BOOTED_MS = 3_600_000;
 const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
 
 const { setImmediate } = globalThis;
@@ -70,6 +74,8 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
     replace(standardClock, clock),
     replace(standardRandom, createRandom(new Prng(SEED))),
     replace(network, { ...host.network.at("host"), listen }),
+    replace(hostClock, { stepMs: 1, nowMs: () => BOOTED_MS + nowMs() }),
+    replace(resolver, { getHostId: async () => null }),
     replace(disk, methodsOf(host.disk)),
     replace(globalThis, { ...createTimers(clock), Date: createDate(clock), fetch }),
     replace(performance, { now: clock.nowMs }),

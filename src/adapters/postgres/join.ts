@@ -120,7 +120,7 @@ interface NodeParts {
 
 const nodeStarter =
   ({ tables, options: given, config, environment }: NodeParts): StartNode<HeldDatabaseLock> =>
-  async (report, { epoch, isRecovery, addCommitted }) => {
+  async (report, { epoch, isRecovery, idleMs, addCommitted }) => {
     const { schema, connection } = tables;
     const { storage: _, onEvent: log = warnOfFailures, url, port: fixedPort, ...rest } = given;
     const remedy = `Stop all replicas, rename the schema ${schema}, and pass a backup as the option \`restore\` of join.`;
@@ -141,10 +141,11 @@ const nodeStarter =
     };
     const disk = await TableDisk.open(epoch);
     const shared = { disk, folder: `${schema}.files`, needsNewGeneration: isRecovery, confirm: epoch.confirm };
+    const downtime = { hostId: await (environment.resolver ?? realResolver).getHostId(), idleMs };
     const options = { ...rest, id: NODE_ID, dataDir: shared.folder, host, onEvent } as JoinOptions;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
     const node = await startOnThisThread(
-      { options, hooks: { shared, port }, config, environment, onFatal },
+      { options, hooks: { shared, port, downtime }, config, environment, onFatal },
       new Loopback(environment.clock),
     ).catch((error: unknown) => Promise.reject(hasCode(error, "DATA_CORRUPT") ? withRemedy(error, remedy) : error));
     const close = (): Promise<void> => node.close().finally(() => addCommitted(node.status().commitIndex));

@@ -27,6 +27,8 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly epoch: Epoch;
   /** An operator has accepted that the database has lost writes. */
   readonly isRecovery: boolean;
+  /** At least this time has passed between the last write of another holder and the takeover. */
+  readonly idleMs: number;
   /** Remembers the commit index with which the node has stopped. Its clients may not outlive it. */
   addCommitted(index: number): void;
 }
@@ -80,7 +82,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const { clock } = this.#environment;
     this.#wake = new AbortController();
     const before = this.#row;
-    const { holder, url, idleMs, status, writes } = await this.#look(signal);
+    const { holder, url, status, writes, ...row } = await this.#look(signal);
+    const idleMs = Math.abs(row.idleMs);
     if (before !== null && before.writes !== writes) this.#changedMs = clock.nowMs();
     // `idleMs` includes slow commits, and steps of the clock. After an outage, the holder needs time to reconnect, too.
     const activeMs = Math.max(this.#changedMs - POLL_MS, this.#tables.connection.failedMs);
@@ -104,6 +107,9 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const { clock, random } = this.#environment;
     const seen = this.#row;
     const holder = `${this.#name} (${random.id()})`;
+    // A process that has seen the last write arrive does not need the clock of the database, which can be set.
+    const measuredMs = Number.isFinite(this.#changedMs) ? clock.nowMs() - this.#changedMs : (seen?.idleMs ?? 0);
+    const idleMs = Math.max(0, Math.floor(measuredMs));
     const epoch = seen && (await Epoch.acquire(this.#tables, clock, seen, holder, signal));
     if (epoch === null) return null;
     this.#own = holder;
@@ -118,7 +124,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
       if (this.#known?.holder === holder) this.#committedIndex = index;
     };
     const isRecovery = seen?.status === "recover";
-    return { epoch, isRecovery, lost: epoch.lost, publish, addCommitted, release: () => epoch.release() };
+    return { epoch, isRecovery, idleMs, lost: epoch.lost, publish, addCommitted, release: () => epoch.release() };
   }
 
   findObstacle(): ConclaveError | null {

@@ -37,7 +37,7 @@ export interface Fence {
 
 export interface ClusterRow extends Fence {
   readonly url: string | null;
-  /** The time since the last write, by the clock of the database. */
+  /** The time since the last write, by the clock of the database. Negative if that was set back. */
   readonly idleMs: number;
   /** When the tables were created, or last recovered. */
   readonly foundedMs: number;
@@ -134,7 +134,7 @@ export class Tables {
     const s = this.schema;
     const text = `
       SELECT epoch, holder, writes, status, url, pg_is_in_recovery()::int AS is_standby,
-        abs(extract(epoch FROM clock_timestamp() - written_at)) * 1000 AS idle_ms,
+        extract(epoch FROM clock_timestamp() - written_at) * 1000 AS idle_ms,
         extract(epoch FROM founded_at) * 1000 AS founded_ms,
         ${selectStartIndex(s)} AS start_index, ${countHolders(s)} AS holders
       FROM ${s}.cluster ORDER BY writes DESC LIMIT 1`;

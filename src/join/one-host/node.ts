@@ -55,9 +55,10 @@ export const nodeStarter =
     const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onOffer, onEvent };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options, config);
+    const hooks = { downtime: { hostId: folder.id, idleMs: 0 } };
     for (let attempt = 1; ; attempt++) {
       try {
-        const node = await startEmbeddedNode(ONE_HOST, { options, hooks: {}, config, environment, onFatal });
+        const node = await startEmbeddedNode(ONE_HOST, { options, hooks, config, environment, onFatal });
         return { node, address: await listening };
       } catch (error) {
         if (hasCode(error, "DATA_CORRUPT")) throw withRemedy(error, remedy);

@@ -47,9 +47,9 @@ export type Payload =
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
   /**
    * Fires the deadlines that are due at its time. The first tick of a leader has readings of the clocks of earlier
-   * ones.
+   * ones, and `downtime` if processes take turns to run the only node.
    */
-  | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
+  | { readonly type: "tick"; readonly readings: readonly ClockReading[]; readonly downtime?: Downtime | undefined }
   /** Restarts the time to live of those of these leases that have not ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }
   | MachineSwitch
@@ -78,6 +78,32 @@ export interface ClockReading {
   readonly clockMs: number;
   readonly ageMs: number;
 }
+
+/** Relates the monotonic clock of a leader to a clock that all processes of its host share. */
+export interface HostClock {
+  /** Only readings with the same id can be compared. "" if the leader knows of no such clock. */
+  readonly id: string;
+  /** The time of the host's clock when that of the leader showed 0. */
+  readonly originMs: number;
+  /** The most by which `originMs` may be wrong. */
+  readonly errorMs: number;
+}
+
+/** The clocks by which a leader measures the time since the last entry of another process. */
+export interface Downtime {
+  readonly host: HostClock;
+  /** The time for which the storage has had no write, by its own clock; 0 if it has none. */
+  readonly idleMs: number;
+}
+
+export const writeHostClock = (writer: ByteWriter, { id, originMs, errorMs }: HostClock): ByteWriter =>
+  writer.text(id).u53(originMs).u32(errorMs);
+
+export const readHostClock = (reader: ByteReader): HostClock => ({
+  id: reader.text(),
+  originMs: reader.u53(),
+  errorMs: reader.u32(),
+});
 
 /** The most readings in an entry or a message. */
 export const MAX_READINGS = 8;
@@ -140,6 +166,7 @@ export function encodePayload(payload: Payload): Uint8Array {
     case "tick": {
       const writer = startPayload(PayloadKind.tick).u32(payload.readings.length);
       for (const { term, clockMs, ageMs } of payload.readings) writer.u53(term).u53(clockMs).u53(ageMs);
+      if (payload.downtime !== undefined) writeHostClock(writer, payload.downtime.host).u53(payload.downtime.idleMs);
       return writer.finish();
     }
     case "renew-leases": {
@@ -245,8 +272,10 @@ export function decodePayload(bytes: Uint8Array): Payload {
   if (kind === PayloadKind.tick) {
     const read = () => ({ term: reader.u53(), clockMs: reader.u53(), ageMs: reader.u53() });
     const readings = Array.from({ length: countOf(reader, 24) }, read);
+    if (reader.remaining === 0) return { type: "tick", readings };
+    const downtime = { host: readHostClock(reader), idleMs: reader.u53() };
     reader.end();
-    return { type: "tick", readings };
+    return { type: "tick", readings, downtime };
   }
   if (kind === PayloadKind.renewLeases) {
     const ids: string[] = [];

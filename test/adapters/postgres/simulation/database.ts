@@ -113,7 +113,7 @@ export class MemoryDatabase {
     if (text.includes("SELECT version")) return [{ version: 1, key: "none" }];
     if (text.includes("idle_ms")) {
       const later = epochs.filter(({ epoch }) => epoch > Number(a)).map(({ lastIndex }) => lastIndex);
-      const idle_ms = Math.abs(Date.now() + this.clockOffsetMs - cluster.writtenMs);
+      const idle_ms = Date.now() + this.clockOffsetMs - cluster.writtenMs;
       const holders = epochs.filter(({ holder }) => holder === b).length;
       return [{ ...cluster, idle_ms, holders, start_index: later.length === 0 ? null : Math.min(...later) }];
     }

@@ -102,6 +102,6 @@ export const DEADLINE_MUTANTS: readonly Mutant[] = [
     features: ["queues"],
     faultKinds: ["power-loss", "clock-jump"],
     caughtBy: ["timer-safety", "mutual-exclusion"],
-    edits: [{ file: "machine/cluster-time.ts", find: "(isCertain ? passedMs : 0)", replace: "passedMs" }],
+    edits: [{ file: "machine/cluster-time.ts", find: "(isCertain ? passedMs : downMs)", replace: "passedMs" }],
   },
 ];
