@@ -39,7 +39,14 @@ export type { Client } from "./features/client.ts";
 export type { AccessTokenOptions, ConnectOptions } from "./features/options.ts";
 export type { QueueEvent } from "./features/queue/events.ts";
 export type { Job } from "./features/queue/job.ts";
-export type { BulkJob, JobOptions, PushOptions, QueueOptions, ScheduleOptions } from "./features/queue/options.ts";
+export type {
+  BulkJob,
+  JobOptions,
+  PushBulkOptions,
+  PushOptions,
+  QueueOptions,
+  ScheduleOptions,
+} from "./features/queue/options.ts";
 export type { JobCounts, QueueStatus } from "./features/queue/queries.ts";
 export type { Queue, Schedule } from "./features/queue/queue.ts";
 export type { JobInfo, ListedJob } from "./features/queue/reader.ts";

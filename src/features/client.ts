@@ -29,7 +29,7 @@ import { machineLocks } from "./lock/backend.ts";
 import { locks } from "./lock/machine.ts";
 import { ACCESS_TOKEN_OPTIONS, type AccessTokenOptions, type ConnectOptions } from "./options.ts";
 import { WorkQueue } from "./queue/client.ts";
-import type { QueueClientOptions } from "./queue/job.ts";
+import type { Outbox, QueueClientOptions } from "./queue/job.ts";
 import { queues } from "./queue/machine.ts";
 import { OpenJobs } from "./queue/open-jobs.ts";
 import type { QueueOptions } from "./queue/options.ts";
@@ -93,6 +93,12 @@ export class Client extends BaseClient {
   /** @internal Replaces the option `actors` of a client, when its program has reloaded its modules. */
   static runActors(client: Client, definitions: ConnectOptions["actors"] = []): void {
     client.#actors.run(definitions);
+  }
+
+  /** @internal Lets `queue.push` of a client accept the option `transaction`. Returns the client. */
+  static useOutbox(client: Client, outbox: Outbox): Client {
+    client.#queues.outbox = outbox;
+    return client;
   }
 
   /** @internal Returns the highest log index that an answer to this client has shown. */

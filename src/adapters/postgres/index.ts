@@ -9,7 +9,8 @@
  * | `lock.ts` | follows the holder, decides when to take over, and notices if the database goes back in time |
  * | `disk.ts` | gives the log and the snapshots of the node their files, as rows |
  * | `epoch.ts` | writes for the holder: one write at a time, each fenced, and each once |
- * | `tables.ts` | has all SQL |
+ * | `tables.ts` | has the SQL of the files above |
+ * | `mover.ts`, `outbox.ts`, `transaction.ts` | move the jobs that transactions of the program have inserted into their queues |
  * | `connection.ts`, `errors.ts`, `pool.ts` | run a statement until the database answers, and say why it does not |
  *
  * @example

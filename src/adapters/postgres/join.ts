@@ -25,6 +25,8 @@ import type { NodeEvent } from "../../server/index.ts";
 import { findAddress } from "./address.ts";
 import { TableDisk } from "./disk.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
+import { Mover, withMover } from "./mover.ts";
+import { OutboxTable } from "./outbox.ts";
 import { openPool } from "./pool.ts";
 import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
 
@@ -50,12 +52,14 @@ export async function joinPostgres(
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
   const { maxKeyBytes, maxValueBytes, maxMessageBytes } = config.limits;
   const { ttlMs, zone } = options;
-  const participant = new Participant<StorageOptions, HeldDatabaseLock>({
+  const outbox = new OutboxTable(tables);
+  const participant: Participant<StorageOptions, HeldDatabaseLock> = new Participant({
     lock,
     environment: { ...environment, network: lock.observe(environment.network) },
     clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
-    starterOf: () => nodeStarter({ tables, options, config, environment }),
+    starterOf: () => withMover(mover, nodeStarter({ tables, options, config, environment })),
   });
+  const mover = new Mover(outbox, Client.useOutbox(participant.client, outbox), environment.clock);
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join(options);
 }
@@ -80,7 +84,8 @@ export async function connectToPostgres(
       throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
     }
     const network = lock.observe(environment.network);
-    return followNode(lock, { ...environment, network }, { maxRedialMs: MAX_REDIAL_MS, ...options });
+    const client = followNode(lock, { ...environment, network }, { maxRedialMs: MAX_REDIAL_MS, ...options });
+    return Client.useOutbox(client, new OutboxTable(tables));
   });
 }
 

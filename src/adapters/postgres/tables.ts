@@ -6,6 +6,7 @@
  *     epochs     where the log ended at each of the last takeovers
  *     files      the segments of the log, the snapshots and the identity. A file without a name is being deleted
  *     blocks     their bytes. A write of the log is one row
+ *     outbox     jobs that transactions of the program have added: `outbox.ts`
  */
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
@@ -14,6 +15,7 @@ import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { redact } from "../../platform/security/redact.ts";
 import { Connection } from "./connection.ts";
 import { isMissingTable, standbyError } from "./errors.ts";
+import { checkOutbox, createOutbox } from "./outbox.ts";
 import type { OpenPool } from "./pool.ts";
 
 export const DEFAULT_SCHEMA = "conclave";
@@ -126,7 +128,7 @@ export class Tables {
     for (const table of ["epochs", "files", "blocks"].map((name) => `${s}.${name}`)) {
       statements.push(`INSERT INTO ${table} SELECT * FROM ${table} WHERE false`, `DELETE FROM ${table} WHERE false`);
     }
-    await this.connection.run(null, (query) => query(statements.join("; ")));
+    await this.connection.run(null, (query) => query([...statements, ...checkOutbox(s)].join("; ")));
   }
 
   /** Returns null if the row was deleted. @param known has the holder in question */
@@ -315,4 +317,5 @@ const createTables = (s: string): string => `
   CREATE TABLE ${s}.files (id bigint PRIMARY KEY, name text);
   CREATE TABLE ${s}.blocks (file bigint, start bigint, bytes bytea NOT NULL, PRIMARY KEY (file, start));
   ALTER TABLE ${s}.blocks ALTER bytes SET STORAGE EXTERNAL;
+  ${createOutbox(s)};
   INSERT INTO ${s}.cluster VALUES (0, 0, NULL, NULL, 'running', now(), now())`;

@@ -30,6 +30,8 @@ export const MAX_REASON_LENGTH = 1_000;
 export const MAX_BULK_SIZE = 500;
 /** The most jobs that one command takes, or completes. */
 export const MAX_TAKE_COUNT = 100;
+/** A mover deletes the receipts of one batch before it sends the next, so only many failed movers could reach this. */
+export const MAX_RECEIPTS = 5_000;
 const MAX_ITEMS = 10_000_000;
 const MAX_BYTES = 4 * 1024 * 1024 * 1024;
 /** The id of a job that a schedule has added is longer than that of the schedule. */
@@ -81,7 +83,9 @@ const NEW_JOB = {
   ),
   ...JOB_OPTIONS,
 };
-const LIMITS = { queue: NAME, maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
+const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
+const LIMITS = { queue: NAME, ...BOUNDS };
+const RECEIPT = text(36);
 const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
 const JOB_REQUEST = args({ ...JOB, serial: v.optional(COUNT), isBrief: v.optional(BOOLEAN) });
 const TAKER = { queue: NAME, taker: NAME };
@@ -95,6 +99,12 @@ const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.is
 export const QUEUE_ARGS = {
   push: args({ ...LIMITS, ...NEW_JOB }),
   pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
+  pushFromOutbox: args({
+    queue: NAME,
+    round: COUNT,
+    rows: list(fields({ ...NEW_JOB, ...BOUNDS, receipt: RECEIPT }), MAX_BULK_SIZE),
+  }),
+  deleteReceipts: args({ receipts: list(RECEIPT, MAX_RECEIPTS) }),
   take: args({
     ...TAKER,
     client: v.optional(NAME),

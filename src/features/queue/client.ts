@@ -28,6 +28,7 @@ import {
   type BulkJob,
   GET_JOBS_OPTIONS,
   type GetJobsOptions,
+  type PushBulkOptions,
   type PushOptions,
   QUEUE_OPTIONS,
   type QueueOptions,
@@ -76,7 +77,7 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#pusher.push(data, options);
   }
 
-  pushBulk(jobs: readonly BulkJob<T>[], options: CallOptions = {}): Promise<string[]> {
+  pushBulk(jobs: readonly BulkJob<T>[], options: PushBulkOptions = {}): Promise<string[]> {
     return this.#pusher.pushBulk(jobs, options);
   }
 

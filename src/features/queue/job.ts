@@ -21,6 +21,7 @@ import { type EventMessage, eventTopic } from "./events.ts";
 import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
 import { toDuration } from "./options.ts";
+import type { NewJob, QueueLimits } from "./producers.ts";
 import { ProgressSender } from "./progress.ts";
 import {
   type Ack,
@@ -98,7 +99,17 @@ export interface Job<T> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** A table in the database of the program, from which jobs are moved into their queues. */
+export interface Outbox {
+  /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
+  add(transaction: object, limits: QueueLimits, jobs: readonly NewJob[]): Promise<void>;
+  /** Resolves when the table has no committed job with this id to move. @throws ConclaveError `ABORTED`, `CLOSED` */
+  waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, signal?: AbortSignal): Promise<void>;
+}
+
 export interface QueueClientOptions {
+  /** Only the storage in PostgreSQL has one. */
+  outbox?: Outbox;
   readonly environment: ClientEnvironment;
   readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
   readonly openJobs: OpenJobs;

@@ -11,6 +11,7 @@ import { expire, findFinished, type ListKind, makeRoom } from "./history.ts";
 import { notifyTakers, passOver } from "./idle.ts";
 import { producerCommands } from "./producers.ts";
 import { type JobAnswer, type JobRequest, metricsOf, ownJob, queueQueries } from "./queries.ts";
+import { outboxCommands } from "./receipts.ts";
 import { type Ack, MAX_PROGRESS_BYTES, type OfJob, type OfTakenJob, type OfTaker, type Report } from "./records.ts";
 import { scheduleCommands } from "./schedules.ts";
 import {
@@ -57,6 +58,8 @@ export const queues = defineMachine({
   access: {
     push: "write",
     pushBulk: "write",
+    pushFromOutbox: { verb: "manage", touches: "everything" },
+    deleteReceipts: { verb: "manage", touches: "everything" },
     watchJob: { verb: ANY_VERB },
     take: "take",
     extend: "take",
@@ -88,6 +91,7 @@ export const queues = defineMachine({
   args: QUEUE_ARGS,
   commands: {
     ...producerCommands,
+    ...outboxCommands,
 
     take,
 

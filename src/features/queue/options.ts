@@ -86,18 +86,38 @@ export interface NewJobOptions extends JobOptions {
   onDuplicate?(id: string): void;
 }
 
-const NEW_JOB_OPTIONS = {
+const STORED_OPTIONS = {
   ...JOB_OPTIONS,
-  id: "string or number?",
   delayMs: "number?",
   deduplication: { id: "string", ttlMs: "number?", extend: "boolean?", replace: "boolean?" },
-  onDuplicate: "function?",
 } as const;
 
-/** Options of `push`. */
-export interface PushOptions extends NewJobOptions, CallOptions {}
+const NEW_JOB_OPTIONS = { ...STORED_OPTIONS, id: "string or number?", onDuplicate: "function?" } as const;
 
-export const PUSH_OPTIONS: OptionTypes<PushOptions> = { ...CALL_OPTIONS, ...NEW_JOB_OPTIONS };
+/** The options in a row of the outbox. */
+export type RowOptions = Omit<NewJobOptions, "id" | "onDuplicate"> & Pick<QueueOptions, "maxItems" | "maxBytes">;
+
+export const ROW_OPTIONS: OptionTypes<RowOptions> = { ...STORED_OPTIONS, maxItems: "number?", maxBytes: "number?" };
+
+/** Options of `pushBulk`. */
+export interface PushBulkOptions extends CallOptions {
+  /**
+   * Adds the job if and when this transaction commits: a client of `pg`, or a transaction of Drizzle, Kysely, Knex or
+   * postgres.js. It needs the storage in PostgreSQL, and the same database. If the queue is full, the job waits in a
+   * table. It can't be combined with `onDuplicate`, `timeoutMs` and `signal`.
+   */
+  readonly transaction?: object | undefined;
+}
+
+export const PUSH_BULK_OPTIONS: OptionTypes<PushBulkOptions> = {
+  ...CALL_OPTIONS,
+  transaction: "object or function?" as "object?",
+};
+
+/** Options of `push`. */
+export interface PushOptions extends NewJobOptions, PushBulkOptions {}
+
+export const PUSH_OPTIONS: OptionTypes<PushOptions> = { ...PUSH_BULK_OPTIONS, ...NEW_JOB_OPTIONS };
 
 /** A job for `pushBulk`. */
 export interface BulkJob<T> extends NewJobOptions {

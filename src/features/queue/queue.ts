@@ -4,7 +4,7 @@ import type { CallOptions, ReadOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { QueueEvent } from "./events.ts";
 import type { Job } from "./job.ts";
-import type { BulkJob, GetJobsOptions, PushOptions, ScheduleOptions } from "./options.ts";
+import type { BulkJob, GetJobsOptions, PushBulkOptions, PushOptions, ScheduleOptions } from "./options.ts";
 import type { JobCounts, QueueStatus } from "./queries.ts";
 import type { JobInfo, ListedJob } from "./reader.ts";
 import type { QueueWorker, WorkOptions } from "./worker.ts";
@@ -26,18 +26,21 @@ export interface Schedule {
 export interface Queue<T> {
   /**
    * Adds a job, and returns its id. If it is a duplicate, returns the id of the other job, and calls `onDuplicate`.
+   * With `transaction`, it always returns the job's own id, because duplicates are found only after the commit.
    *
-   * @throws ConclaveError `BUSY` if the queue is full, `QUOTA_EXCEEDED`, `TOO_LARGE`, `INVALID_ARGUMENT`
+   * @throws ConclaveError `BUSY` if the queue is full, `QUOTA_EXCEEDED`, `TOO_LARGE`, `INVALID_ARGUMENT`. With
+   * `transaction`: the last two, `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the driver
    */
   push(data: T, options?: PushOptions): Promise<string>;
   /**
    * Adds jobs in their order, and returns their ids. If one is invalid, none is added. Each batch of 500 jobs, or of 500 kB, is
-   * atomic. If a later batch fails, `details.ids` of the error has the ids of those before it.
+   * atomic. If a later batch fails, `details.ids` of the error has the ids of those before it. With `transaction`, all
+   * jobs are committed together.
    *
    * @param options `timeoutMs` applies to each batch
    * @throws like `push`
    */
-  pushBulk(jobs: readonly BulkJob<T>[], options?: CallOptions): Promise<string[]>;
+  pushBulk(jobs: readonly BulkJob<T>[], options?: PushBulkOptions): Promise<string[]>;
   /**
    * Takes the oldest of the jobs with the lowest `priority`. Waits until there is one. Clients that wait take turns.
    *

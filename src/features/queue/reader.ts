@@ -105,6 +105,7 @@ export class JobReader<T> {
     const options = signal === undefined ? {} : { signal };
     // Unlike a query, a command does not overtake the `push` before it. But a secret that can only read may watch its jobs.
     let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
+    let { outbox } = this.#client;
     for (let serial: number | undefined; ; ) {
       const request = { queue: this.#queue, id, serial, isBrief };
       const read = () =>
@@ -113,6 +114,13 @@ export class JobReader<T> {
           return this.#read("job", request, options);
         });
       const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
+      // A finished job may be an earlier one with the same id.
+      if (outbox !== undefined && (job === null || job.finishedAt !== undefined)) {
+        await outbox.waitUntilMoved(this.#queue, id, this.#client.environment, signal);
+        outbox = undefined;
+        continue;
+      }
+      outbox = undefined;
       if (job === null) throw notFound(id);
       serial = job.serial;
       const isFinished = job.finishedAt !== undefined;

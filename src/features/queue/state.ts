@@ -119,11 +119,18 @@ export interface State {
   readonly history: History;
   /** The last jobs of schedules, also of deleted ones, by queue and id. */
   readonly lastRuns: LastRuns;
+  /** See `receipts.ts`. */
+  readonly outbox: { round: number; readonly receipts: Set<string> };
 }
 
 export type Context = CommandContext<QueueChange>;
 
-export const newState = (): State => ({ queues: new Map(), history: newHistory(), lastRuns: newLastRuns() });
+export const newState = (): State => ({
+  queues: new Map(),
+  history: newHistory(),
+  lastRuns: newLastRuns(),
+  outbox: { round: 0, receipts: new Set() },
+});
 
 export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA_BYTES): void {
   const bytes = byteLengthOf(data);

@@ -91,6 +91,8 @@ const ARGS: Readonly<Record<string, object>> = {
   queues: {
     ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, isPaused: true },
     ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
+    ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, receipt: "a" }] },
+    ...{ round: 0, receipts: ["a"] },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{
       taker: "a",

@@ -1,0 +1,183 @@
+/** The table `outbox`, and its statements. Transactions of the program insert jobs, and `mover.ts` moves them on. */
+
+import { closedError } from "../../client/errors.ts";
+import type { Outbox } from "../../features/queue/job.ts";
+import type { NewJob, QueueLimits } from "../../features/queue/producers.ts";
+import { MAX_DATA_BYTES } from "../../features/queue/records.ts";
+import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
+import { decodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { Backoff } from "../../platform/retry.ts";
+import { linkAbort } from "../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
+import type { Connection } from "./connection.ts";
+import { executeIn } from "./transaction.ts";
+
+/** The most rows that are read at once, and their largest size unless it is only one. Both fit into one command. */
+const MAX_ROWS = 500;
+const MAX_BYTES = 400_000;
+
+/** A row is "waiting" if its queue has had no room for it, and "rejected" if it can never be added. */
+export type RowState = "new" | "waiting" | "rejected";
+
+export interface OutboxRow {
+  readonly receipt: string;
+  readonly queue: string;
+  readonly id: string;
+  /** JSON, or the bytes of `features/queue/data.ts`. */
+  readonly data: string | Uint8Array | null;
+  /** JSON. */
+  readonly options: string;
+  readonly state: RowState;
+  /** The time since it was inserted. */
+  readonly ageMs: number;
+}
+
+/** The methods with a signal throw as `Connection.run` does. */
+export class OutboxTable implements Outbox {
+  /** Quoted, with its schema. */
+  readonly name: string;
+  readonly #connection: Pick<Connection, "run">;
+
+  constructor({ connection, schema }: { readonly connection: Pick<Connection, "run">; readonly schema: string }) {
+    this.name = `${schema}.outbox`;
+    this.#connection = connection;
+  }
+
+  async add(transaction: unknown, { queue, ...limits }: QueueLimits, jobs: readonly NewJob[]): Promise<void> {
+    const execute = executeIn(transaction);
+    const rows = jobs.map(({ id, data, ...options }) => {
+      const json = typeof data === "string" ? data : decodeValue(data);
+      const columns = typeof json === "object" ? { encoded: encodeBase64(data as Uint8Array) } : { data: json };
+      return { queue: queue.toWellFormed(), id, ...columns, options: JSON.stringify({ ...options, ...limits }) };
+    });
+    const text = `
+      INSERT INTO ${this.name} (queue, id, data, encoded, options)
+      SELECT queue, id, data::json, decode(encoded, 'base64'), options::json
+      FROM json_to_recordset($1::text::json) AS job (queue text, id text, data text, encoded text, options text)`;
+    try {
+      await execute(text, JSON.stringify(rows));
+    } catch (error) {
+      throw this.#explain(error);
+    }
+  }
+
+  async waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, given?: AbortSignal): Promise<void> {
+    const text = `SELECT FROM ${this.name} WHERE id = $1 AND queue = $2 AND ${IS_OPEN} LIMIT 1`;
+    const ended = new AbortController();
+    const signal = linkAbort(ended, given, environment.closed);
+    const backoff = new Backoff(environment);
+    const look = () => this.#connection.run(signal, (query) => query(text, [id, queue]));
+    try {
+      while ((await look()).length > 0) await backoff.wait(null, signal);
+    } catch (error) {
+      throw environment.closed?.aborted ? closedError() : error;
+    } finally {
+      ended.abort();
+    }
+  }
+
+  /**
+   * Returns the first rows of the queues whose names follow `after`, by queue and position. It steps through the index
+   * from queue to queue, so the rows of a full queue cost nothing. A standby would return rows that are deleted.
+   *
+   * @param isRetry a queue whose first row is waiting yields that row, and otherwise none
+   */
+  async read(after: string, isRetry: boolean, signal: AbortSignal): Promise<OutboxRow[]> {
+    const open = `FROM ${this.name} WHERE ${IS_OPEN}`;
+    const first = `SELECT queue, state ${open} AND queue > previous.queue ORDER BY queue, position LIMIT 1`;
+    const text = `
+      WITH RECURSIVE heads AS (
+        SELECT $1::text COLLATE "C" AS queue, NULL AS state WHERE NOT pg_is_in_recovery()
+        UNION ALL SELECT head.* FROM heads previous, LATERAL (${first}) head
+      ), jobs AS (
+        SELECT job.* FROM heads, LATERAL (
+          SELECT * ${open} AND queue = heads.queue ORDER BY position
+          LIMIT CASE heads.state WHEN 'new' THEN ${MAX_ROWS} WHEN 'waiting' THEN $2::int ELSE 0 END
+        ) job LIMIT ${MAX_ROWS}
+      )
+      SELECT receipt, queue, id, data::text, encode(encoded, 'base64') AS encoded, options::text, state,
+        (extract(epoch FROM clock_timestamp()) - extract(epoch FROM created_at)) * 1000 AS age_ms
+      FROM (SELECT *, sum(bytes) OVER (ORDER BY queue, position) AS total FROM jobs) counted
+      WHERE total = bytes OR total <= ${MAX_BYTES} ORDER BY queue, position`;
+    const rows = await this.#connection.run(signal, (query) => query(text, [after, Number(isRetry)]));
+    return rows.map((row) => ({
+      receipt: String(row["receipt"]),
+      queue: String(row["queue"]),
+      id: String(row["id"]),
+      data: row["encoded"] === null ? (row["data"] as string | null) : decodeBase64(String(row["encoded"])),
+      options: String(row["options"]),
+      state: row["state"] as RowState,
+      ageMs: Number(row["age_ms"]),
+    }));
+  }
+
+  /** Commits durably, whatever the settings are: a row that came back without its receipt would be added again. */
+  async delete(receipts: readonly string[], signal: AbortSignal): Promise<void> {
+    const text = `
+      DELETE FROM ${this.name} WHERE receipt = ANY ($1::uuid[])
+        AND ${LIMIT_WAIT} AND set_config('synchronous_commit', 'on', true) IS NOT NULL`;
+    const uuids = receipts.filter((receipt) => UUID.test(receipt)); // Any client may have sent a receipt.
+    await this.#connection.run(signal, (query) => query(text, [uuids]));
+  }
+
+  /** Records why a row is still there. */
+  async mark(receipt: string, state: RowState, reason: string, signal: AbortSignal): Promise<void> {
+    const text = `UPDATE ${this.name} SET state = $2, reason = $3 WHERE receipt = $1 AND ${LIMIT_WAIT}`;
+    // The reason may quote the row. PostgreSQL rejects the character 0, and those that its encoding lacks.
+    await this.#connection.run(signal, (query) => query(text, [receipt, state, reason.replace(/[^ -~]/g, "?")]));
+  }
+
+  /** Other errors stay as they are, because programs repeat a transaction by the code of its error. */
+  #explain(error: unknown): unknown {
+    const { code, message } = Object(Object(error).cause ?? error); // Drizzle wraps the error of its driver.
+    if (!["42P01", "3F000", "42501"].includes(code)) return error;
+    const remedy = "Use the database that Conclave has as its storage, and a user with the right INSERT on that table.";
+    const text = `The transaction can't insert into ${this.name}: ${message}. ${remedy}`;
+    return new ConclaveError("DATABASE_REJECTED", text, { details: { sqlState: code } });
+  }
+}
+
+const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
+const IS_OPEN = "state <> 'rejected'";
+/** A transaction that has changed a row by hand must not hold up the other statements of the connection. */
+const LIMIT_WAIT = "set_config('lock_timeout', '100ms', true) IS NOT NULL";
+/** `gen_random_uuid` needs PostgreSQL 13. */
+const RANDOM = "md5(random()::text || clock_timestamp()::text || pg_backend_pid())";
+
+/**
+ * A receipt is not a position, because those begin again in a new or emptied table.
+ *
+ * PostgreSQL commits transactions that notify one after the other. So of those that overlap, only the first notifies,
+ * and the mover finds the jobs of the others by polling.
+ */
+export const createOutbox = (s: string): string => `
+  CREATE TABLE ${s}.outbox (
+    queue text COLLATE "C" NOT NULL CHECK (length(queue) BETWEEN 1 AND ${MAX_NAME_LENGTH}),
+    id text NOT NULL DEFAULT ${RANDOM} CHECK (length(id) BETWEEN 1 AND ${MAX_NAME_LENGTH}),
+    data json,
+    options json NOT NULL DEFAULT '{}',
+    state text NOT NULL DEFAULT 'new' CHECK (state IN ('new', 'waiting', 'rejected')),
+    reason text,
+    created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+    encoded bytea,
+    position bigint GENERATED ALWAYS AS IDENTITY,
+    receipt uuid PRIMARY KEY DEFAULT ${RANDOM}::uuid,
+    bytes int GENERATED ALWAYS AS (
+      octet_length(id) + octet_length(options::text) + coalesce(octet_length(encoded), octet_length(data::text), 0)
+    ) STORED CONSTRAINT job_is_at_most_1_mib CHECK (bytes <= ${MAX_DATA_BYTES + 16_384})
+  );
+  CREATE INDEX ON ${s}.outbox (queue, position) WHERE ${IS_OPEN};
+  CREATE INDEX ON ${s}.outbox (id);
+  CREATE OR REPLACE FUNCTION ${s}.wake_mover() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF pg_try_advisory_xact_lock(TG_RELID::int, 0) THEN PERFORM pg_notify(TG_TABLE_SCHEMA, 'outbox'); END IF;
+    RETURN NULL;
+  END $$;
+  CREATE TRIGGER wake_mover AFTER INSERT ON ${s}.outbox EXECUTE FUNCTION ${s}.wake_mover()`;
+
+/** Returns statements that change nothing, and fail if the user lacks a right that the mover needs. */
+export const checkOutbox = (s: string): string[] => [
+  `UPDATE ${s}.outbox SET state = state WHERE false`,
+  `DELETE FROM ${s}.outbox WHERE false`,
+];

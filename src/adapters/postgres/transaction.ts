@@ -1,0 +1,45 @@
+/** Runs a statement in a transaction of the program. Knows the libraries by their methods, and imports none. */
+
+import { invalidArgument } from "../../platform/errors.ts";
+
+/** Runs a statement whose only parameter is `$1`. */
+export type Execute = (text: string, value: string) => PromiseLike<unknown>;
+
+/** The methods of all libraries that are used here. */
+interface Libraries {
+  query(text: string, values: string[]): Promise<unknown>;
+  execute(query: unknown): PromiseLike<unknown> & { getSQL(): { readonly queryChunks: unknown[] } };
+  executeQuery(query: object): Promise<unknown>;
+  raw(text: string, values: string[]): PromiseLike<unknown>;
+  unsafe(text: string, values: string[]): PromiseLike<unknown>;
+  readonly isTransaction?: boolean;
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT`, also for the pool of a library, which would commit the job at once */
+export function executeIn(transaction: unknown): Execute {
+  const given = Object(transaction) as Libraries;
+  const has = (...names: string[]): boolean => names.every((name) => typeof Reflect.get(given, name) === "function");
+  if (has("query", "escapeLiteral")) return (text, value) => given.query(text, [value]); // pg
+  if (has("unsafe", "savepoint")) return (text, value) => given.unsafe(text, [value]); // postgres.js
+  if (has("execute", "rollback", "selectDistinctOn")) return (text, value) => executeInDrizzle(given, text, value);
+  if (given.isTransaction === true && has("executeQuery")) return (text, value) => executeInKysely(given, text, value);
+  if (given.isTransaction === true && has("raw")) return (text, value) => given.raw(text.replace("$1", "?"), [value]); // Knex
+  throw invalidArgument(
+    "The option `transaction` must be a client of pg, as from `await pool.connect()`, or a transaction of Drizzle, " +
+      "Kysely, Knex or postgres.js, as their callbacks get it. A pool or a database would add the job outside of your " +
+      "transaction. With other libraries, insert into the table `outbox` with SQL.",
+  );
+}
+
+/** `execute` runs nothing until it is awaited. A string among the chunks of a statement is a parameter. */
+function executeInDrizzle(transaction: Libraries, text: string, value: string): PromiseLike<unknown> {
+  const [before, after] = text.split("$1").map((part) => transaction.execute(part).getSQL());
+  before?.queryChunks.push(value, after);
+  return transaction.execute(before);
+}
+
+/** Passes what `CompiledQuery.raw` returns. */
+function executeInKysely(transaction: Libraries, sql: string, value: string): Promise<unknown> {
+  const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
+  return transaction.executeQuery({ sql, parameters: [value], query, queryId: { queryId: "conclave" } });
+}
