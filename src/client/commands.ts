@@ -20,6 +20,7 @@ import {
   encodeBatch,
   isTraceparent,
   type Outcome,
+  sessionSecretOf,
 } from "../transport/protocol/entry.ts";
 import { isForRootMachine } from "../transport/protocol/target.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
@@ -116,7 +117,7 @@ export class Commands {
 
   constructor(options: CommandsOptions) {
     this.#options = options;
-    this.#secret = options.environment.random.id();
+    this.#secret = sessionSecretOf(options.environment.random.id(), options.environment.processId);
     this.#calls = new Calls(options);
     this.#queue = options.requests.createQueue({
       to: "leader",

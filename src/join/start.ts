@@ -17,6 +17,7 @@ type PassedOptions =
   | "discovery"
   | "shared"
   | "downtime"
+  | "processes"
   | "environment"
   | "machine"
   | "acceptReplay"

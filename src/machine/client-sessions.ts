@@ -3,7 +3,7 @@
 import { emptyTree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
 import { Shares } from "../platform/security/shares.ts";
-import type { CommandBatch, Outcome } from "../transport/protocol/entry.ts";
+import { type CommandBatch, type Outcome, processOf } from "../transport/protocol/entry.ts";
 import {
   bytesOf,
   dropBefore,
@@ -70,6 +70,11 @@ export class ClientSessions {
   endAllOf(secretId: string): void {
     for (const [id, { principal }] of this.#sessions.toArray())
       if (principal.secretIds.includes(secretId)) this.end(id);
+  }
+
+  /** Ends the sessions of these processes. So none of their commands that are still on their way takes effect. */
+  endProcesses(processes: ReadonlySet<string>): void {
+    for (const [id, { secret }] of this.#sessions.toArray()) if (processes.has(processOf(secret))) this.end(id);
   }
 
   /**

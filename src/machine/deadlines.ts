@@ -19,8 +19,8 @@ import { packPieces } from "./pieces.ts";
  */
 const KINDS = ["lease", "monotonic", "timer"] as const;
 export type DeadlineKind = (typeof KINDS)[number];
-/** In a snapshot, this takes the place of the kind in the piece with `ClusterTime.host`. */
-const HOST = KINDS.length;
+/** In a snapshot, these take the place of the kind in the pieces with the ties, and with `ClusterTime.host`. */
+const [TIES, HOST] = [KINDS.length, KINDS.length + 1];
 
 export interface Deadline {
   readonly kind: DeadlineKind;
@@ -40,15 +40,23 @@ type Order = Tree<Deadline, undefined>;
 export const MAX_FIRED_PER_KIND = 500;
 const NO_DATA = new Uint8Array(0);
 
+/** Timers of both kinds share their ids, and leases have their own. */
+const tieKey = (kind: DeadlineKind, id: string): string => (kind === "lease" ? "L" : "T") + id;
+
 const newOrder = (): Order => emptyTree((a, b) => a.dueMs - b.dueMs || a.sequence - b.sequence);
 
 export class Deadlines {
   /** Delays count from this time. */
   time: ClusterTime = NO_TIME;
+  /** The process that has sent the commands of the present entry; "" if the node can't see its end. */
+  sender = "";
   /** The interface for the machine. */
   readonly timers: Timers = {
-    set: (id, delayMs, options) =>
-      this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data, options?.account),
+    set: (id, delayMs, options) => {
+      this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data, options?.account);
+      if (options?.endsWithProcess) this.tie("timer", id);
+      else this.#untie("timer", id);
+    },
     clear: (id) => this.clear("timer", id),
   };
   /** The memory of the timers. */
@@ -57,6 +65,8 @@ export class Deadlines {
   /** By id. Timers of both kinds share their ids. */
   readonly #timers = new Map<string, Deadline>();
   readonly #leases = new Map<string, Deadline>();
+  /** The processes at whose end deadlines fall due, by `tieKey`. */
+  readonly #ties: Tree<string, string> = emptyTree();
   readonly #accountBytes: Shares;
   #sequence = 0;
 
@@ -90,21 +100,39 @@ export class Deadlines {
     return deadline === undefined ? 0 : deadline.dueMs - this.#nowMs(deadline.kind);
   }
 
-  /** Sets or replaces a deadline. @throws like `checkTimer` */
+  /** Sets or replaces a deadline. It stays tied to its process. @throws like `checkTimer` */
   set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array, account: string | null = null): void {
     checkTimer(id, delayMs);
-    this.clear(kind, id);
+    this.#remove(this.#byId(kind).get(id));
     this.#add(kind, id, Math.min(this.#nowMs(kind) + Math.ceil(delayMs), Number.MAX_SAFE_INTEGER), data, account);
   }
 
   clear(kind: DeadlineKind, id: string): void {
-    const deadline = this.#byId(kind).get(id);
-    if (deadline !== undefined) this.#remove(deadline);
+    this.#remove(this.#byId(kind).get(id));
+    this.#untie(kind, id);
+  }
+
+  /** Lets a deadline that is set also fall due at the end of the `sender`. */
+  tie(kind: DeadlineKind, id: string): void {
+    if (this.sender === "") this.#untie(kind, id);
+    else this.#ties.set(tieKey(kind, id), this.sender);
+  }
+
+  /** Makes the deadlines due that are tied to these processes. */
+  endProcesses(processes: ReadonlySet<string>): void {
+    for (const [key, process] of this.#ties.entries()) {
+      if (!processes.has(process)) continue;
+      const deadline = (key.startsWith("L") ? this.#leases : this.#timers).get(key.slice(1));
+      if (deadline === undefined) continue;
+      const { kind, id, data, account } = deadline;
+      this.#remove(deadline);
+      this.#add(kind, id, Math.max(0, this.#nowMs(kind) - 1), data, account);
+    }
   }
 
   /** Clears the timers of a machine. */
   removeMachine(name: string): void {
-    for (const timer of this.#timers.values()) if (timer.id.startsWith(name + COLON)) this.#remove(timer);
+    for (const timer of this.#timers.values()) if (timer.id.startsWith(name + COLON)) this.clear(timer.kind, timer.id);
   }
 
   /**
@@ -118,7 +146,7 @@ export class Deadlines {
       for (let left = MAX_FIRED_PER_KIND; left > 0; left--) {
         const first = this.#orders[kind].minKey();
         if (first === undefined || first.dueMs >= this.#nowMs(kind)) break;
-        this.#remove(first);
+        this.clear(kind, first.id);
         yield first;
       }
     }
@@ -127,7 +155,7 @@ export class Deadlines {
   /** Returns the time and the deadlines in pieces that start with `tag`. Later changes do not affect them. */
   snapshot(tag: number): Iterable<Uint8Array> {
     const orders = KINDS.map((kind) => this.#orders[kind].clone());
-    return piecesOf(tag, this.time, orders);
+    return piecesOf(tag, this.time, orders, this.#ties.clone());
   }
 
   /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
@@ -135,14 +163,13 @@ export class Deadlines {
     const [term, timeMs, clockMs] = [reader.u53(), reader.u53(), reader.u53()];
     this.time = { term, timeMs, clockMs, elapsedMs: reader.u53(), uptimeMs: reader.u53(), host: null };
     const code = reader.u8();
-    if (code === HOST) {
-      this.time = { ...this.time, host: readHostClock(reader) };
-      return;
-    }
     const kind = KINDS[code];
-    if (kind === undefined) throw new RangeError("unknown kind of deadline");
-    while (reader.remaining > 0)
-      this.#add(kind, reader.text(), reader.u53(), reader.bytes(), reader.knownText() || null);
+    if (code > HOST) throw new RangeError("unknown kind of deadline");
+    while (reader.remaining > 0) {
+      if (kind !== undefined) this.#add(kind, reader.text(), reader.u53(), reader.bytes(), reader.knownText() || null);
+      else if (code === TIES) this.#ties.set(reader.text(), reader.knownText());
+      else this.time = { ...this.time, host: readHostClock(reader) };
+    }
   }
 
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
@@ -154,7 +181,12 @@ export class Deadlines {
     this.#count(deadline, 1);
   }
 
-  #remove(deadline: Deadline): void {
+  #untie(kind: DeadlineKind, id: string): void {
+    if (this.#ties.size > 0) this.#ties.delete(tieKey(kind, id));
+  }
+
+  #remove(deadline: Deadline | undefined): void {
+    if (deadline === undefined) return;
     const { kind, id } = deadline;
     this.#byId(kind).delete(id);
     this.#orders[kind].delete(deadline);
@@ -184,8 +216,13 @@ export function checkTimer(id: string, delayMs: number): void {
   if (!(delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`invalid delay: ${delayMs} ms`);
 }
 
-/** Each piece has the time, and then deadlines of one kind. The host comes last. */
-function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Generator<Uint8Array> {
+/** Each piece has the time, and then deadlines of one kind, or ties. The host comes last. */
+function* piecesOf(
+  tag: number,
+  time: ClusterTime,
+  orders: readonly Order[],
+  ties: Tree<string, string>,
+): Generator<Uint8Array> {
   const { term, timeMs, clockMs, elapsedMs, uptimeMs, host } = time;
   const start = (code: number): ByteWriter =>
     new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs).u8(code);
@@ -197,6 +234,9 @@ function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Ge
         .bytes(data)
         .shortText(account ?? ""),
     );
+  }
+  if (ties.size > 0) {
+    yield* packPieces(start(TIES).finish(), ties.entries(), (piece, [key, id]) => piece.text(key).shortText(id));
   }
   if (host !== null) yield writeHostClock(start(HOST), host).finish();
 }

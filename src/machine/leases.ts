@@ -1,7 +1,7 @@
 /**
  * The leases of all clients, and what machines have attached to them. They are a part of the replicated state. A lease
- * ends by its client's command, or by its deadline, which each renewal postpones. Then its attachments fire like
- * timers.
+ * ends by its client's command, or by its deadline, which each renewal postpones, and which is tied to the client's
+ * process. Then its attachments fire like timers.
  *
  * A client has one lease for each time to live. Its users share that through handles: an attachment belongs to one
  * handle, which can be released alone.
@@ -74,7 +74,7 @@ export class Leases {
   };
   /** The memory of the attachments. */
   readonly sizes = new DeferredSizes((id) => this.#byId.get(id)?.data);
-  readonly #deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">;
+  readonly #deadlines: Pick<Deadlines, "set" | "clear" | "tie" | "dueInMs">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
   /** The client that has used a lease last, if it has a derived secret. */
@@ -93,7 +93,7 @@ export class Leases {
   #maxLeases = MAX_LEASES;
 
   /** @param accountBytes the stored bytes of each account, to which its attachments are added */
-  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">, accountBytes = new Shares()) {
+  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "tie" | "dueInMs">, accountBytes = new Shares()) {
     this.#accountBytes = accountBytes;
     this.#deadlines = deadlines;
   }
@@ -133,6 +133,7 @@ export class Leases {
         this.#setHolder(id, principal);
         this.#longestTtlMs = Math.max(this.#longestTtlMs, command.ttlMs);
         this.renew(id);
+        this.#deadlines.tie("lease", id);
         return encodeLeaseResult("empty");
       case "call":
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");

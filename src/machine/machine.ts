@@ -238,11 +238,13 @@ export interface Timers {
 /** The options of a timer. */
 export interface TimerOptions {
   /**
-   * If true, the timer counts only time that monotonic clocks have measured, so no wall clock can make it fire early.
-   * A restart of all nodes then delays it by the time since the last write. For timers that take something from a
+   * If true, the timer counts time as a lease does, so no wall clock can make it fire early. In a cluster of several
+   * nodes, a restart of all then delays it by the time since the last write. For timers that take something from a
    * client that relies on it until then. Default false.
    */
   readonly monotonic?: boolean;
+  /** @internal The timer also fires as soon as the process that has sent the command has provably ended. */
+  readonly endsWithProcess?: boolean;
 }
 
 /** Receives the topic of each change of the state, or null if all topics may have changed. */

@@ -16,6 +16,7 @@ import {
   decodePayload,
   type Outcome,
   type Payload,
+  processOf,
   timesOf,
 } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
@@ -216,6 +217,7 @@ export class Replica {
       return { type: "state-adopted", node: decoded.node };
     }
     this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
+    this.#deadlines.sender = decoded.type === "commands" ? processOf(decoded.secret ?? "") : "";
     const tick = decoded.type === "tick" ? decoded : null;
     this.#deadlines.time = advanceTime(this.time, term, times, tick?.readings ?? [], tick?.downtime);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
@@ -242,11 +244,13 @@ export class Replica {
         return { type: "sessions-expired", count: idle.length };
       }
       case "tick":
-        for (const deadline of this.#deadlines.takeDue()) {
-          if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#runner.fire);
-          else this.#runner.fireTimer(deadline);
-        }
-        return { type: "ticked" };
+        return this.#fireDue();
+      case "end-processes": {
+        const processes = new Set(decoded.ids);
+        this.#sessions.endProcesses(processes);
+        this.#deadlines.endProcesses(processes);
+        return this.#fireDue();
+      }
       case "renew-leases":
         for (const id of decoded.ids) this.#leases.renew(id);
         return { type: "leases-renewed" };
@@ -268,6 +272,14 @@ export class Replica {
       case "compare":
         return { type: "comparing" };
     }
+  }
+
+  #fireDue(): Applied {
+    for (const deadline of this.#deadlines.takeDue()) {
+      if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#runner.fire);
+      else this.#runner.fireTimer(deadline);
+    }
+    return { type: "ticked" };
   }
 
   /** A function of the machine that throws does so on every replica, so all go on. */

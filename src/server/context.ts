@@ -24,7 +24,7 @@ import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./membership/peers.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
 import type { NodeState } from "./node-state.ts";
-import type { DiscoveryOptions, SharedStorage } from "./options.ts";
+import type { DiscoveryOptions, ProcessWatch, SharedStorage } from "./options.ts";
 
 type NodeIdentityFile = Pick<
   IdentityFile,
@@ -62,6 +62,8 @@ export interface NodeResources {
   readonly shared: Pick<SharedStorage, "confirm"> | null;
   /** See `NodeOptions.downtime`. */
   readonly downtime?: Downtime | undefined;
+  /** See `NodeOptions.processes`. */
+  readonly processes?: ProcessWatch | undefined;
   /** The largest quota that this node can hold; undefined if it has no limit. */
   readonly quotaBytes?: number | undefined;
   /** The state of the core. Only `step` changes it. */

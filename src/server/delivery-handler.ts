@@ -76,6 +76,7 @@ export class DeliveryHandler {
     announcer.handleLinkLost(url, peer);
     sessions.handleLinkLost(peer);
     polls.handleLinkLost(peer);
+    this.#parts.endedProcesses.handleLinkLost();
     snapshots.served.handleLinkLost(peer);
     if (!this.#context.peers.remove(peer)) return;
     machineActivation.handleLinkLost(peer);

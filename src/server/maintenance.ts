@@ -190,6 +190,7 @@ export class Maintenance {
   #propose(): void {
     const { proposals, ticker, machineActivation, stateCheck } = this.#parts;
     ticker.run();
+    this.#parts.endedProcesses.run();
     const quota = this.#parts.quota.getDue();
     if (quota !== null) proposals.propose(quota);
     // An upgrade is tried on the state first, which has to include the entries of earlier terms.

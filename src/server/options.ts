@@ -50,6 +50,19 @@ export interface SharedStorage {
   confirm(): Promise<void>;
 }
 
+/** Finds the processes of clients that have provably ended. A paused or disconnected process has not. */
+export interface ProcessWatch {
+  /** The `Environment.processId` of each, until it is forgotten. */
+  readonly ended: ReadonlySet<string>;
+  /** Called after a process was added to `ended`. */
+  onEnd: () => void;
+  /** Resolves when all present processes are in `ended`, or are watched until they end. Never rejects. */
+  look(): Promise<void>;
+  /** The log has the end of this process. */
+  forget(id: string): void;
+  close(): void;
+}
+
 /** The options of `startNode`. */
 export interface NodeOptions extends ReplayOptions {
   readonly environment: Environment;
@@ -91,6 +104,8 @@ export interface NodeOptions extends ReplayOptions {
   readonly shared?: SharedStorage | undefined;
   /** @internal For the only node of a cluster, if processes take turns to run it. Leases then age while none does. */
   readonly downtime?: Downtime | undefined;
+  /** @internal For such a node: with this, it frees at once what a process has held at its end. */
+  readonly processes?: ProcessWatch | undefined;
   readonly machine: StateMachine;
   readonly timing: Timing;
   readonly limits: Limits;

@@ -9,6 +9,7 @@ import { Adoption } from "./divergence/adoption.ts";
 import { OutcomeCheck } from "./divergence/outcome-check.ts";
 import { StateCheck } from "./divergence/state-check.ts";
 import { StateRepair } from "./divergence/state-repair.ts";
+import { EndedProcesses } from "./ended-processes.ts";
 import { LeaderClocks } from "./leader-clocks.ts";
 import { MachineActivation } from "./machine-activation.ts";
 import { Addresses } from "./membership/addresses.ts";
@@ -72,6 +73,7 @@ export function createParts(context: NodeContext) {
   const stateCheck = new StateCheck(context, stateRepair);
   const outcomeCheck = new OutcomeCheck(context, { applier, proposals, snapshots, stateRepair });
   const ticker = new Ticker(context, proposals, leaderClocks);
+  const endedProcesses = new EndedProcesses(context, proposals);
   const machineActivation = new MachineActivation(context, { proposals, snapshots });
   const quota = new QuotaKeeper(context);
 
@@ -107,6 +109,7 @@ export function createParts(context: NodeContext) {
     outcomeCheck,
     leaderClocks,
     ticker,
+    endedProcesses,
     machineActivation,
     quota,
     addresses,

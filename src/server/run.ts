@@ -229,6 +229,8 @@ async function startActor(
     if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
     throw new ConclaveError(error.code, `${id}: ${error.message}`, { cause: error });
   }
+  // Before the first command, so that a script finds the lock free that its last run has left.
+  if (options.processes !== undefined) await options.processes.look();
   const resources = {
     clock,
     random,
@@ -242,6 +244,7 @@ async function startActor(
     discovery: discovery === undefined ? null : { ...discovery, resolver },
     shared,
     downtime: options.downtime,
+    processes: options.processes,
     quotaBytes,
     raft,
     replica,

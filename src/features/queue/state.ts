@@ -286,7 +286,8 @@ export function restartDeadline(queue: QueueState, id: string, job: OpenJob, con
   const { name } = queue;
   const { token, visibilityTimeoutMs } = job.taken as NonNullable<OpenJob["taken"]>;
   // The signal of the job has to fire first, whatever the wall clocks show.
-  context.setTimer(jobTimer(name, id), visibilityTimeoutMs, "jobExpired", { queue: name, id }, { monotonic: true });
+  const timer = { monotonic: true, endsWithProcess: true };
+  context.setTimer(jobTimer(name, id), visibilityTimeoutMs, "jobExpired", { queue: name, id }, timer);
   const { serial, data, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
   const { backoff } = policyOf(queue, job);

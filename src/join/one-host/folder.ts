@@ -5,6 +5,7 @@
  *     id             a random id, by which a process notices that the folder was replaced
  *     lock, lock.*   the lock of the process that runs the node
  *     address        the URL of that node, and the owner of the lock for which it is valid
+ *     live.*         the processes that use the node, so that it sees their end (`processes.ts`)
  *     proof.*        the requests for the secret, which is in no file (`secret-exchange.ts`)
  *     local/         the data of the node, with a lock of its own
  */
@@ -27,6 +28,7 @@ import { resolveDataDir } from "../data-dir.ts";
 import { environmentOf } from "../environment.ts";
 import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
+import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 
 export const DEFAULT_DATA_DIR = ".conclave";
@@ -55,6 +57,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
   /** A process that takes over keeps the secret of the last holder, so the other processes need not ask again. */
   #secret = createSecret();
   #environment: Environment | null = null;
+  readonly #processId = realEnvironment.random.id();
+  #registered: ReturnType<typeof registerProcess> | null = null;
 
   private constructor(folder: string, id: string) {
     this.path = folder;
@@ -84,7 +88,10 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   /** The environment for a client. Its secret changes to that of each holder. */
   get environment(): Environment {
-    this.#environment ??= environmentOf({ id: NODE_ID, secret: this.#secret }, sharedConfigOf({}));
+    this.#environment ??= {
+      ...environmentOf({ id: NODE_ID, secret: this.#secret }, sharedConfigOf({})),
+      processId: this.#processId,
+    };
     return this.#environment;
   }
 
@@ -101,6 +108,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       }
       const owner = await findOwner(this.path);
       if (owner === null) return null;
+      await this.#register();
       const name = describeOwner(owner);
       const address = await this.#readAddress(owner);
       if (address === null) return { name, url: null, waitForChange: (signal) => this.#waitForAddress(owner, signal) };
@@ -118,6 +126,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
         throw error;
       });
       if (lock === null) return null;
+      await this.#register();
       let offer: SecretOffer;
       const publish = async (url: string): Promise<void> => {
         const address: Address = { url, offer, owner: idOf(lock.owner), networkNamespace: await getNetworkNamespace() };
@@ -132,6 +141,16 @@ export class HostFolder implements NodeLock<HeldFolder> {
         release: () => onDisk(this.path, lock.release),
       };
     });
+  }
+
+  async close(): Promise<void> {
+    await (await this.#registered)?.();
+  }
+
+  /** Only when there is a node: without one, nothing would delete the files of a process that does not call `close`. */
+  async #register(): Promise<void> {
+    this.#registered ??= registerProcess(this.path, this.#processId);
+    await this.#registered;
   }
 
   async #adoptSecret(offer: SecretOffer, signal: AbortSignal): Promise<void> {

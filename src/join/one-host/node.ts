@@ -12,6 +12,7 @@ import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
 import type { HeldFolder, HostFolder } from "./folder.ts";
 import type { OneHostOptions } from "./options.ts";
+import { FolderProcesses } from "./processes.ts";
 import { offerSecret, type SecretOffer } from "./secret-exchange.ts";
 
 /** A process or thread that ends does not release its two locks in the same instant. */
@@ -23,12 +24,16 @@ interface OfferOptions {
   onOffer(offer: SecretOffer): unknown;
 }
 
-/** The thread of the node also offers the secret, so that new processes connect while the holder's program is blocked. */
+/**
+ * The thread of the node also offers the secret and watches the processes, so that they can come and go while the
+ * holder's program is blocked.
+ */
 export const ONE_HOST: Shape<OfferOptions> = {
   threadFile: { name: "conclave-host-thread", beside: import.meta.url },
   async start(given, loopback, onTurn) {
     const { dataDir, secret, onOffer } = given.options;
-    const node = await startOnThisThread(given, loopback, onTurn);
+    const hooks = { ...given.hooks, processes: new FolderProcesses(dataDir) };
+    const node = await startOnThisThread({ ...given, hooks }, loopback, onTurn);
     try {
       const { offer, close } = await offerSecret(dataDir, secret);
       await onOffer(offer);

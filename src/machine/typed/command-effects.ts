@@ -13,7 +13,7 @@ import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts
 import { WITH_DRAFTS } from "./draft.ts";
 import { seededRandom } from "./seeded-random.ts";
 
-const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?" };
+const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?", endsWithProcess: "boolean?" };
 
 /** Begins the keys of the charges of groups. The names of features do not contain it. */
 const GROUP = "\0";
@@ -111,7 +111,7 @@ export class CommandEffects implements CommandContext {
     checkTimer(id, delayMs);
     const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     this.timers.delete(id); // Timers are in the order in which they were set last.
-    this.timers.set(id, timer);
+    this.timers.set(id, options?.endsWithProcess ? { ...timer, endsWithProcess: true } : timer);
   }
 
   clearTimer(id: string): void {

@@ -153,7 +153,7 @@ async function readIfPresent(file: string): Promise<string | null> {
 }
 
 /** Returns null if the file holds no owner after a crash. @throws ConclaveError `DATA_LOCKED` */
-function parseOwner(folder: string, file: string, content: string): Owner | null {
+export function parseOwner(folder: string, file: string, content: string): Owner | null {
   try {
     const parsed: Partial<Owner & { version: number }> = JSON.parse(content);
     const { version, host, pid, started, socket, scope, isLocal } = parsed;

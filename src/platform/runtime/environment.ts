@@ -21,6 +21,8 @@ export interface Environment {
   readonly security?: Security | undefined;
   /** Shows operators which process holds a lock or runs actors. At most 512 characters. Default: none. */
   readonly processName?: string | undefined;
+  /** @internal The id by which the node can see that this process has ended, see `ProcessWatch`. Default: none. */
+  readonly processId?: string | undefined;
   /** @internal Receives the warnings about the environment, such as a blocked event loop. Default: `warn`. */
   readonly warn?: Warn | undefined;
 }

@@ -22,6 +22,13 @@ export interface CommandBatch {
   readonly principal?: Principal;
 }
 
+/** Returns the secret for the sessions of a client. It names the process of the client, if the node can see that end. */
+export const sessionSecretOf = (randomId: string, processId?: string): string =>
+  processId === undefined ? randomId : `${processId}.${randomId}`;
+
+/** Returns "" if the secret of a session names no process. A client that lies can only end what it holds itself. */
+export const processOf = (secret: string): string => secret.slice(0, Math.max(0, secret.indexOf(".")));
+
 /** The hash of the outcomes that the commands of one machine had in one entry. */
 export interface OutcomeHash {
   readonly index: number;
@@ -52,6 +59,8 @@ export type Payload =
   | { readonly type: "tick"; readonly readings: readonly ClockReading[]; readonly downtime?: Downtime | undefined }
   /** Restarts the time to live of those of these leases that have not ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }
+  /** These processes have provably ended. Ends their sessions, and fires the deadlines that are tied to them. */
+  | { readonly type: "end-processes"; readonly ids: readonly string[] }
   | MachineSwitch
   /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
@@ -125,6 +134,7 @@ const PayloadKind = {
   recordOutcomes: 12,
   pin: 13,
   adoptState: 14,
+  endProcesses: 15,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
@@ -169,8 +179,9 @@ export function encodePayload(payload: Payload): Uint8Array {
       if (payload.downtime !== undefined) writeHostClock(writer, payload.downtime.host).u53(payload.downtime.idleMs);
       return writer.finish();
     }
-    case "renew-leases": {
-      const writer = startPayload(PayloadKind.renewLeases);
+    case "renew-leases":
+    case "end-processes": {
+      const writer = startPayload(payload.type === "renew-leases" ? PayloadKind.renewLeases : PayloadKind.endProcesses);
       for (const id of payload.ids) writer.shortText(id);
       return writer.finish();
     }
@@ -277,10 +288,10 @@ export function decodePayload(bytes: Uint8Array): Payload {
     reader.end();
     return { type: "tick", readings, downtime };
   }
-  if (kind === PayloadKind.renewLeases) {
+  if (kind === PayloadKind.renewLeases || kind === PayloadKind.endProcesses) {
     const ids: string[] = [];
     while (reader.remaining > 0) ids.push(reader.shortText());
-    return { type: "renew-leases", ids };
+    return { type: kind === PayloadKind.renewLeases ? "renew-leases" : "end-processes", ids };
   }
   if (kind === PayloadKind.activate) return { type: "activate", ...readActivation(reader) };
   if (kind === PayloadKind.pin) return { type: "pin", ...readPin(reader) };
