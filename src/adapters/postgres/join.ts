@@ -84,7 +84,7 @@ export async function connectToPostgres(
       throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
     }
     const network = lock.observe(environment.network);
-    const client = followNode(lock, { ...environment, network }, { maxRedialMs: MAX_REDIAL_MS, ...options });
+    const client = await followNode(lock, { ...environment, network }, { maxRedialMs: MAX_REDIAL_MS, ...options });
     return Client.useOutbox(client, new OutboxTable(tables));
   });
 }
