@@ -3,7 +3,7 @@
 import { type PostgresPool, postgres } from "../../../../src/adapters/postgres/index.ts";
 import { type ClusterNode, join, realEnvironment, type StorageOptions } from "../../../../src/index.ts";
 import { standardClock, standardRandom } from "../../../../src/platform/runtime/clock.ts";
-import type { Clock, Network, Timer } from "../../../../src/platform/runtime/environment.ts";
+import type { Clock, Environment, Network, Timer } from "../../../../src/platform/runtime/environment.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { type Kind, kindOf, type MemoryDatabase } from "./database.ts";
 
@@ -23,7 +23,13 @@ export class Replica {
   readonly #host: VirtualHost;
   #frozenUntilMs = 0;
 
-  constructor(host: VirtualHost, database: MemoryDatabase, name: string, options: ReplicaOptions = {}) {
+  constructor(
+    host: VirtualHost,
+    database: MemoryDatabase,
+    name: string,
+    options: ReplicaOptions = {},
+    adapt = (environment: Environment) => environment,
+  ) {
     this.#host = host;
     this.name = name;
     const { setTimer } = this;
@@ -49,7 +55,7 @@ export class Replica {
       connect: dial,
       listen: (given, accept) => listen(given, (socket) => clock.nowMs() >= this.#frozenUntilMs && accept(socket)),
     };
-    const environment = { ...realEnvironment, clock, network };
+    const environment = adapt({ ...realEnvironment, clock, network });
     this.joined = join({ storage: postgres({ connect, totalCount: 0 }), environment, host: "127.0.0.1", ...options });
   }
 
