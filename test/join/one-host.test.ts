@@ -443,7 +443,7 @@ test.skipIf(NO_SIGNALS)("calls name a paused holder, and go on when it is killed
 test.skipIf(NO_SIGNALS).slow("the program of the front page counts on after Ctrl-C and after kill -9", async () => {
   const [, shown = ""] =
     /^```js\n([\s\S]*?)^```$/m.exec(fs.readFileSync(path.join(PROJECT, "README.md"), "utf8")) ?? [];
-  const code = shown.replace("await join()", "await join({ ttlMs: 2_000 })"); // Otherwise the test waits for 10 s.
+  const code = shown.replace("await join()", "await join({ ttlMs: 3_600_000 })"); // The test would not end by this.
   const folder = createFolder();
   const all = [startProgram(folder, code)];
   try {

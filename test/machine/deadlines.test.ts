@@ -3,13 +3,21 @@
 import * as assert from "uvu/assert";
 import { Deadlines, MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
 import { type ApplyContext, Replica } from "../../src/machine/index.ts";
-import { type ClockReading, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import {
+  type ClockReading,
+  type Downtime,
+  encodePayload,
+  type Payload,
+  sessionSecretOf,
+  stampTimes,
+} from "../../src/transport/protocol/entry.ts";
 import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("replica: deadlines");
 
 const HOUR_MS = 3_600_000;
+const SECRET = sessionSecretOf("secret", "own");
 const EMPTY = new Uint8Array(0);
 
 /** A replica, and the clocks of the leader that writes its log. */
@@ -25,7 +33,7 @@ class Fixture {
   #commands = 0;
 
   constructor() {
-    this.#apply({ type: "open-session" });
+    this.#apply({ type: "open-session", secret: SECRET });
   }
 
   pass(ms: number): void {
@@ -45,7 +53,14 @@ class Fixture {
   command(run: (context: ApplyContext) => void): void {
     this.#onCommand = run;
     const first = ++this.#commands;
-    this.#apply({ type: "commands", session: 1, floor: first, first, commands: [encodeBytesCall(EMPTY)] });
+    this.#apply({
+      type: "commands",
+      session: 1,
+      secret: SECRET,
+      floor: first,
+      first,
+      commands: [encodeBytesCall(EMPTY)],
+    });
   }
 
   /** Sets a timer of each kind, with the name of the kind as its id. */
@@ -60,6 +75,20 @@ class Fixture {
   tick(...readings: ClockReading[]): string[] {
     this.#fired = [];
     this.#apply({ type: "tick", readings });
+    return this.#fired;
+  }
+
+  /** Starts the node in a process on this host, after that much time by the wall clock. */
+  takeOver(wallMs: number, id: string, hostMs: number, idleMs = 0): void {
+    this.elect(wallMs);
+    const downtime: Downtime = { host: { id, originMs: hostMs - this.clockMs, errorMs: 1 }, idleMs };
+    this.#apply({ type: "tick", readings: [], downtime });
+  }
+
+  /** Returns like `tick`. */
+  endProcess(id: string): string[] {
+    this.#fired = [];
+    this.#apply({ type: "end-processes", ids: [id] });
     return this.#fired;
   }
 
@@ -163,6 +192,39 @@ test("a reading from before the last entry does not count for a monotonic timer"
   const { term, clockMs } = fixture.elect(-HOUR_MS);
   assert.equal(fixture.tick({ term, clockMs: clockMs - 500, ageMs: 1_501 }), ["timer"]);
   assert.equal([fixture.replica.time.elapsedMs, fixture.replica.time.uptimeMs], [1_001, 0]);
+});
+
+test("downtime counts as far as the clock of the host, or else that of the storage, confirms the wall clocks", async () => {
+  const fixture = new Fixture();
+  const count = async (...args: Parameters<Fixture["takeOver"]>): Promise<number> => {
+    await fixture.restore();
+    const before = fixture.replica.time.uptimeMs;
+    fixture.takeOver(...args);
+    return fixture.replica.time.uptimeMs - before;
+  };
+  assert.is(await count(HOUR_MS, "a", 10_000, HOUR_MS), 0, "the last leader has named no host");
+  assert.is(await count(HOUR_MS, "a", 15_002, HOUR_MS), 5_000, "the wall clock and the storage were set");
+  assert.is(await count(1_000, "a", 90_000), 1_000, "the clock of the host is ahead");
+  assert.is(await count(HOUR_MS, "a", 5_000), 0, "the host has restarted");
+  assert.is(await count(HOUR_MS, "b", HOUR_MS, 3_000), 3_000, "the wall clock of another host is ahead");
+  assert.is(await count(2_000, "", 100, HOUR_MS), 2_000, "the clock of the storage was set");
+  assert.is(await count(2_000, "", 100, 2_000), 2_000, "two unknown hosts");
+  fixture.replica.skipTo(1_000);
+  assert.is(await count(HOUR_MS, "", 100, HOUR_MS), 0, "later entries are lost");
+});
+
+test("the end of a process ends its session, and fires only the timers that are still tied to it", async () => {
+  const fixture = new Fixture();
+  fixture.pass(10);
+  fixture.command(({ timers }) => {
+    for (const id of ["tied", "replaced", "cleared"])
+      timers.set(id, HOUR_MS, { monotonic: true, endsWithProcess: true });
+    timers.clear("cleared");
+    for (const id of ["replaced", "cleared", "other"]) timers.set(id, HOUR_MS, { monotonic: true });
+  });
+  await fixture.restore();
+  assert.equal([fixture.endProcess("another"), fixture.replica.sessionCount], [[], 1]);
+  assert.equal([fixture.endProcess("own"), fixture.replica.sessionCount], [["tied"], 0]);
 });
 
 test("a snapshot has the time and the timers of its moment, in their order", async () => {

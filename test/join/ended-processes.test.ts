@@ -1,0 +1,98 @@
+/** The node of one host sees that a process has ended. `short-lived.test.ts` simulates the same with many faults. */
+
+import * as fs from "node:fs";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { defineActor, join } from "../../src/index.ts";
+import { FolderProcesses, registerProcess } from "../../src/join/one-host/processes.ts";
+import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
+import { fromSources } from "../package/from-sources.ts";
+import { eventually } from "../support/network.ts";
+import { IS_WINDOWS, NO_SIGNALS } from "../support/platform.ts";
+import { afterTest, suite } from "../support/suite.ts";
+
+const test = suite("join: ended processes");
+
+// In the project, so that Deno finds its packages.
+fs.mkdirSync(path.join(PROJECT, ".conclave"), { recursive: true });
+const root = fs.mkdtempSync(path.join(PROJECT, ".conclave", "ended-"));
+test.after(() => fs.rmSync(root, { recursive: true, force: true }));
+const createFolder = (): string => fs.mkdtempSync(path.join(root, "d"));
+const listFiles = (folder: string): string[] => fs.readdirSync(folder).filter((name) => name.startsWith("live."));
+
+const cart = defineActor({ name: "cart", state: () => ({}), methods: { pid: () => process.pid } });
+
+/** Starts a process that holds a lock, an actor and a job for an hour. */
+async function startHolder(dataDir: string, start: "join" | "connect"): Promise<Running> {
+  const code = `
+    import { connect, defineActor, join } from "conclave";
+    const cart = defineActor({ name: "cart", state: () => ({}), methods: { pid: () => process.pid } });
+    const options = { dataDir: ".", ttlMs: 3_600_000, actors: [cart] };
+    const client = ${start === "join" ? "(await join({ ...options, thread: false })).client" : "await connect(options)"};
+    const queue = client.queue("jobs", { visibilityTimeoutMs: 3_600_000 });
+    await Promise.all([client.lock("report"), client.actor(cart, "ann").pid(), queue.push(1), queue.take()]);
+    console.log("holds");`;
+  const file = path.join(dataDir, "app.mjs");
+  fs.writeFileSync(file, fromSources(code));
+  const holder = new Running(...command(file), {}, dataDir);
+  afterTest(() => void holder.kill("SIGKILL"));
+  await holder.text(/holds/);
+  return holder;
+}
+
+test.skipIf(NO_SIGNALS)("the first call after a crash gets what the process held, although no node ran", async () => {
+  const dataDir = createFolder();
+  await (await startHolder(dataDir, "join")).kill("SIGKILL");
+  const node = await join({ oneHost: true, dataDir, actors: [cart] });
+  assert.ok(await node.client.tryLock("report"));
+  assert.is(await node.client.actor(cart, "ann").pid(), process.pid);
+  assert.is((await node.client.queue("jobs").take()).attempt, 2);
+  await node.close();
+  await eventually("no files", () => listFiles(path.join(dataDir, "one-host")).length === 0);
+});
+
+test
+  .skipIf(NO_SIGNALS)
+  .slow("a paused script keeps its lock and its job through a takeover, until it is killed", async () => {
+    const dataDir = createFolder();
+    const first = await join({ oneHost: true, dataDir });
+    const holder = await startHolder(dataDir, "connect");
+    holder.pause();
+    await first.close();
+    await using node = await join({ oneHost: true, dataDir });
+    const queue = node.client.queue("jobs");
+    assert.equal([await node.client.tryLock("report"), (await queue.getJobCounts()).active], [null, 1]);
+    await holder.kill("SIGKILL");
+    await Promise.all([node.client.lock("report"), queue.take()]);
+  });
+
+test.skipIf(NO_SIGNALS).slow("a node that runs sees the end of a client", async () => {
+  const dataDir = createFolder();
+  await using node = await join({ oneHost: true, dataDir });
+  await (await startHolder(dataDir, "connect")).kill("SIGKILL");
+  await Promise.all([node.client.lock("report"), node.client.queue("jobs").take()]);
+  await eventually("only its own files", () => listFiles(path.join(dataDir, "one-host")).length <= 2);
+});
+
+test("deleted and incomplete files prove nothing, and go away when they are old", async () => {
+  const folder = createFolder();
+  const ends = await Promise.all(["runs", "socket", "file"].map((id) => registerProcess(folder, id)));
+  if (!IS_WINDOWS) fs.rmSync(path.join(folder, "live.socket.socket"));
+  fs.writeFileSync(path.join(folder, "live.file"), "{");
+  const watch = new FolderProcesses(folder);
+  try {
+    const before = listFiles(folder);
+    await watch.look();
+    assert.equal([[...watch.ended], listFiles(folder)], [[], before]);
+    for (const name of before) fs.utimesSync(path.join(folder, name), 1, 1);
+    await watch.look();
+    const kept = IS_WINDOWS ? ["live.runs", "live.socket"] : ["live.runs", "live.runs.socket"];
+    assert.equal([[...watch.ended], listFiles(folder).sort()], [[], kept]);
+  } finally {
+    watch.close();
+    await Promise.all(ends.map((end) => end()));
+  }
+  assert.equal(listFiles(folder), []);
+});
+
+test.run();
