@@ -68,4 +68,12 @@ test("a replica that has followed the last holder trusts no wall clock, even if 
   await close();
 });
 
+test("more scripts than the cluster has sessions can run, although none stays until a session times out", async (host) => {
+  const shape = withPostgres(host, "host", { config: { limits: { maxSessions: 3 } } });
+  for (let run = 1; run <= 8; run++) {
+    await using node = await shape.start().joined;
+    assert.is(await node.client.counter("runs").add(), run);
+  }
+});
+
 test.run();

@@ -45,7 +45,7 @@ export class Sessions {
     const { replica, limits, actor } = this.#context;
     this.#admission.checkCommand(peer);
     const maxSessions = Math.min(limits.maxSessions, maxSessionsOf(replica.quotaBytes));
-    if (replica.sessionCount + this.#opening.size >= maxSessions) {
+    if (replica.sessionCount + this.#opening.size >= maxSessions && !this.#makeRoom()) {
       throw busy(`${replica.sessionCount} sessions are open, of at most ${maxSessions}.`, RETRY_MS);
     }
     const principal = peer?.identity ?? UNRESTRICTED;
@@ -119,6 +119,18 @@ export class Sessions {
   /** How many sessions this node remembers. */
   get size(): number {
     return this.#heldBy.size + this.#lastUsedMs.size;
+  }
+
+  /**
+   * If only short scripts run the node, none of them stays until a session times out. So such a node ends the oldest
+   * sessions without a connection when it has no room. Returns false if it has none to end.
+   */
+  #makeRoom(): boolean {
+    const { downtime, replica } = this.#context;
+    if (downtime === undefined || this.#opening.size > 0) return false;
+    const sessions = [...replica.sessions()].filter(({ id }) => !this.#heldBy.has(id)).slice(0, MAX_EXPIRED_PER_ENTRY);
+    if (sessions.length > 0) this.#proposals.propose({ type: "expire-sessions", sessions });
+    return sessions.length > 0;
   }
 
   #findIdle(): { readonly id: number; readonly next: number }[] {

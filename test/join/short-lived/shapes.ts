@@ -16,7 +16,7 @@ import type { NodeEvent } from "../../../src/server/index.ts";
 import type { ProcessWatch } from "../../../src/server/options.ts";
 import type { Prng } from "../../../src/tools/simulation/engine/prng.ts";
 import { MemoryDatabase } from "../../adapters/postgres/simulation/database.ts";
-import { Replica } from "../../adapters/postgres/simulation/replica.ts";
+import { Replica, type ReplicaOptions } from "../../adapters/postgres/simulation/replica.ts";
 import type { VirtualHost } from "../../support/virtual-time.ts";
 
 export interface Program {
@@ -45,7 +45,7 @@ function ownClock(clock: Clock, getAheadMs: () => number): Clock {
 /** The clocks that are set: the only one of a single host; or with several, that of the database, the others, or all. */
 export type WrongClock = "host" | "database" | "replicas" | "all";
 
-export function withPostgres(host: VirtualHost, wrong: WrongClock): Shape {
+export function withPostgres(host: VirtualHost, wrong: WrongClock, options: ReplicaOptions = {}): Shape {
   const database = new MemoryDatabase();
   let aheadMs = 0;
   return {
@@ -53,7 +53,7 @@ export function withPostgres(host: VirtualHost, wrong: WrongClock): Shape {
     start() {
       const name = `p${++programs}`;
       const getHostId = async (): Promise<string> => (wrong === "host" ? "host" : name);
-      return new Replica(host, database, name, { onEvent: () => {} }, (environment) => ({
+      return new Replica(host, database, name, { onEvent: () => {}, ...options }, (environment) => ({
         ...environment,
         clock: ownClock(environment.clock, () => aheadMs),
         resolver: { ...resolver, getHostId },
