@@ -17,7 +17,7 @@ export async function startEmbeddedNode<Own>(
 ): Promise<EmbeddedNode> {
   const { thread } = given.options;
   if (thread ?? threads.isDefault) {
-    const node = await startInThread(shape.threadFile, given);
+    const node = await startInThread(shape, given);
     if (!("obstacle" in node)) return node;
     if (thread) throw noThread(node.obstacle);
   }

@@ -12,6 +12,8 @@ import type { JoinHooks, JoinOptions } from "./options.ts";
 export interface Shape<Own = unknown> {
   /** The file that passes `start` to `serveNode`: its name without an extension, and the URL of a module beside it. */
   readonly threadFile: { readonly name: string; readonly beside: string | undefined };
+  /** The reason why this node can't have a thread, if only the shape knows it. */
+  readonly obstacle?: string | undefined;
   /** @param onTurn is called after each turn of the node */
   start(given: EmbeddedNodeOptions<Own>, loopback: Loopback, onTurn?: () => void): Promise<EmbeddedNode>;
 }

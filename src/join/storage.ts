@@ -29,20 +29,22 @@ const OTHER_OPTIONS = [
   "forceNewCluster",
   "server",
   "proxies",
-  "thread",
 ] as const;
 
 /** The options of `join` for any number of replicas without disks. */
 export interface StorageOptions extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url"> {
   readonly storage: NodeStorage;
   /**
-   * The address on which this process listens while it runs the node. Default: the one from which it reaches the
-   * database; if that is on the same host, its first address in a network.
+   * While this process runs the node, it also listens on this port: for browsers, `/metrics`, and direct links of other
+   * replicas. That requires a secret. Default: the port of `url`, or none, so that all links go through the database.
    */
-  readonly host?: string | undefined;
-  /** The port on which it listens then, for a firewall. Default: that of `url`, or a free one. */
   readonly port?: number | undefined;
-  /** The URL at which the other replicas reach it then, if a proxy or NAT changes its address or port. */
+  /** The address on which it listens then. Default: all. */
+  readonly host?: string | undefined;
+  /**
+   * The URL at which other replicas reach that port, such as `ws://10.0.0.5:7101`. Default: made of `host` and `port`;
+   * without `host`, replicas have no direct links.
+   */
   readonly url?: string | undefined;
 }
 

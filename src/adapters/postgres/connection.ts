@@ -1,54 +1,70 @@
 /**
- * The one connection of a process to the database. It is kept, because a program whose queries wait for Conclave could
- * otherwise use up its pool. It has no state, so a pooler may send each statement to another session.
+ * A connection to the database, which is replaced when it fails. No statement needs the state of a session, so a pooler
+ * may send each one to another session. A session of its own only saves time: see `hasOwnSession`.
  */
 
 import { abortedError } from "../../client/errors.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
-import type { Environment } from "../../platform/runtime/environment.ts";
+import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import { isMissingTable, toDatabaseError } from "./errors.ts";
-import type { OpenPool, PoolClient, Row } from "./pool.ts";
+import { isConflict, isMissingTable, toDatabaseError } from "./errors.ts";
+import type { Driver, DriverClient, Row } from "./pool.ts";
 
 export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
 
 /** A silent connection is replaced after this time. It doubles with each timeout, so that slow statements end, too. */
 const MIN_TIMEOUT_MS = 3_000;
 const MAX_TIMEOUT_MS = 60_000;
+/** A statement also gets the time to send its bytes at this rate. */
+const MIN_BYTES_PER_MS = 200;
 /** After failures for this time, a process that starts gives up, and a running one warns. */
 const MAX_FAILING_MS = 5_000;
-/** Returns a row if the program has left a transaction open in its pool. No write would be committed then. */
-const IN_TRANSACTION = "SELECT 1 WHERE transaction_timestamp() <> statement_timestamp()";
+
+/** The first key of the advisory lock by which a session shows that it exists. The second one is its id. */
+export const SESSION_LOCK = 0x636c6176;
+/** Returns a row if the server knows the session by the id that it has named. */
+const CLAIM_SESSION = `SELECT pg_try_advisory_lock(${SESSION_LOCK}, pg_backend_pid()) WHERE pg_backend_pid() = $1`;
 
 export class Connection {
   readonly name: string;
   /** The error of the last attempt; null if that has succeeded. */
   failure: ConclaveError | null = null;
+  /** Is called when `failure` has changed. */
+  onFailure: (failure: ConclaveError | null) => void = () => {};
   /** The time of the last failure, by `clock.nowMs`. */
   failedMs = Number.NEGATIVE_INFINITY;
-  readonly #pool: OpenPool;
+  /** No pooler is in between. So notifications arrive, and other processes see when the session ends. */
+  hasOwnSession = false;
+  readonly #driver: Driver;
   readonly #schema: string;
   readonly #environment: Pick<Environment, "clock" | "random">;
-  #client: Promise<PoolClient> | null = null;
+  readonly #listeners = new Map<string, () => void>();
+  #client: DriverClient | null = null;
   /** Attempts run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
   #timeoutMs = MIN_TIMEOUT_MS;
   /** Lets the present attempt fail. */
   #giveUp: (error: Error) => void = () => {};
+  /** The number of listeners that the session has. */
+  #listeningCount = 0;
 
   /** @param schema quoted, for the remedies in errors */
-  constructor(pool: OpenPool, schema: string, environment: Pick<Environment, "clock" | "random">) {
-    this.name = pool.name;
-    this.#pool = pool;
+  constructor(driver: Driver, schema: string, environment: Pick<Environment, "clock" | "random">) {
+    this.name = driver.data.name;
+    this.#driver = driver;
     this.#schema = schema;
     this.#environment = environment;
   }
 
-  /** Returns the address from which this process reaches the database; undefined for a Unix socket. */
-  async getLocalAddress(): Promise<string | undefined> {
-    return this.#client?.then((client) => socketOf(client)?.localAddress).catch(() => undefined);
+  /**
+   * Calls a function for the notifications of a channel, from the next statement on. They can be lost, so it also has to poll.
+   *
+   * @param channel quoted
+   */
+  listen(channel: string, onNotification: () => void): void {
+    this.#listeners.set(channel, onNotification);
   }
 
   /**
@@ -83,77 +99,109 @@ export class Connection {
   async close(): Promise<void> {
     await this.#last;
     this.#disconnect();
-    this.#pool.close();
   }
 
   async #attempt<T>(signal: AbortSignal | null, use: (query: Query) => Promise<T>): Promise<T> {
-    const { clock } = this.#environment;
     if (signal?.aborted) throw abortedError(signal);
-    let giveUp: (error: Error) => void = () => {};
-    const givenUp = new Promise<never>((_, reject) => (giveUp = reject));
-    this.#giveUp = giveUp;
-    const stopListening = signal && onAbort(signal, () => giveUp(abortedError(signal)));
-    const timer = clock.setTimer(this.#timeoutMs, () =>
-      // If the event loop was blocked, the answer may have arrived.
-      clock.defer(() => giveUp(new Timeout("it does not answer"))),
-    );
+    const givenUp = new Promise<never>((_, reject) => (this.#giveUp = reject));
+    givenUp.catch(() => {});
+    const stopListening = signal && onAbort(signal, () => this.#giveUp(abortedError(signal)));
     let user: string | undefined;
     try {
       const isNew = this.#client === null;
-      const client = await Promise.race([this.#connect(), givenUp]);
+      const client = this.#client ?? this.#createClient();
+      const wait = <Result>(answer: Promise<Result>, bytes = 0): Promise<Result> => {
+        const timer = this.#giveUpIfSilent(client, this.#timeoutMs + bytes / MIN_BYTES_PER_MS);
+        return Promise.race([answer, givenUp]).finally(timer.cancel);
+      };
+      if (isNew) await wait(client.connect());
       user = client.user;
-      const query: Query = async (text, values) => (await Promise.race([client.query(text, values), givenUp])).rows;
-      if (isNew && (await query(IN_TRANSACTION)).length > 0) throw new Error("the connection is in a transaction");
+      const query: Query = (text, values) =>
+        wait(client.query(text, values), countBytes(values)).then(
+          ({ rows }) => rows,
+          (error: unknown) => (isConflict(error) ? query(text, values) : Promise.reject(error)),
+        );
+      if (isNew) this.hasOwnSession = (await query(CLAIM_SESSION, [client.processID ?? 0])).length > 0;
+      if (this.hasOwnSession) await this.#startListening(query);
       const result = await use(query);
-      this.failure = null;
+      this.#setFailure(null);
       return result;
     } catch (error) {
       // After a failover, the old connection may lead to a standby.
       this.#disconnect();
       if (error instanceof ConclaveError) throw error;
       if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
-      const { name, isUrlAmbiguous } = this.#pool;
-      this.failure = toDatabaseError(error, { name, isUrlAmbiguous, schema: this.#schema, user });
-      this.failedMs = clock.nowMs();
-      throw this.failure;
+      const { name, isUrlAmbiguous } = this.#driver.data;
+      const failure = toDatabaseError(error, { name, isUrlAmbiguous, schema: this.#schema, user });
+      this.failedMs = this.#environment.clock.nowMs();
+      this.#setFailure(failure);
+      throw failure;
     } finally {
-      timer.cancel();
       stopListening?.();
     }
+  }
+
+  async #startListening(query: Query): Promise<void> {
+    if (this.#listeningCount === this.#listeners.size) return;
+    this.#listeningCount = this.#listeners.size;
+    await query([...this.#listeners.keys()].map((channel) => `LISTEN ${channel}`).join("; "));
+  }
+
+  /** Waits on while bytes arrive, as of a long answer. */
+  #giveUpIfSilent(client: DriverClient, timeoutMs: number): Timer {
+    const { clock } = this.#environment;
+    let isCancelled = false;
+    const start = (): Timer => {
+      const before = client.connection?.stream?.bytesRead ?? 0;
+      const check = (): void => {
+        if (isCancelled) return;
+        if ((client.connection?.stream?.bytesRead ?? 0) > before + (MIN_BYTES_PER_MS * timeoutMs) / 10) timer = start();
+        else this.#giveUp(new Timeout("it does not answer"));
+      };
+      // If the event loop was blocked, the answer may have arrived.
+      return clock.setTimer(timeoutMs, () => clock.defer(check));
+    };
+    let timer = start();
+    return {
+      cancel: () => {
+        isCancelled = true;
+        timer.cancel();
+      },
+    };
   }
 
   #allow(ms: number): void {
     this.#timeoutMs = Math.min(Math.max(ms, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
   }
 
-  #connect(): Promise<PoolClient> {
-    // Not the promise of the pool: an error can arrive before it resolves, and without a listener it ends the process.
-    this.#client ??= new Promise((resolve, reject) =>
-      this.#pool.pool.connect((error, client) => {
-        if (client === undefined) return reject(error);
-        client.on("error", () => {}); // The next statement fails, too.
-        client.on("notice", ({ routine, message }) => {
-          // If the wait for the standby is cancelled, PostgreSQL only warns, and reports a commit that it may lose.
-          if (routine === "SyncRepWaitForLSN") this.#giveUp(new Error(message));
-        });
-        resolve(client);
-      }),
-    );
-    return this.#client;
+  #setFailure(failure: ConclaveError | null): void {
+    if (failure === this.failure) return;
+    this.failure = failure;
+    this.onFailure(failure);
+  }
+
+  #createClient(): DriverClient {
+    const client = this.#driver.createClient();
+    client.on("error", () => {}); // The next statement fails, too.
+    client.on("notice", ({ routine, message }) => {
+      // If the wait for the standby is cancelled, PostgreSQL only warns, and reports a commit that it may lose.
+      if (routine === "SyncRepWaitForLSN") this.#giveUp(new Error(message));
+    });
+    client.on("notification", ({ channel }) => this.#listeners.get(`"${channel}"`)?.());
+    this.#client = client;
+    this.#listeningCount = 0;
+    return client;
   }
 
   #disconnect(): void {
-    const end = (client: PoolClient): void => {
-      client.release(true);
-      // The driver would wait for the server, keep the process running, and pass errors on to the pool.
-      socketOf(client)?.destroy();
-    };
-    this.#client?.then(end).catch(() => {});
+    this.#client?.end().catch(() => {});
+    // The driver would wait for the server, and keep the process running.
+    this.#client?.connection?.stream?.destroy();
     this.#client = null;
   }
 }
 
 class Timeout extends Error {}
 
-const socketOf = (client: object) =>
-  (client as { connection?: { stream?: { localAddress?: string; destroy(): void } } }).connection?.stream;
+const countBytes = (values: readonly unknown[] = []): number =>
+  values.reduce((sum: number, value) => sum + (value instanceof Uint8Array ? value.byteLength : 0), 0);

@@ -11,9 +11,11 @@ import type { Clock } from "../../platform/runtime/environment.ts";
 import { type Change, type Fence, type FileRow, fenceAfter, type Tables } from "./tables.ts";
 
 /** The holder writes at least this often, to show that it runs. */
-const HEARTBEAT_MS = 400;
+const HEARTBEAT_MS = 750;
 /** The others take over after this time without a write. It allows for a block of the event loop of 2 s. */
 export const MAX_SILENCE_MS = 3_000;
+/** They wait only this long if its session has ended. That leaves a running holder the time to connect again. */
+export const ENDED_SILENCE_MS = 1_000;
 
 const RENEW: Change = { type: "renew" };
 
@@ -32,11 +34,15 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   #last: Promise<unknown> = Promise.resolve();
   /** The last write in the queue, as long as it has not started. */
   #waiting: Write | null = null;
+  #isHandedOver = false;
 
-  private constructor(tables: Tables, clock: Clock, fence: Fence) {
+  private constructor(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal) {
     this.#tables = tables;
     this.#clock = clock;
     this.#fence = fence;
+    const giveUp = (): void => void sleep(clock, MAX_SILENCE_MS, this.lost).then(() => this.lose());
+    onAbort(this.lost, onAbort(closing, giveUp));
+    if (closing.aborted) giveUp();
   }
 
   /**
@@ -51,14 +57,26 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     holder: string,
     closing: AbortSignal,
   ): Promise<Epoch | null> {
-    const epoch = new Epoch(tables, clock, seen);
-    const { lost } = epoch;
-    const giveUp = (): void => void sleep(clock, MAX_SILENCE_MS, lost).then(() => epoch.#lose());
-    onAbort(lost, onAbort(closing, giveUp));
+    const epoch = new Epoch(tables, clock, seen, closing);
     await epoch.write({ type: "acquire", holder }).catch(() => {});
-    if (lost.aborted) return null;
+    if (epoch.lost.aborted) return null;
     void epoch.#keep();
     return epoch;
+  }
+
+  /** Goes on with the result of `handOver`, which may come from another thread. */
+  static resume(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal): Epoch {
+    const epoch = new Epoch(tables, clock, fence, closing);
+    void epoch.#keep();
+    return epoch;
+  }
+
+  /** Ends the writes of this object, and returns the fence for the next one. */
+  async handOver(): Promise<Fence> {
+    this.#isHandedOver = true;
+    await this.#last;
+    if (this.lost.aborted) throw this.lose();
+    return this.#fence;
   }
 
   /** Resolves when the change is durable. Changes take effect in the order of the calls. */
@@ -93,12 +111,20 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
 
   /** Never rejects. If the database does not learn of the release, the others take over a little later. */
   async release(): Promise<void> {
-    await this.write({ type: "release" }).catch(() => {});
+    if (this.#isHandedOver) this.lose();
+    else await this.write({ type: "release" }).catch(() => {});
+  }
+
+  /** Aborts `lost`. Returns the error for the writes that fail because of that. */
+  lose(): ConclaveError {
+    this.#lost.abort();
+    return new ConclaveError("DATA_LOCKED", "This process no longer holds the lock in the database.");
   }
 
   async #keep(): Promise<void> {
     while (!this.lost.aborted) {
       await sleep(this.#clock, HEARTBEAT_MS, this.lost);
+      if (this.#isHandedOver) return;
       await this.confirm().catch(() => {});
     }
   }
@@ -107,19 +133,14 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     // If the outcome is unknown, a renewal finds it out: that can follow only the write that was sent.
     for (let next = change; ; next = RENEW) {
       const outcome = await this.#orLose(this.#tables.write(this.#fence, next, this.lost));
-      if (outcome === "fenced") throw this.#lose();
+      if (outcome === "fenced") throw this.lose();
       this.#fence = fenceAfter(this.#fence, next);
-      if (change.type === "release") this.#lose();
+      if (change.type === "release") this.lose();
       if (outcome === "done" || change.type === "release") return;
     }
   }
 
   async #orLose<T>(answer: Promise<T | null>): Promise<T> {
-    return (await answer.catch(() => null)) ?? Promise.reject(this.#lose());
-  }
-
-  #lose(): ConclaveError {
-    this.#lost.abort();
-    return new ConclaveError("DATA_LOCKED", "This process no longer holds the lock in the database.");
+    return (await answer.catch(() => null)) ?? Promise.reject(this.lose());
   }
 }

@@ -4,13 +4,14 @@ import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platfo
 
 /** Error codes of PostgreSQL (SQLSTATE); see appendix A of its manual. */
 const READ_ONLY = "25006";
+const SERIALIZATION_FAILURE = "40001";
 const MISSING_TABLE = ["42P01", "3F000"];
 
 /** The names in messages. */
 export interface Session {
-  /** Of the database, see `OpenPool`. */
+  /** Of the database, see `DriverData`. */
   readonly name: string;
-  /** See `OpenPool`. */
+  /** See `DriverData`. */
   readonly isUrlAmbiguous: boolean;
   /** Quoted. */
   readonly schema: string;
@@ -40,6 +41,7 @@ const REMEDIES: readonly (readonly [RegExp, string | ((session: Session) => stri
   [/^42501/, grantRights],
   [/^25006/, "Connect to the primary, and not to a read-only replica."],
   [/^53100/, "Give the database more disk space."],
+  [/^42P01/, ({ schema }) => `Restore that table. Or delete all data with "DROP SCHEMA ${schema} CASCADE".`],
   [/^42P07|^42703/, "The schema has other tables with the same names. Choose another `schema`."],
   [/does not support SSL/, "Turn TLS on in the server, or remove sslmode from the URL."],
   [/certificate/i, TLS],
@@ -88,6 +90,9 @@ export function toDatabaseError(cause: unknown, session: Session): ConclaveError
   const check = "Check its address, that it runs, and that it has free connections.";
   return new ConclaveError("DATABASE_UNREACHABLE", `${session.name} can't be reached: ${reason}. ${check}`, options);
 }
+
+/** Whether a stricter isolation level than the default has undone the statement, which may succeed at once if repeated. */
+export const isConflict = (error: unknown): boolean => codeOf(error) === SERIALIZATION_FAILURE;
 
 /** The error of a write to a standby. Reads raise it, too: their answers would be old. */
 export const standbyError = (): Error => Object.assign(new Error("it is a standby"), { code: READ_ONLY });

@@ -5,7 +5,10 @@
  *
  * | file | does |
  * | --- | --- |
- * | `join.ts` | assembles the parts, and starts the node at the address from `address.ts` |
+ * | `join.ts` | assembles the parts on the program's thread |
+ * | `holder.ts` | assembles those on the thread of the node |
+ * | `direct.ts` | replaces a link by a direct one, if the holder has a port |
+ * | `relay.ts`, `messages.ts` | carry the links between the processes through a table |
  * | `lock.ts` | follows the holder, decides when to take over, and notices if the database goes back in time |
  * | `disk.ts` | gives the log and the snapshots of the node their files, as rows |
  * | `epoch.ts` | writes for the holder: one write at a time, each fenced, and each once |
@@ -46,8 +49,8 @@ export interface PostgresOptions {
  * console.log(storage.type); // postgres
  * ```
  *
- * @param database a URL, for which the package `pg` has to be installed, or a `Pool` of `pg`. A process uses one
- *   connection, until its node is closed. `join` rejects `undefined`, as from a variable that is not set
+ * @param database a URL, for which the package `pg` has to be installed, or a `Pool` of `pg`, of which only the
+ *   address and the credentials are used. `join` rejects `undefined`, as from a variable that is not set
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function postgres(database: string | PostgresPool | undefined, options: PostgresOptions = {}): NodeStorage {

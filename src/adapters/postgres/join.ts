@@ -3,7 +3,7 @@
 import { Client } from "../../features/client.ts";
 import { machineOf } from "../../features/machines.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
-import { startOnThisThread } from "../../join/embedded-node.ts";
+import { startEmbeddedNode } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
 import type { JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
@@ -11,23 +11,24 @@ import { type FollowOptions, followNode } from "../../join/takeover/client.ts";
 import { NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
+import { requireThread } from "../../join/thread/start.ts";
 import { warnOfFailures } from "../../join/warnings.ts";
 import { type Config, portOf } from "../../platform/config/index.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
-import { Loopback } from "../../platform/runtime/loopback.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { resolver as realResolver } from "../../platform/runtime/resolver.ts";
+import { decodeError } from "../../platform/runtime/thread/bridge.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../../platform/security/create-security.ts";
-import { createSecret } from "../../platform/security/secret.ts";
-import { readSecretVariables } from "../../platform/security/secret-variables.ts";
+import type { SecretReader } from "../../platform/security/secret-files.ts";
+import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
-import { findAddress } from "./address.ts";
-import { TableDisk } from "./disk.ts";
+import { type HolderOptions, shapeOf } from "./holder.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
-import { Mover, withMover } from "./mover.ts";
 import { OutboxTable } from "./outbox.ts";
-import { openPool } from "./pool.ts";
+import { openDriver } from "./pool.ts";
 import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
 
 /** Attempts to connect cross a network here. */
@@ -39,27 +40,29 @@ export async function joinPostgres(
   schema: string | undefined,
   options: StorageOptions,
 ): Promise<ClusterNode> {
+  // These must fail now, and not at a takeover.
+  machineOf(options);
+  const config = sharedConfigOf(options);
+  const readSecret = await loadSecurityFiles(options);
+  const environment = environmentOf({ ...options, id: NODE_ID }, config, readSecret);
+  const direct = findDirectPort(options, environment);
   const tables = await openTables(database, schema, options.environment);
-  const { config, environment } = await closeIfFails(tables, async () => {
-    // These must fail now, and not at a takeover.
-    machineOf(options);
-    const config = sharedConfigOf(options);
-    const secret = (await tables.readSecret()) ?? (await tables.create(createSecret()));
+  if (options.thread) await requireThread(shapeOf(tables), options);
+  await closeIfFails(tables, async () => {
+    if (!(await tables.exist())) await tables.create();
     await tables.checkRights();
-    return { config, environment: await withSecret(options, config, secret) };
   });
   const { resolver = realResolver } = environment;
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
   const { maxKeyBytes, maxValueBytes, maxMessageBytes } = config.limits;
   const { ttlMs, zone } = options;
-  const outbox = new OutboxTable(tables);
-  const participant: Participant<StorageOptions, HeldDatabaseLock> = new Participant({
+  const participant = new Participant<StorageOptions, HeldDatabaseLock>({
     lock,
-    environment: { ...environment, network: lock.observe(environment.network) },
+    environment: { ...environment, network: lock.network },
     clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
-    starterOf: () => withMover(mover, nodeStarter({ tables, options, config, environment })),
+    starterOf: () => nodeStarter({ tables, options, config, environment, readSecret, direct }),
   });
-  const mover = new Mover(outbox, Client.useOutbox(participant.client, outbox), environment.clock);
+  Client.useOutbox(participant.client, new OutboxTable(tables));
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join(options);
 }
@@ -76,15 +79,22 @@ export async function connectToPostgres(
 ): Promise<Client> {
   const tables = await openTables(database, schema, options.environment);
   return closeIfFails(tables, async () => {
-    const secret = await tables.readSecret();
-    if (secret === null) throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
-    const environment = await withSecret(options, sharedConfigOf({}), secret);
+    if (!(await tables.exist()))
+      throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
+    const environment = environmentOf(
+      { ...options, id: NODE_ID },
+      sharedConfigOf({}),
+      await loadSecurityFiles(options),
+    );
     const lock = new DatabaseLock(tables, environment, "a command");
     if ((await lock.findHolder(new AbortController().signal)) === null) {
       throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
     }
-    const network = lock.observe(environment.network);
-    const client = await followNode(lock, { ...environment, network }, { maxRedialMs: MAX_REDIAL_MS, ...options });
+    const client = await followNode(
+      lock,
+      { ...environment, network: lock.network },
+      { maxRedialMs: MAX_REDIAL_MS, ...options },
+    );
     return Client.useOutbox(client, new OutboxTable(tables));
   });
 }
@@ -96,7 +106,7 @@ async function openTables(database: unknown, schema?: string, environment = real
     const remedy = `Name the schema for Conclave with the option \`schema\`, such as "conclave_${ofUrl}".`;
     throw invalidArgument(`The parameter "schema" in the URL has no effect on Conclave. ${remedy}`);
   }
-  return new Tables(await openPool(database), schema ?? DEFAULT_SCHEMA, environment);
+  return new Tables(await openDriver(database), schema ?? DEFAULT_SCHEMA, environment);
 }
 
 const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>
@@ -105,15 +115,26 @@ const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>
     throw error;
   });
 
-/** Returns the environment with the secret of the program, or else with the stored one. */
-async function withSecret(
-  given: Omit<StorageOptions, "storage">,
-  config: Config,
-  stored: string,
-): Promise<Environment> {
-  const hasSecret = given.secret !== undefined || readSecretVariables().some((value) => value !== undefined);
-  const options = { ...given, id: NODE_ID, secret: hasSecret ? given.secret : stored };
-  return environmentOf(options, config, await loadSecurityFiles(options));
+/** The port on which the node of this process also listens. */
+interface DirectPort {
+  readonly host: string;
+  readonly port: number;
+  /** Null if other replicas have no address for it. */
+  readonly url: string | null;
+}
+
+function findDirectPort({ host, port, url }: StorageOptions, { security }: Environment): DirectPort | null {
+  if (host === undefined && port === undefined && url === undefined) return null;
+  const number = port ?? (url === undefined ? 0 : portOf(url));
+  if (number === 0 || security === undefined) {
+    const remedy =
+      "For direct links, pass a `port` and set CONCLAVE_SECRET. Otherwise leave out `host`, `port` and `url`.";
+    warn("no-direct-port", `This process listens on no port: its links go through the database. ${remedy}`);
+    return null;
+  }
+  const ofHost =
+    host === undefined || isWildcard(host) ? null : withHost(`ws://host:${number}`, host.replace(/^\[|\]$/g, ""));
+  return { host: host ?? "0.0.0.0", port: number, url: url ?? ofHost };
 }
 
 interface NodeParts {
@@ -121,38 +142,44 @@ interface NodeParts {
   readonly options: StorageOptions;
   readonly config: Config;
   readonly environment: Environment;
+  readonly readSecret: SecretReader;
+  readonly direct: DirectPort | null;
 }
 
 const nodeStarter =
-  ({ tables, options: given, config, environment }: NodeParts): StartNode<HeldDatabaseLock> =>
-  async (report, { epoch, isRecovery, idleMs, addCommitted }) => {
-    const { schema, connection } = tables;
-    const { storage: _, onEvent: log = warnOfFailures, url, port: fixedPort, ...rest } = given;
+  ({ tables, options: given, config, environment, readSecret, direct }: NodeParts): StartNode<HeldDatabaseLock> =>
+  async (report, held) => {
+    const { schema } = tables;
+    const { epoch } = held;
+    const { storage: _storage, url: _url, port: _port, onEvent: log = warnOfFailures, ...rest } = given;
     const remedy = `Stop all replicas, rename the schema ${schema}, and pass a backup as the option \`restore\` of join.`;
-    const { host, urlAt } = findAddress(
-      given,
-      await connection.getLocalAddress(),
-      environment.resolver ?? realResolver,
-    );
-    let port = fixedPort ?? (url === undefined ? 0 : portOf(url));
     const onEvent = (event: NodeEvent): void => {
-      if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});
-      if (event.type === "listening") {
-        port ||= Number(/\d+$/.exec(event.url));
-        log({ ...event, url: urlAt(port) });
-      } else if (event.type === "restore-skipped") {
+      if (event.type === "listening") log({ ...event, url: direct?.url ?? `ws://${direct?.host}:${direct?.port}` });
+      else if (event.type === "restore-skipped") {
         log({ ...event, reason: `the schema ${schema} has data. Remove the option, or choose another schema.` });
       } else log(event);
     };
-    const disk = await TableDisk.open(epoch);
-    const shared = { disk, folder: `${schema}.files`, needsNewGeneration: isRecovery, confirm: epoch.confirm };
-    const downtime = { hostId: await (environment.resolver ?? realResolver).getHostId(), idleMs };
-    const options = { ...rest, id: NODE_ID, dataDir: shared.folder, host, onEvent } as JoinOptions;
-    const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
-    const node = await startOnThisThread(
-      { options, hooks: { shared, port, downtime }, config, environment, onFatal },
-      new Loopback(environment.clock),
-    ).catch((error: unknown) => Promise.reject(hasCode(error, "DATA_CORRUPT") ? withRemedy(error, remedy) : error));
-    const close = (): Promise<void> => node.close().finally(() => addCommitted(node.status().commitIndex));
-    return { node: { ...node, close }, address: urlAt(port) };
+    const ofHolder: HolderOptions = {
+      driver: tables.driver.data,
+      schema: schema.slice(1, -1),
+      isRecovery: held.isRecovery,
+      direct,
+      takeEpoch: () => epoch.handOver(),
+      untilClosing: () =>
+        new Promise((resolve) => (held.closing.aborted ? resolve() : onAbort(held.closing, () => resolve()))),
+      onLost: () => void epoch.lose(),
+      onDatabaseFailure: (failure) => held.setNodeFailure(failure && (decodeError(failure) as ConclaveError)),
+    };
+    const ofNode = { ...rest, id: NODE_ID, dataDir: `${schema}.files`, host: direct?.host, onEvent } as JoinOptions;
+    const downtime = { hostId: await (environment.resolver ?? realResolver).getHostId(), idleMs: held.idleMs };
+    const node = await startEmbeddedNode(shapeOf(tables), {
+      options: { ...ofNode, ...ofHolder },
+      hooks: { port: direct?.port ?? 0, downtime },
+      config,
+      environment,
+      readSecret,
+      onFatal: (error) => report(withRemedy(error, remedy)),
+    }).catch((error: unknown) => Promise.reject(hasCode(error, "DATA_CORRUPT") ? withRemedy(error, remedy) : error));
+    const close = (): Promise<void> => node.close().finally(() => held.addCommitted(node.status().commitIndex));
+    return { node: { ...node, close }, address: "" }; // The node has published its address itself.
   };

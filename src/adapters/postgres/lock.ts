@@ -1,6 +1,6 @@
 /**
- * The lock in the database, as one process sees it. The process takes over if the holder has released the lock, has been
- * silent for `MAX_SILENCE_MS`, or no longer listens. A wrong guess is safe, because the fence stops the old holder.
+ * The lock in the database, as one process sees it. The process takes over if the holder has released the lock, or has
+ * been silent for too long. A wrong guess is safe, because the fence stops the old holder.
  *
  * It also notices if the database goes back in time. Each holder records at which index it has found the log. A process
  * gets answers only from the holder that it has last seen in the tables, and remembers their highest index. If that holder
@@ -11,17 +11,17 @@
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
-import { type Environment, type Network, NOTHING_LISTENS } from "../../platform/runtime/environment.ts";
-import { CloseCode } from "../../transport/link/index.ts";
-import { Epoch, MAX_SILENCE_MS } from "./epoch.ts";
+import type { Environment, Network } from "../../platform/runtime/environment.ts";
+import { preferDirectLinks } from "./direct.ts";
+import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
+import { MessageTable } from "./messages.ts";
+import { Relay } from "./relay.ts";
 import { type ClusterRow, MAX_EPOCHS, type Tables } from "./tables.ts";
 
 /** How often a process looks at the lock: while it is connected to the node, and while it is not. */
-const POLL_MS = 500;
+const POLL_MS = 1_000;
 const SEARCH_MS = 100;
-/** A holder that has run for this time without a connection from this process counts as unreachable. */
-const UNREACHABLE_MS = 2_000;
 
 export interface HeldDatabaseLock extends HeldNodeLock {
   readonly epoch: Epoch;
@@ -29,37 +29,31 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly isRecovery: boolean;
   /** At least this time has passed between the last write of another holder and the takeover. */
   readonly idleMs: number;
+  /** Aborted when this process no longer wants to hold the lock. */
+  readonly closing: AbortSignal;
+  /** Says why the node can't write, because it may have a connection of its own. */
+  setNodeFailure(failure: ConclaveError | null): void;
   /** Remembers the commit index with which the node has stopped. Its clients may not outlive it. */
   addCommitted(index: number): void;
 }
 
-/** The observations of this process about another one's node. */
-interface Contact {
-  readonly holder: string;
-  readonly url: string;
-  readonly sinceMs: number;
-  /** When the database has last shown that it runs. */
-  confirmedMs: number;
-  hasConnected: boolean;
-  isConnected: boolean;
-  /** It has refused a connection since the last look at the lock. */
-  hasRefused: boolean;
-  closing: { readonly code: number; readonly reason: string } | null;
-}
-
 export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly place: string;
+  /** The network for the client of this process. Its URLs are those of `Holder`. */
+  readonly network: Network;
   /** Returns the highest index that an answer to the client of this process has shown. */
   getSeenIndex = (): number => 0;
   readonly #tables: Tables;
   readonly #environment: Pick<Environment, "clock" | "random">;
   readonly #name: string;
+  readonly #relay: Relay;
   #row: ClusterRow | null = null;
   /** The row when it last had a running node. */
   #known: ClusterRow | null = null;
   /** The last commit index of a node in this process. */
   #committedIndex = 0;
-  #contact: Contact | null = null;
+  #isConnected = false;
+  #nodeFailure: ConclaveError | null = null;
   /** The name under which this process last had the lock. It looks for a holder only after its node has stopped. */
   #own: string | null = null;
   /** When this process has last seen a new write, by `clock.nowMs`. */
@@ -70,11 +64,13 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #failure: ConclaveError | null = null;
 
   /** @param name of this process, for operators */
-  constructor(tables: Tables, environment: Pick<Environment, "clock" | "random">, name: string) {
+  constructor(tables: Tables, environment: Pick<Environment, "clock" | "random" | "network">, name: string) {
     this.place = `schema ${tables.schema}`;
     this.#tables = tables;
     this.#environment = environment;
     this.#name = name;
+    this.#relay = new Relay(new MessageTable(tables.connection, tables.schema), environment);
+    this.network = this.#observe(preferDirectLinks(this.#relay, environment.network, environment.clock));
   }
 
   /** @throws ConclaveError `DATA_ROLLED_BACK`, `DATA_FOREIGN`, `ABORTED` */
@@ -82,24 +78,25 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const { clock } = this.#environment;
     this.#wake = new AbortController();
     const before = this.#row;
-    const { holder, url, status, writes, ...row } = await this.#look(signal);
+    const { holder, url, status, writes, hasSessionEnded, ...row } = await this.#look(signal);
     const idleMs = Math.abs(row.idleMs);
     if (before !== null && before.writes !== writes) this.#changedMs = clock.nowMs();
     // `idleMs` includes slow commits, and steps of the clock. After an outage, the holder needs time to reconnect, too.
-    const activeMs = Math.max(this.#changedMs - POLL_MS, this.#tables.connection.failedMs);
+    const { failedMs } = this.#tables.connection;
+    const activeMs = Math.max(this.#changedMs - POLL_MS, failedMs);
     const silentMs = Math.min(idleMs, clock.nowMs() - activeMs);
     const isFenced = status === "recover" && url !== null;
-    const isFree = holder === null || holder === this.#own || isFenced || silentMs > MAX_SILENCE_MS;
-    if (isFree || url === null) this.#contact = null;
-    else if (this.#contact?.holder === holder) this.#contact.confirmedMs = clock.nowMs() - idleMs;
-    else this.#contact = { ...NO_CONTACT, holder, url, sinceMs: clock.nowMs() };
-    if (isFree) return null;
-    if (this.#contact?.hasRefused) {
-      this.#contact.hasRefused = false; // If it still writes, the takeover fails, and this process follows it again.
-      return null;
-    }
+    // After an outage, the sessions of all processes have ended.
+    const hasEnded = hasSessionEnded && clock.nowMs() - failedMs > MAX_SILENCE_MS;
+    const isSilent = silentMs > (hasEnded ? ENDED_SILENCE_MS : MAX_SILENCE_MS);
+    if (holder === null || holder === this.#own || isFenced || isSilent) return null;
     const waitForChange = (given: AbortSignal): Promise<void> =>
-      sleep(clock, this.#contact?.isConnected ? POLL_MS : SEARCH_MS, given, this.#wake.signal);
+      sleep(
+        clock,
+        this.#isConnected && !hasEnded && silentMs < POLL_MS ? POLL_MS : SEARCH_MS,
+        given,
+        this.#wake.signal,
+      );
     return { name: holder, url, waitForChange };
   }
 
@@ -113,54 +110,41 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const epoch = seen && (await Epoch.acquire(this.#tables, clock, seen, holder, signal));
     if (epoch === null) return null;
     this.#own = holder;
-    this.#contact = null;
-    const publish = async (url: string): Promise<void> => {
-      await epoch.confirm(); // After "begin".
-      const row = await this.#look(epoch.lost);
-      await epoch.write({ type: "publish", url });
-      this.#known = row;
+    // The node has published its address. The client of this process must not use it if writes are missing.
+    const publish = async (): Promise<void> => void (await this.#look(epoch.lost));
+    const { lost } = epoch;
+    const setNodeFailure = (failure: ConclaveError | null): void => {
+      this.#nodeFailure = lost.aborted ? null : failure;
     };
+    const release = (): Promise<void> => epoch.release().then(() => setNodeFailure(null));
     const addCommitted = (index: number): void => {
       if (this.#known?.holder === holder) this.#committedIndex = index;
     };
     const isRecovery = seen?.status === "recover";
-    return { epoch, isRecovery, idleMs, lost: epoch.lost, publish, addCommitted, release: () => epoch.release() };
+    return { epoch, isRecovery, idleMs, lost, closing: signal, publish, setNodeFailure, addCommitted, release };
   }
 
   findObstacle(): ConclaveError | null {
-    return this.#failure ?? this.#tables.connection.failure ?? (this.#contact && explainIfUnreachable(this.#contact));
+    return this.#failure ?? this.#tables.connection.failure ?? this.#nodeFailure;
   }
 
   close(): Promise<void> {
-    return this.#tables.connection.close();
+    return this.#relay.close();
   }
 
-  /** Returns a network that reports to this lock what happens to the connections to the holder. */
-  observe(network: Network): Network {
+  /** A link that closes is a reason to look at the lock. */
+  #observe(network: Network): Network {
     const connect: Network["connect"] = (url, options, handlers) => {
-      const contact = this.#contact;
-      if (contact?.url !== url) return network.connect(url, options, handlers);
-      const closed = new AbortController();
-      // The next holder may listen at the same address.
-      const onOpen = async (): Promise<void> => {
-        const row = await this.#tables.readCluster(null, closed.signal).catch(() => null);
-        if (closed.signal.aborted) return;
-        if (row?.holder !== contact.holder) return socket.terminate();
-        contact.hasConnected = true;
-        contact.isConnected = true;
+      const onOpen = (): void => {
+        this.#isConnected = true;
         handlers.onOpen();
       };
       const onClose = (code: number, reason: string): void => {
-        closed.abort();
-        // Without an earlier connection, a refusal may mean that the address leads to another host.
-        contact.hasRefused = contact.hasConnected && reason.startsWith(NOTHING_LISTENS);
-        if (contact.hasRefused || contact.isConnected) this.#wake.abort();
-        contact.isConnected = false;
-        contact.closing = { code, reason };
+        if (this.#isConnected) this.#wake.abort();
+        this.#isConnected = false;
         handlers.onClose(code, reason);
       };
-      const socket = network.connect(url, options, { ...handlers, onOpen, onClose });
-      return socket;
+      return network.connect(url, options, { ...handlers, onOpen, onClose });
     };
     return { listen: network.listen, connect };
   }
@@ -172,6 +156,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const row = await this.#tables
       .readCluster(known, signal)
       .catch((error: unknown) => (isMissingTable(error) ? null : Promise.reject(error)));
+    if (row === null && known === null) throw this.#stop(this.#incompleteError());
     if (row === null || (known !== null && row.foundedMs > known.foundedMs)) throw this.#stop(this.#replacedError());
     if (row.status === "rolled-back") throw this.#stop(this.#rolledBackError());
     if (known !== null && hasLostWrites(row, known, Math.max(this.#committedIndex, this.getSeenIndex()))) {
@@ -194,6 +179,12 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return `UPDATE ${this.#tables.schema}.cluster SET status = 'recover'`;
   }
 
+  #incompleteError(): ConclaveError {
+    const problem = `The tables in ${this.place} are incomplete: a part of them was emptied or dropped, or is being restored.`;
+    const drop = `To delete all data and start an empty cluster, run "DROP SCHEMA ${this.#tables.schema} CASCADE".`;
+    return new ConclaveError("DATA_FOREIGN", `${problem} ${drop} Or restore a backup. Then start this process again.`);
+  }
+
   #replacedError(): ConclaveError {
     const changed = `The tables in ${this.place} were dropped, replaced or recovered while this process used them.`;
     const restore = `If you restore a backup of the database, stop all replicas, finish that, and run "${this.#recovery}".`;
@@ -214,28 +205,4 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
 function hasLostWrites(row: ClusterRow, known: ClusterRow, committedIndex: number): boolean {
   const isKept = row.epoch - known.epoch < MAX_EPOCHS;
   return (isKept && !row.hasHolder) || (row.startIndex !== null && row.startIndex < committedIndex);
-}
-
-const NO_CONTACT = {
-  confirmedMs: Number.NEGATIVE_INFINITY,
-  hasConnected: false,
-  isConnected: false,
-  hasRefused: false,
-  closing: null,
-};
-
-/** Returns an error if the holder goes on writing to the database, and this process is still not connected to it. */
-function explainIfUnreachable(contact: Contact): ConclaveError | null {
-  const { holder, url, sinceMs, confirmedMs, isConnected, closing } = contact;
-  const hasWrongSecret = closing?.code === CloseCode.wrongSecret; // Each attempt is connected for a moment.
-  if ((isConnected && !hasWrongSecret) || confirmedMs - sinceMs < UNREACHABLE_MS) return null;
-  const problem = `The node runs in ${holder}, which this process can't reach at ${url}`;
-  const failed = `${problem}: ${closing?.reason || "it does not answer"}.`;
-  if (hasWrongSecret) {
-    return new ConclaveError("WRONG_SECRET", `${failed} Give all replicas the same CONCLAVE_SECRET, or none.`);
-  }
-  const remedy =
-    "Replicas have to reach each other. Pass the right address as the option `host` or `url` of join, and for a " +
-    "firewall a fixed `port`.";
-  return new ConclaveError("UNREACHABLE", `${failed} ${remedy}`);
 }

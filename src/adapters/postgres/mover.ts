@@ -9,7 +9,6 @@ import { checkForOutbox, toNewJob } from "../../features/queue/push.ts";
 import type { OutboxJob } from "../../features/queue/receipts.ts";
 import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/records.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
-import type { StartNode } from "../../join/takeover/takeover.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
@@ -27,20 +26,6 @@ const RETRY_MS = 200;
 /** A queue gets one job, and then this many times more with each command. So a full queue rejects little. */
 const GROWTH = 8;
 const MAX_REASON_LENGTH = 1_000;
-
-/** Returns a function that starts the node, and runs the mover until that is closed. */
-export const withMover =
-  <Held>(mover: Mover, start: StartNode<Held>): StartNode<Held> =>
-  async (onFatal, held) => {
-    const { node, ...rest } = await start(onFatal, held);
-    const closed = new AbortController();
-    void mover.run(closed.signal);
-    const close = (): Promise<void> => {
-      closed.abort();
-      return node.close();
-    };
-    return { ...rest, node: { ...node, close } };
-  };
 
 export class Mover {
   readonly #table: OutboxTable;

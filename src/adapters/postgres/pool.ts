@@ -1,73 +1,127 @@
-/** The pool of connections: that of the program, or a new one for a URL. */
+/** Opens connections to the database: by a URL, or with the address and the credentials of the program's pool. */
 
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { mayMisreadPassword } from "../../platform/security/redact.ts";
 import { invalidUrl } from "./errors.ts";
 
+/** Its values are text, or null. */
 export type Row = Readonly<Record<string, unknown>>;
 
-/** A connection that a pool has lent. */
-export interface PoolClient {
+/** The part of a `Client` of the package `pg` that Conclave uses. */
+export interface DriverClient {
+  connect(): Promise<unknown>;
   query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
   on(event: "error", listener: (error: Error) => void): unknown;
   on(
     event: "notice",
     listener: (notice: { routine: string | undefined; message: string | undefined }) => void,
   ): unknown;
-  release(destroy: boolean): void;
+  on(event: "notification", listener: (notification: { channel: string }) => void): unknown;
+  end(): Promise<unknown>;
   readonly user?: string | undefined;
+  /** The id that the server has named for the session. A pooler invents one. */
+  readonly processID?: number | null;
+  readonly connection?: { readonly stream?: { readonly bytesRead?: number; destroy(): void } };
 }
 
-/** The part of a `Pool` of the package `pg` that Conclave uses. */
+/** A `Pool` of the package `pg`. Conclave reads its settings, and takes none of its connections. */
 export interface PostgresPool {
-  connect(callback: (error: Error | undefined, client: PoolClient | undefined) => void): void;
   readonly totalCount: number;
-  readonly options?: { readonly max?: number | undefined; readonly connectionString?: string | undefined };
+  readonly options: object;
 }
 
-export interface OpenPool {
-  readonly pool: PostgresPool;
+type Settings = Readonly<Record<string, unknown>>;
+type ClientClass = new (settings: Settings) => DriverClient;
+
+/** The data with which another thread reaches the same database. */
+export interface DriverData {
   /** For messages, such as "PostgreSQL at db:5432/shop". It has no password. */
   readonly name: string;
   /** True if the errors of the driver may quote a part of the password. */
   readonly isUrlAmbiguous: boolean;
-  close(): void;
+  readonly settings: Settings;
+  /** `pg.defaults`, which a program may have changed. */
+  readonly defaults: Settings;
 }
 
-/** Ends attempts to connect for which nothing waits any more. */
-const MAX_CONNECT_MS = 15_000;
+export interface Driver {
+  readonly data: DriverData;
+  /** False if the pool has code of the program, such as a function for its password. */
+  readonly isCopyable: boolean;
+  createClient(): DriverClient;
+}
+
+/** The options of a pool that lead to the database. Its limits, timeouts and parsers are meant for other statements. */
+const ACCESS_OPTIONS = [
+  "connectionString",
+  "host",
+  "port",
+  "database",
+  "user",
+  "password",
+  "ssl",
+  "sslnegotiation",
+  "enableChannelBinding",
+  "stream",
+  "options",
+] as const;
+
+const OWN_SETTINGS = { fallback_application_name: "conclave", types: { getTypeParser: () => String } };
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
-export async function openPool(database: unknown): Promise<OpenPool> {
-  if (typeof database !== "string" || database === "") {
-    const pool = checkPool(database);
-    const isUrlAmbiguous = mayMisreadPassword(pool.options?.connectionString ?? "");
-    return { pool, name: "PostgreSQL", isUrlAmbiguous, close: () => {} };
+export async function openDriver(database: unknown): Promise<Driver> {
+  if (typeof database === "string" && database !== "") {
+    const place = placeOf(database);
+    const isUrlAmbiguous = mayMisreadPassword(database);
+    const name = place === "" || isUrlAmbiguous ? "PostgreSQL" : `PostgreSQL at ${place}`;
+    const { Client, defaults } = await loadPg();
+    return createDriver(Client, { name, isUrlAmbiguous, settings: { connectionString: database }, defaults }, true);
   }
-  const place = placeOf(database);
-  const isUrlAmbiguous = mayMisreadPassword(database);
-  const name = place === "" || isUrlAmbiguous ? "PostgreSQL" : `PostgreSQL at ${place}`;
-  const { Pool } = await loadPg();
-  const settings = { connectionString: database, fallback_application_name: "conclave" };
-  const pool = new Pool({ ...settings, connectionTimeoutMillis: MAX_CONNECT_MS });
-  pool.on("error", () => {}); // Of a connection that is no longer in use.
-  return { pool, name, isUrlAmbiguous, close: () => void pool.end() };
+  const { Client, options } = checkPool(database);
+  const settings = pickAccessOptions(options);
+  const isUrlAmbiguous = mayMisreadPassword(String(settings["connectionString"] ?? ""));
+  const pg = await loadPg().catch(() => null);
+  const data = { name: "PostgreSQL", isUrlAmbiguous, settings, defaults: pg?.defaults ?? {} };
+  return createDriver(Client, data, pg?.Client === Client);
 }
 
-function checkPool(database: unknown): PostgresPool {
+/** Opens the driver of another thread. @throws as `openDriver` */
+export async function reopenDriver(data: DriverData): Promise<Driver> {
+  const { Client, defaults } = await loadPg();
+  Object.assign(defaults, data.defaults);
+  return createDriver(Client, data, true);
+}
+
+function createDriver(Client: ClientClass, data: DriverData, isOfPg: boolean): Driver {
+  const createClient = (): DriverClient => new Client({ ...data.settings, ...OWN_SETTINGS });
+  return { data, isCopyable: isOfPg && canClone(data), createClient };
+}
+
+function canClone(value: unknown): boolean {
+  try {
+    structuredClone(value);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function pickAccessOptions(options: Settings): Settings {
+  const picked = Object.fromEntries(ACCESS_OPTIONS.map((name) => [name, options[name]]));
+  const { ssl, options: parameters } = picked;
+  // The pool hides the private key from copies.
+  if (typeof ssl === "object" && ssl !== null && "key" in ssl) picked["ssl"] = { ...ssl, key: ssl.key };
+  if (typeof parameters === "string") picked["options"] = parameters.replace(/(-c\s*|--)[\w-]+timeout=\S+/g, "");
+  return picked;
+}
+
+function checkPool(database: unknown): { readonly Client: ClientClass; readonly options: Settings } {
   if (database === undefined || database === "") {
     throw invalidArgument("`postgres` has got no URL. Is its environment variable, such as DATABASE_URL, set?");
   }
-  const pool = database as PostgresPool | null;
-  if (typeof pool?.connect !== "function" || typeof pool.totalCount !== "number") {
-    throw invalidArgument(
-      '`postgres` takes a URL, or `new Pool(options)` of the package "pg". A Client of it can\'t reconnect.',
-    );
-  }
-  if (pool.options?.max === 1) {
-    throw invalidArgument("Conclave would keep the only connection of this pool. Raise its `max`, or pass a URL.");
-  }
-  return pool;
+  const { Client, options } = Object(database);
+  if (typeof Client === "function" && typeof options === "object") return { Client, options };
+  throw invalidArgument('`postgres` takes a URL, or `new Pool(options)` of the package "pg", and not a Client of it.');
 }
 
 /** Not `URL`, which rejects a user without a host, as for a Unix socket. The group has the host, port and database. */
@@ -80,10 +134,11 @@ function placeOf(url: string): string {
   return place;
 }
 
-async function loadPg(): Promise<Pick<typeof import("pg"), "Pool">> {
+async function loadPg(): Promise<{ readonly Client: ClientClass; readonly defaults: Settings }> {
   try {
     const pg = await import("pg");
-    return pg.default ?? pg;
+    const { Client, defaults } = pg.default ?? pg;
+    return { Client: Client as unknown as ClientClass, defaults: defaults as Settings };
   } catch (cause) {
     const remedy = 'Run "npm install pg". If it is in a bundle, keep it out, as with --external:pg of esbuild.';
     const message = `A URL for \`postgres\` needs the package "pg". ${remedy} ${messageOf(cause)}`;

@@ -1,22 +1,24 @@
 /**
  * The tables, and all statements. Each statement is a transaction of its own, so a frozen process holds no lock.
  *
- *     settings   one row: the version of the tables, and the key with which the replicas protect their links
+ *     settings   one row: the version of the tables
  *     cluster    one row: who runs the node, and where. Every write updates it, which is the fence
  *     epochs     where the log ended at each of the last takeovers
  *     files      the segments of the log, the snapshots and the identity. A file without a name is being deleted
  *     blocks     their bytes. A write of the log is one row
  *     outbox     jobs that transactions of the program have added: `outbox.ts`
+ *     messages   the links between the processes: `messages.ts`
  */
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { redact } from "../../platform/security/redact.ts";
-import { Connection } from "./connection.ts";
+import { Connection, SESSION_LOCK } from "./connection.ts";
 import { isMissingTable, standbyError } from "./errors.ts";
+import { createMessages } from "./messages.ts";
 import { checkOutbox, createOutbox } from "./outbox.ts";
-import type { OpenPool } from "./pool.ts";
+import type { Driver } from "./pool.ts";
 
 export const DEFAULT_SCHEMA = "conclave";
 /** The number of rows that `epochs` keeps. */
@@ -38,7 +40,10 @@ export interface Fence {
 }
 
 export interface ClusterRow extends Fence {
+  /** The address of the holder's relay. Null until its node runs. */
   readonly url: string | null;
+  /** The session of the last write has ended. False if a pooler hides that. */
+  readonly hasSessionEnded: boolean;
   /** The time since the last write, by the clock of the database. Negative if that was set back. */
   readonly idleMs: number;
   /** When the tables were created, or last recovered. */
@@ -81,51 +86,55 @@ export function fenceAfter(fence: Fence, change: Change): Fence {
 /** The methods throw as `Connection.run` does. */
 export class Tables {
   readonly connection: Connection;
+  readonly driver: Driver;
   /** The quoted name of the schema. */
   readonly schema: string;
+  /** Returns another connection to the same database. */
+  readonly connectAgain: () => Connection;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(pool: OpenPool, schema: string, environment: Pick<Environment, "clock" | "random">) {
+  constructor(driver: Driver, schema: string, environment: Pick<Environment, "clock" | "random">) {
     if (!/^[\w-]{1,63}$/.test(schema)) {
       throw invalidArgument(`A schema has 1 to 63 letters, digits, dashes or underscores, unlike "${redact(schema)}".`);
     }
     this.schema = `"${schema}"`;
-    this.connection = new Connection(pool, this.schema, environment);
+    this.driver = driver;
+    this.connectAgain = () => new Connection(driver, this.schema, environment);
+    this.connection = this.connectAgain();
   }
 
   /**
-   * Returns the stored secret; null if there are no tables yet.
+   * Returns false if no cluster was started in these tables, or if they are missing.
    *
    * @throws ConclaveError `DATABASE_UNREACHABLE`, `DATABASE_REJECTED`, `DATA_TOO_NEW`
    */
-  async readSecret(): Promise<string | null> {
+  async exist(): Promise<boolean> {
     const [row] = await this.connection
-      .run(null, (query) => query(`SELECT version, key FROM ${this.schema}.settings ORDER BY version DESC`))
+      .run(null, (query) => query(`SELECT version FROM ${this.schema}.settings ORDER BY version DESC`))
       .catch((error: unknown) => (isMissingTable(error) ? [] : Promise.reject(error)));
-    if (row === undefined) return null;
-    if (Number(row["version"]) <= VERSION) return String(row["key"]);
+    if (row === undefined || Number(row["version"]) <= VERSION) return row !== undefined;
     const found = `The tables in ${this.schema} have version ${row["version"]}, and this release reads version ${VERSION}`;
     throw new ConclaveError("DATA_TOO_NEW", `${found}. Use the release that has written them, or a newer one.`);
   }
 
-  /** Creates what is missing, and returns the stored secret. Several processes may do that at once. @throws as `readSecret` */
-  async create(newSecret: string): Promise<string> {
+  /** Creates what is missing. Several processes may do that at once. @throws as `exist` */
+  async create(): Promise<void> {
     const s = this.schema;
     const failure = await this.connection.run(null, (query) => query(createTables(s))).catch((error: unknown) => error);
-    const insert = `INSERT INTO ${s}.settings VALUES (${VERSION}, $1) ON CONFLICT DO NOTHING`;
     await this.connection
-      .run(null, (query) => query(insert, [newSecret]))
-      // The failure does not matter if another process was faster.
+      .run(null, (query) => query(insertFirstRows(s)))
+      // The failure does not matter if another process was faster, or if the tables were only emptied.
       .catch((error: unknown) => Promise.reject(isMissingTable(error) && failure instanceof Error ? failure : error));
-    return (await this.readSecret()) ?? newSecret;
   }
 
-  /** Fails now, and not at a takeover, if the user may not write. @throws as `readSecret` */
+  /** Fails now, and not at a takeover, if the user may not write. @throws as `exist` */
   async checkRights(): Promise<void> {
     const s = this.schema;
-    const statements = ["cluster", "epochs", "files", "blocks"].map((table) => `SELECT FROM ${s}.${table} WHERE false`);
+    const statements = ["cluster", "epochs", "files", "blocks", "messages"].map(
+      (table) => `SELECT FROM ${s}.${table} WHERE false`,
+    );
     statements.push(`UPDATE ${s}.cluster SET url = url WHERE false`, `UPDATE ${s}.files SET name = name WHERE false`);
-    for (const table of ["epochs", "files", "blocks"].map((name) => `${s}.${name}`)) {
+    for (const table of ["epochs", "files", "blocks", "messages"].map((name) => `${s}.${name}`)) {
       statements.push(`INSERT INTO ${table} SELECT * FROM ${table} WHERE false`, `DELETE FROM ${table} WHERE false`);
     }
     await this.connection.run(null, (query) => query([...statements, ...checkOutbox(s)].join("; ")));
@@ -136,6 +145,7 @@ export class Tables {
     const s = this.schema;
     const text = `
       SELECT epoch, holder, writes, status, url, pg_is_in_recovery()::int AS is_standby,
+        pg_try_advisory_xact_lock_shared(${SESSION_LOCK}, session)::int AS has_session_ended,
         extract(epoch FROM clock_timestamp() - written_at) * 1000 AS idle_ms,
         extract(epoch FROM founded_at) * 1000 AS founded_ms,
         ${selectStartIndex(s)} AS start_index, ${countHolders(s)} AS holders
@@ -150,6 +160,7 @@ export class Tables {
         writes: Number(row["writes"]),
         status: row["status"] as Status,
         url: row["url"] as string | null,
+        hasSessionEnded: Number(row["has_session_ended"]) === 1,
         idleMs: Number(row["idle_ms"]),
         foundedMs: Number(row["founded_ms"]),
         startIndex: row["start_index"] === null ? null : Number(row["start_index"]),
@@ -183,15 +194,16 @@ export class Tables {
   write(fence: Fence, change: Change, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
     const s = this.schema;
     const { set = "", also = [], values = [] } = statementOf(change, s);
-    const text = `
+    const textOf = (session: string): string => `
       WITH fence AS (
-        UPDATE ${s}.cluster SET writes = writes + 1, written_at = clock_timestamp() ${set}
+        UPDATE ${s}.cluster SET writes = writes + 1, written_at = clock_timestamp(), session = ${session} ${set}
         WHERE writes = $1 AND epoch = $2 AND holder IS NOT DISTINCT FROM $3 AND status = $4 AND ${LIMIT_WAIT}
         RETURNING epoch, holder
       ) ${also.map((statement, i) => `, change${i} AS (${statement})`).join("")}
       SELECT ${COMMIT_DURABLY} FROM fence`;
     return this.connection.run(signal, async (query, isRepeated) => {
       if (isRepeated) await query(endStuckWrite(s)).catch(() => {}); // The user may lack the right.
+      const text = textOf(this.connection.hasOwnSession ? "pg_backend_pid()" : "NULL");
       const rows = await query(text, [fence.writes, fence.epoch, fence.holder, fence.status, ...values]);
       if (rows.length > 0) return "done";
       return isRepeated ? "unknown" : "fenced";
@@ -303,12 +315,13 @@ const endStuckWrite = (s: string): string => `
  */
 const createTables = (s: string): string => `
   DO $$ BEGIN IF to_regnamespace('${s}') IS NULL THEN CREATE SCHEMA ${s}; END IF; END $$;
-  CREATE TABLE ${s}.settings (version int PRIMARY KEY, key text NOT NULL);
+  CREATE TABLE ${s}.settings (version int PRIMARY KEY);
   CREATE TABLE ${s}.cluster (
     writes bigint PRIMARY KEY,
     epoch bigint NOT NULL,
     holder text,
     url text,
+    session int,
     status text NOT NULL CHECK (status IN ('running', 'rolled-back', 'recover')),
     written_at timestamptz NOT NULL,
     founded_at timestamptz NOT NULL
@@ -318,4 +331,13 @@ const createTables = (s: string): string => `
   CREATE TABLE ${s}.blocks (file bigint, start bigint, bytes bytea NOT NULL, PRIMARY KEY (file, start));
   ALTER TABLE ${s}.blocks ALTER bytes SET STORAGE EXTERNAL;
   ${createOutbox(s)};
-  INSERT INTO ${s}.cluster VALUES (0, 0, NULL, NULL, 'running', now(), now())`;
+  ${createMessages(s)}`;
+
+/**
+ * Starts a cluster in tables that are new or emptied. The key of `settings` lets only one process do that. If data is
+ * left, `cluster` stays empty, and the processes say so.
+ */
+const insertFirstRows = (s: string): string => `
+  WITH first AS (INSERT INTO ${s}.settings VALUES (${VERSION}) ON CONFLICT DO NOTHING RETURNING version)
+  INSERT INTO ${s}.cluster SELECT 0, 0, NULL, NULL, NULL, 'running', now(), now() FROM first
+  WHERE NOT EXISTS (${["cluster", "epochs", "files", "blocks"].map((table) => `SELECT FROM ${s}.${table}`).join(" UNION ALL ")})`;

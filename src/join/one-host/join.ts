@@ -19,7 +19,7 @@ export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
   // These must fail now, and not at a takeover.
   sharedConfigOf(options);
   machineOf(options);
-  if (options.thread) await requireThread(ONE_HOST.threadFile, options);
+  if (options.thread) await requireThread(ONE_HOST, options);
   const folder = await HostFolder.create(options.dataDir ?? DEFAULT_DATA_DIR);
   const name = `${VERSION} ${folder.path} ${folder.id}`;
   const starterOf = (merged: OneHostOptions) => nodeStarter(folder, merged);

@@ -22,6 +22,7 @@ import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
 
 type ThreadFile = Shape["threadFile"];
+type ThreadOfShape = Omit<Shape, "start">;
 
 /** For a node that needs no other code on its thread. */
 export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: import.meta.url };
@@ -40,29 +41,33 @@ export const noThread = (obstacle: string): ConclaveError =>
   invalidArgument(`The node can't have a thread: ${obstacle}. Leave out the option "thread".`);
 
 /** Finds the obstacles that need no start. @throws ConclaveError `INVALID_ARGUMENT` */
-export async function requireThread(file: ThreadFile, options: BoundOptions): Promise<void> {
+export async function requireThread(shape: ThreadOfShape, options: BoundOptions): Promise<void> {
   try {
-    checkBoundOptions(options);
-    await checkThread(pathOf(file));
+    checkObstacles(shape, options);
+    await checkThread(pathOf(shape.threadFile));
   } catch (error) {
     throw noThread(messageOf(error));
   }
 }
 
-function checkBoundOptions(options: BoundOptions): void {
+function checkObstacles({ obstacle }: ThreadOfShape, options: BoundOptions): void {
+  if (obstacle !== undefined) throw new Error(obstacle);
   const bound = BOUND_OPTIONS.find((name) => [options[name] ?? []].flat().length > 0);
   if (bound !== undefined) throw new Error(`the option "${bound}" needs the program's thread`);
 }
 
 /** @throws ConclaveError as `startConfiguredNode` */
-export async function startInThread(file: ThreadFile, given: EmbeddedNodeOptions): Promise<EmbeddedNode | Obstacle> {
+export async function startInThread(
+  shape: ThreadOfShape,
+  given: EmbeddedNodeOptions,
+): Promise<EmbeddedNode | Obstacle> {
   const { options, hooks, config, environment, readSecret } = given;
   const { actors: _actors, config: _config, ...passed } = options;
   const functions = Object.entries(passed).flatMap(([name, value]) => (typeof value === "function" ? [name] : []));
   try {
-    checkBoundOptions(options);
+    checkObstacles(shape, options);
     const status = new SharedJson<NodeStatus>();
-    const worker = await startThread(pathOf(file), {
+    const worker = await startThread(pathOf(shape.threadFile), {
       version: VERSION,
       options: { ...passed, ...Object.fromEntries(functions.map((name) => [name, undefined])) },
       functions,

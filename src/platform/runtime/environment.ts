@@ -165,6 +165,8 @@ export interface Socket {
   readonly bufferedBytes: number;
   /** The SHA-256 fingerprint of the server's certificate, once the connection is open. Missing without TLS, or if it is not known. */
   readonly certificate?: string | undefined;
+  /** See `Channel.isTrusted`. Known once the connection is open. */
+  readonly isTrusted?: boolean | undefined;
   /** Starts the closing handshake. */
   close(code: number, reason: string): void;
   /** Breaks the connection without a handshake. `onClose` follows. */

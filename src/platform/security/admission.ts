@@ -18,6 +18,8 @@ export interface Channel {
   readonly isForwarded: boolean;
   /** `mutual`: the other side has a certificate that this side trusts. */
   readonly tls: "none" | "server" | "mutual";
+  /** Both sides have proved that they can change the stored data of the cluster, as by writing to its database. */
+  readonly isTrusted?: boolean;
 }
 
 /** The channel of a connection without a socket. No other process can read it, or take the place of either side. */
@@ -31,6 +33,7 @@ export type Admission =
 /** @param security undefined if the process has no secret, and no other security option */
 export function admit(security: Security | undefined, channel: Channel): Admission {
   const { verifier, encryption, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
+  if (channel.isTrusted) return { type: "admitted", verifier: orAnyone(verifier) };
   if (encryption?.requestsCertificates && channel.tls !== "mutual") {
     return { type: "forbidden", reason: "this process requires the certificate of a client" };
   }

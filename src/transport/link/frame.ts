@@ -51,6 +51,10 @@ export class MalformedFrame extends Error {
   override readonly name = "MalformedFrame";
 }
 
+/** Whether a message is only a ping or a pong. */
+export const isKeepAlive = (message: Uint8Array): boolean =>
+  message.byteLength === HEADER_BYTES && (message[4] === LinkKind.ping || message[4] === LinkKind.pong);
+
 /** Starts a frame. The caller appends the body to the writer, and passes it to `endFrame`. */
 export const beginFrame = (kind: number, correlation: number): ByteWriter =>
   new ByteWriter().u32(0).u8(kind).u8(0).u32(correlation);

@@ -2,7 +2,7 @@
 
 export { CloseCode, type Closing, isRejection, type LinkRejection } from "./close.ts";
 export { DEFAULT_BACKOFF, Dialer, type RedialDelays } from "./dialer.ts";
-export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, TrafficClass } from "./frame.ts";
+export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, isKeepAlive, TrafficClass } from "./frame.ts";
 export {
   ANY_CLUSTER,
   decodeHello,

@@ -95,7 +95,6 @@ export class Link {
   /** True if this side opened the connection. */
   readonly isDialer: boolean;
   readonly #owner: LinkOwner;
-  readonly #authenticator: Authenticator;
   readonly #socket: Socket;
   /** The same socket, if this side has accepted it. */
   #accepted: AcceptedSocket | null = null;
@@ -126,7 +125,6 @@ export class Link {
 
   private constructor(owner: LinkOwner, isDialer: boolean, timeoutMs: number, open: (link: Link) => Socket) {
     this.#owner = owner;
-    this.#authenticator = owner.security?.authenticator ?? WITHOUT_SECRETS;
     this.isDialer = isDialer;
     this.#state = isDialer ? "connecting" : "hello";
     this.#lastReceivedMs = owner.clock.nowMs();
@@ -229,6 +227,13 @@ export class Link {
     this.#bulk.drain();
     this.#flush();
     this.#shut(code, reason);
+  }
+
+  /** A secret with all rights adds nothing to a trusted socket, so the two sides need not have the same. */
+  get #authenticator(): Authenticator {
+    const { security } = this.#owner;
+    const isNeeded = security !== undefined && !(this.#socket.isTrusted && security.verifier !== undefined);
+    return isNeeded ? security.authenticator : WITHOUT_SECRETS;
   }
 
   #openWithin(timeoutMs: number): Timer {

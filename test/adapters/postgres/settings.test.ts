@@ -6,7 +6,7 @@ import pg from "pg";
 import * as assert from "uvu/assert";
 import { Connection } from "../../../src/adapters/postgres/connection.ts";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { openPool } from "../../../src/adapters/postgres/pool.ts";
+import { openDriver } from "../../../src/adapters/postgres/pool.ts";
 import { join, realEnvironment } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { codeOf, eventually } from "../../support/network.ts";
@@ -20,7 +20,7 @@ const getServer = sharedPostgres(test);
 const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 const start = (database: Parameters<typeof postgres>[0], schema: string) =>
-  join({ storage: postgres(database, { schema }), host: "127.0.0.1" });
+  join({ storage: postgres(database, { schema }) });
 
 test("a session that is ended in the moment in which it starts does not end the process", async () => {
   const message = (type: string, text: string): Buffer =>
@@ -33,8 +33,8 @@ test("a session that is ended in the moment in which it starts does not end the 
     if (++sessions === 2) stop.abort();
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
-  const pool = await openPool(`postgres://ann@127.0.0.1:${(server.address() as AddressInfo).port}/shop`);
-  const connection = new Connection(pool, "conclave", realEnvironment);
+  const driver = await openDriver(`postgres://ann@127.0.0.1:${(server.address() as AddressInfo).port}/shop`);
+  const connection = new Connection(driver, "conclave", realEnvironment);
   assert.is(await codeOf(connection.run(stop.signal, (query) => query("SELECT 1"))), "ABORTED");
   await connection.close();
   server.close();
@@ -51,31 +51,6 @@ test.slow("replicas start together and take over with unusual settings and parse
     assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), i + 1);
     await node.close();
   }
-  await pool.end();
-});
-
-test.slow("a write is committed although the pool lends a connection with an open transaction", async () => {
-  const server = await getServer();
-  const pool = new pg.Pool({ connectionString: server.url });
-  await (await start(server.url, "leaked")).close();
-  const leaked = await pool.connect();
-  await leaked.query("BEGIN");
-  leaked.release();
-  const node = await start(pool, "leaked");
-  await node.client.put("kept", "yes");
-  await node.close();
-  await pool.end();
-  await using next = await start(server.url, "leaked");
-  assert.is((await next.client.get("kept"))?.value, "yes");
-});
-
-test.slow("a connection that was given back is closed without waiting for the server", async () => {
-  await using proxy = await DatabaseProxy.start((await getServer()).url);
-  const pool = new pg.Pool({ connectionString: proxy.url });
-  const streams: { destroyed: boolean }[] = [];
-  pool.on("connect", (client) => streams.push((client as pg.PoolClient & pg.Client).connection.stream));
-  await (await start(pool, "ended")).close();
-  assert.is(streams.at(-1)?.destroyed, true);
   await pool.end();
 });
 

@@ -20,9 +20,9 @@ async function open({ machine, secret, restore, ...program }: Setup): Promise<St
   afterTest(skipStalls());
   const storage = postgres((await getServer()).url, { schema: `test_${schemas++}` });
   // Users find the node at one port, as behind a load balancer.
-  const forUsers = secret === undefined ? {} : { secret, port: (await freePorts(1))[0] };
+  const forUsers = secret === undefined ? {} : { secret, host: HOST, port: (await freePorts(1))[0] };
   const start = (backup?: string): Promise<ClusterNode> =>
-    join({ storage, host: HOST, ...program, ...forUsers, machine: machine?.(), restore: backup });
+    join({ storage, ...program, ...forUsers, machine: machine?.(), restore: backup });
   const first = await start(restore);
   const [a, b, c] = await Promise.all([start(), start(), start()]);
   const users: Client[] = [];

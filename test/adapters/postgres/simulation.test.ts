@@ -22,6 +22,7 @@ process.removeAllListeners("warning");
 const FIRST_SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
 const SEEDS = Number(process.env["SEEDS"] ?? 4);
 const LONG_TIMEOUT = { timeoutMs: 120_000 };
+const DIRECT = { secret: createSecret(), host: "127.0.0.1", port: 7000 };
 let replicas = 0;
 
 function createCluster(host: VirtualHost) {
@@ -41,9 +42,10 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
     simulate(host, new Prng(seed)));
 }
 
-test("a replica takes over at once after a close or a crash, and about 3.5 s after the holder is cut off", async (host) => {
-  const measure = async (end: (node: ClusterNode, replica: Replica) => unknown): Promise<number> => {
-    const { start } = createCluster(host);
+test("a replica takes over at once after a close, 1 s after a crash, and 3 s after the holder is cut off", async (host) => {
+  const measure = async (end: (node: ClusterNode, replica: Replica) => unknown, hasPooler = false): Promise<number> => {
+    const { database, start } = createCluster(host);
+    database.hasPooler = hasPooler;
     const first = await start();
     const [next] = await start();
     await add(next);
@@ -55,8 +57,9 @@ test("a replica takes over at once after a close or a crash, and about 3.5 s aft
   const closedMs = await measure((node) => node.close());
   const crashedMs = await measure((_, replica) => replica.kill());
   const cutOffMs = await measure((_, replica) => (replica.getLoss = () => "silence"));
-  assert.ok(Math.max(closedMs, crashedMs) < 500, `${closedMs} ms, ${crashedMs} ms`);
-  assert.ok(cutOffMs > 2_500 && cutOffMs < 4_000, `${cutOffMs} ms`);
+  const pooledMs = await measure((_, replica) => replica.kill(), true);
+  assert.ok(closedMs < 500 && crashedMs < 1_500, `${closedMs} ms, ${crashedMs} ms`);
+  for (const ms of [cutOffMs, pooledMs]) assert.ok(ms > 2_500 && ms < 4_000, `${ms} ms`);
 });
 
 test("while the database answers only reads, as with a full disk, calls wait, and then take effect once", async (host) => {
@@ -69,15 +72,70 @@ test("while the database answers only reads, as with a full disk, calls wait, an
   assert.equal((await added).sort(), [1, 2]);
 });
 
-test("an idle cluster commits two or three times a second", async (host) => {
+for (const [hasPooler, maxPerSecond] of [
+  [false, 8],
+  [true, 11],
+] as const) {
+  const way = hasPooler ? "through a pooler" : "with notifications";
+  test(`three idle replicas run at most ${maxPerSecond} statements a second ${way}, and leave no rows`, async (host) => {
+    const { database, start } = createCluster(host);
+    database.hasPooler = hasPooler;
+    const all = [await start(), await start(), await start()];
+    for (const [node] of all) await add(node);
+    await sleep(5_000);
+    const before = database.statementCount;
+    await sleep(60_000);
+    const perSecond = (database.statementCount - before) / 60;
+    assert.ok(perSecond <= maxPerSecond, `${perSecond} statements a second`);
+    all[1]?.[1].kill();
+    await all[2]?.[0].close();
+    await sleep(75_000);
+    assert.is(database.messages.length, 0);
+  });
+}
+
+test("calls take effect once, although any row of their links is lost", async (host) => {
+  for (let lost = 0, hasLost = true; hasLost; lost++) {
+    const { database, start } = createCluster(host);
+    const [holder] = await start();
+    let count = 0;
+    database.isLost = () => count++ === lost;
+    const [node] = await start();
+    for (let i = 1; i <= 3; i++) assert.is(await add(node), i);
+    hasLost = count > lost;
+    assert.is(database.tables.cluster.epoch, 1);
+    await Promise.all([node.close(), holder.close()]);
+  }
+});
+
+test("with a port and a secret, calls leave the database alone, and go through it while the port is away", async (host) => {
   const { database, start } = createCluster(host);
-  await start();
-  await start();
-  await sleep(2_000);
-  const before = database.commits.length;
-  await sleep(10_000);
-  const count = database.commits.length - before;
-  assert.ok(count >= 20 && count <= 30, `${count} commits in 10 s`);
+  const [, holder] = await start(DIRECT);
+  const [node, other] = await start(DIRECT);
+  const countRows = async (): Promise<number> => {
+    let count = 0;
+    database.isLost = () => ++count < 0;
+    await add(node);
+    return count;
+  };
+  await add(node);
+  assert.is(await countRows(), 0);
+  host.network.cut(holder.name, other.name);
+  await add(node);
+  assert.ok((await countRows()) > 0);
+  assert.is(database.tables.cluster.epoch, 1);
+});
+
+test("a process on a copy never reaches the original, although it has the same secret and URL", async (host) => {
+  const [original, copy] = [createCluster(host), createCluster(host)];
+  const [production] = await original.start(DIRECT);
+  await production.client.put("payments", "live");
+  copy.database.copyFrom(original.database);
+  const options = { ...DIRECT, port: 7001, url: "ws://127.0.0.1:7000" };
+  const all = await Promise.all([copy.start(options), copy.start(options)]);
+  for (const [{ client }] of all) await client.append("payments", " sandbox", LONG_TIMEOUT);
+  assert.is((await all[0][0].client.get("payments"))?.value, "live sandbox sandbox");
+  assert.is((await production.client.get("payments"))?.value, "live");
 });
 
 test("a new holder that is blocked before it tells its term does not count as a loss", async (host) => {
@@ -100,11 +158,11 @@ test("a new holder that is blocked before it tells its term does not count as a 
 
 test("the next holder at the same address does not count as a loss", async (host) => {
   const { start } = createCluster(host);
-  const [first] = await start({ port: 7000 });
-  const [node, replica] = await start({ port: 7000 });
+  const [first] = await start(DIRECT);
+  const [node, replica] = await start(DIRECT);
   replica.getLoss = () => "request";
   await first.close();
-  await start({ port: 7000 });
+  await start(DIRECT);
   const added = add(node);
   await sleep(2_000);
   replica.getLoss = () => null;
@@ -123,15 +181,15 @@ test("a holder that was replaced without noticing it answers no read", async (ho
 
 test("a replica notices the loss of what it wrote while it did not reach the database", async (host) => {
   const { database, start } = createCluster(host);
-  const [, holder] = await start({ port: 7000 });
-  const [node, witness] = await start({ port: 7000 });
+  const [, holder] = await start(DIRECT);
+  const [node, witness] = await start(DIRECT);
   witness.getLoss = () => "request";
   await sleep(1_000);
   const kept = database.commits.length;
   await add(node);
   holder.kill();
   database.goBackTo(kept);
-  const [unaware] = await start({ port: 7000 });
+  const [unaware] = await start(DIRECT);
   for (let i = 0; i < 5; i++) await add(unaware);
   await sleep(1_000);
   witness.getLoss = () => null;
@@ -144,23 +202,6 @@ test("a loss is noticed if the database has kept the start of a holder, but not 
   await add(node);
   database.goBackTo(database.commits.findIndex(({ kind }) => kind === "begin") + 1);
   assert.is((await node.stopped)?.code, "DATA_ROLLED_BACK");
-});
-
-test("a replica returns to a holder that has refused its connection for a moment", async (host) => {
-  const { database, start } = createCluster(host);
-  const [busy, holder] = await start();
-  const [node, other] = await start();
-  database.commitMs = 50;
-  let isBusy = true;
-  const load = async (): Promise<unknown> => isBusy && add(busy).then(load);
-  const loaded = Promise.all([load(), sleep(25).then(load)]);
-  host.network.cut(holder.name, other.name);
-  await sleep(6_000);
-  host.network.heal();
-  await node.client.counter("calls").add();
-  isBusy = false;
-  await loaded;
-  assert.is(database.tables.cluster.epoch, 1);
 });
 
 test("commits that take longer than the patience of the replicas end, and the holder keeps the lock", async (host) => {
@@ -209,13 +250,10 @@ test("join fails if the database goes away at any write of the first start", asy
   }
 });
 
-test("join fails with another secret, also if an attempt to connect is in progress at that time", async (host) => {
-  const { launch, start } = createCluster(host);
-  const [, holder] = await start({ secret: [createSecret()] });
-  const code = codeOf(launch({ secret: [createSecret()] }).joined);
-  await sleep(4_000);
-  holder.freeze(2_000);
-  assert.is(await code, "WRONG_SECRET");
+test("replicas with different secrets, or none, share the node", async (host) => {
+  const { start } = createCluster(host);
+  const all = [await start(DIRECT), await start({ secret: createSecret() }), await start()];
+  for (const [i, [node]] of all.entries()) assert.is(await add(node), i + 1);
 });
 
 for (const what of ["first start", "restore", "recovery"]) {

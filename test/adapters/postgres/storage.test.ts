@@ -2,11 +2,13 @@
 
 // Needs its own process: it listens for process warnings.
 
+import { execFileSync } from "node:child_process";
 import * as fs from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import pg from "pg";
 import * as assert from "uvu/assert";
+import { MAX_SILENCE_MS } from "../../../src/adapters/postgres/epoch.ts";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { type ClusterNode, connect, createSecret, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
@@ -41,7 +43,7 @@ async function createStore() {
     schema,
     sql,
     start: (options: Options = {}, database: Parameters<typeof postgres>[0] = server.url) =>
-      join({ storage: postgres(database, { schema }), host: "127.0.0.1", ...options }),
+      join({ storage: postgres(database, { schema }), ...options }),
     /** Returns a function that takes the tables back to the present. */
     async saveTables(): Promise<() => Promise<unknown>> {
       await sql(
@@ -137,19 +139,37 @@ test.slow(
   },
 );
 
-test.slow("the pool of a program lends one connection, and gets it back", async () => {
-  const { start, server } = await createStore();
-  const types = {
-    getTypeParser: (id: number) => (id === pg.types.builtins.INT8 ? BigInt : pg.types.getTypeParser(id)),
-  };
-  const pool = new pg.Pool({ connectionString: server.url, max: 2, types, options: "-c synchronous_commit=off" });
-  await (await start({}, pool)).close();
-  const node = await start({}, pool);
+test.slow("a process connects again while the program has taken all connections of its pool", async () => {
+  const { start, server, sql } = await createStore();
+  const settings = { max: 1, statement_timeout: 1, query_timeout: 1, options: "-c statement_timeout=1" };
+  const pool = new pg.Pool({ connectionString: server.url, application_name: "shop", ...settings });
   const taken = await pool.connect();
-  assert.is(await node.client.counter("calls").add(), 1);
+  const node = await start({ thread: true }, pool);
+  await sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'conclave'");
+  assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), 1);
+  assert.is(pool.totalCount, 1);
   taken.release();
-  await node.close();
   await pool.end();
+  await node.close();
+});
+
+test.slow("emptied tables start an empty cluster, and incomplete ones name a remedy that works", async () => {
+  const { start, sql } = await createStore();
+  const countStarts = async (): Promise<number> => {
+    await using node = await start();
+    return await node.client.counter("starts").add();
+  };
+  await countStarts();
+  await sql(`TRUNCATE $.settings, $.outbox, $.messages, ${TABLES.map((table) => `$.${table}`)}`);
+  assert.is(await countStarts(), 1);
+  await sql("TRUNCATE $.settings");
+  assert.is(await countStarts(), 2);
+  for (const damage of ["TRUNCATE $.cluster", "TRUNCATE $.cluster, $.settings", "DROP TABLE $.messages"]) {
+    await sql(damage);
+    const [remedy = ""] = /DROP SCHEMA \S+ CASCADE/.exec(await errorOf(start())) ?? [];
+    await sql(remedy);
+    assert.is(await countStarts(), 1);
+  }
 });
 
 test.slow(
@@ -179,8 +199,9 @@ test.slow("a client notices the loss of its write, although the holder has ended
   const { start, saveTables, server } = await createStore();
   await using toHolder = await DatabaseProxy.start(server.url);
   await using toWitness = await DatabaseProxy.start(server.url);
-  const holder = await start({}, toHolder.url);
-  await using witness = await start({}, toWitness.url);
+  const [secret, [port]] = [createSecret(), await freePorts(1)];
+  const holder = await start({ secret, port, host: "127.0.0.1" }, toHolder.url);
+  await using witness = await start({ secret }, toWitness.url);
   await witness.client.put("kept", "yes");
   const goBack = await saveTables();
   toWitness.silence();
@@ -276,21 +297,55 @@ test.slow("each mistake in the access to the database has its own error, without
   assert.not.match(await unreachable, "secret");
 });
 
-test.slow("a replica that can't reach the holder, or has another secret, says so and leaves it the lock", async () => {
-  const [hidden, keyed] = [await createStore(), await createStore()];
-  const [port = 0, closedPort] = await freePorts(2);
-  await using _hidden = await hidden.start({ port, url: `ws://127.0.0.1:${closedPort}` });
-  await using _keyed = await keyed.start({ secret: createSecret() });
-  const [unreachable, wrongSecret] = await Promise.all([errorOf(hidden.start()), errorOf(keyed.start())]);
-  assert.match(unreachable, new RegExp(`^UNREACHABLE .* at ws://127.0.0.1:${closedPort}: nothing listens.*\`host\``));
-  assert.match(wrongSecret, /^WRONG_SECRET .*same CONCLAVE_SECRET/);
-  assert.equal(await hidden.sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
+test.slow("replicas have a direct link if they can, and otherwise use the database", async () => {
+  const [secret, [port = 0, closedPort]] = [createSecret(), await freePorts(2)];
+  const direct = { secret, port, host: "127.0.0.1" };
+  const cases: readonly (readonly [ofHolder: Options, ofOther: Options, isDirect: boolean])[] = [
+    [direct, { secret }, true],
+    [direct, { secret: createSecret() }, false],
+    [direct, {}, false],
+    [{ ...direct, url: `ws://127.0.0.1:${closedPort}` }, { secret }, false],
+    [{ ...direct, secret: undefined }, { secret }, false],
+  ];
+  for (const [ofHolder, ofOther, isDirect] of cases) {
+    const { start, sql } = await createStore();
+    await using _holder = await start(ofHolder);
+    await using other = await start(ofOther);
+    await other.client.put("kept", "yes");
+    await sql(`
+      CREATE TABLE $.seen (size int);
+      CREATE FUNCTION $.note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO $.seen VALUES (length(NEW.bytes)); RETURN NULL; END';
+      CREATE TRIGGER note AFTER INSERT ON $.messages FOR EACH ROW EXECUTE FUNCTION $.note()`);
+    await other.client.put("long", "x".repeat(10_000));
+    assert.is((await sql("SELECT FROM $.seen WHERE size > 10000")).length === 0, isDirect);
+  }
+});
+
+test.slow("the other replicas get their answers while the program of the holder is blocked", async () => {
+  const { start, server, schema, sql } = await createStore();
+  await using holder = await start({ thread: true });
+  await holder.client.put("kept", "yes");
+  const sources = new URL("../../../src/", import.meta.url).href;
+  // It waits longer than the others would need to take over.
+  const program = `
+    import { setTimeout as sleep } from "node:timers/promises";
+    import pg from "pg";
+    import { postgres } from "${sources}adapters/postgres/index.ts";
+    import { join } from "${sources}index.ts";
+    const node = await join({ storage: postgres("${server.url}", { schema: "${schema}" }) });
+    await sleep(${MAX_SILENCE_MS + 1_000});
+    const pool = new pg.Pool({ connectionString: "${server.url}" });
+    await pool.query("INSERT INTO ${schema}.outbox (queue, data) VALUES ('mails', '1')");
+    await new Promise((resolve) => node.client.queue("mails").work(resolve));
+    process.exit();`;
+  execFileSync(process.execPath, ["--input-type=module", "-e", program]);
+  assert.equal(await sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
 });
 
 test.slow("with a secret and a port, other programs connect as clients, and can't add members", async () => {
   const { start } = await createStore();
   const [secret, [port]] = [createSecret(), await freePorts(1)];
-  await using node = await start({ secret, port });
+  await using node = await start({ secret, port, host: "127.0.0.1" });
   const client = await connect({ nodes: [`ws://127.0.0.1:${port}`], secret });
   try {
     await client.put("from", "outside");
@@ -322,8 +377,8 @@ test("arguments that can't work are rejected before any connection", async () =>
     [{ storage: postgres(undefined) }, "DATABASE_URL"],
     [{ storage: postgres("db.internal:5432") }, "has to look like"],
     [{ storage: postgres("postgres://shop:a/b@db/shop") }, "encodeURIComponent"],
-    [{ storage: postgres(new pg.Client(url) as never) }, "can't reconnect"],
-    [{ storage: postgres(new pg.Pool({ max: 1 })) }, "only connection"],
+    [{ storage: postgres(new pg.Client(url) as never) }, "not a Client"],
+    [{ storage: postgres(new pg.Pool({ password: () => "" })), thread: true }, "its pool has a function"],
     [{ storage: postgres(url, { schema: 'a"; DROP' }) }, "A schema has"],
     [{ storage: postgres(`${url}?schema=staging`) }, "has no effect on Conclave"],
     [{ storage: url }, "the result of `postgres`"],

@@ -10,7 +10,7 @@ import * as assert from "uvu/assert";
 import { connect as connectToEtcd } from "../../../src/adapters/etcd/index.ts";
 import { Connection } from "../../../src/adapters/postgres/connection.ts";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { openPool } from "../../../src/adapters/postgres/pool.ts";
+import { openDriver } from "../../../src/adapters/postgres/pool.ts";
 import { connect, createSecret, join, realEnvironment } from "../../../src/index.ts";
 import { redact } from "../../../src/platform/security/redact.ts";
 import { command, PROJECT, Running } from "../../end-to-end/cluster.ts";
@@ -47,8 +47,8 @@ const errorOf = (promise: Promise<unknown>): Promise<string> =>
 
 /** Parses the URL with the real driver, and fails with an error that quotes all settings but the password. */
 async function useDatabase(url: string, isOwnPool: boolean): Promise<void> {
-  const opened = await openPool(isOwnPool ? new pg.Pool({ connectionString: url }) : url);
-  opened.pool.connect = () => {
+  const opened = await openDriver(isOwnPool ? new pg.Pool({ connectionString: url }) : url);
+  opened.createClient = () => {
     const { host, port, user, database } = new pg.Client({ connectionString: url });
     throw new Error(`no such database: ${[host, port, user, database]}`);
   };

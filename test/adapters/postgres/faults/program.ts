@@ -42,7 +42,6 @@ const describe = ({ code, message }: ConclaveError) => ({ code, message });
 const ttlMs = Number(process.argv[3]);
 const node = await join({
   storage: postgres(process.argv[2]),
-  host: "127.0.0.1",
   ttlMs,
   machines: [ownMachine],
   actors: [ownActor],

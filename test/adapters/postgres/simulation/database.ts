@@ -9,6 +9,7 @@ const createTables = (nowMs: number) => ({
     epoch: 0,
     holder: null as unknown,
     url: null as unknown,
+    session: null as number | null,
     status: "running",
     writtenMs: nowMs,
     founded_ms: nowMs,
@@ -61,6 +62,15 @@ function change({ cluster, epochs, files }: Tables, kind: Kind, [a, b, c]: unkno
 export class MemoryDatabase {
   readonly #foundedMs = Date.now();
   tables = createTables(this.#foundedMs);
+  /** The rows of the relays. A crash or a failover empties this table. */
+  messages: { readonly receiver: unknown; readonly bytes: Uint8Array; readonly sentMs: number }[] = [];
+  /** The open sessions, each with the function that sends it a notification. */
+  readonly sessions = new Map<number, (channel: string) => void>();
+  /** Sessions are hidden, as by PgBouncer. */
+  hasPooler = false;
+  statementCount = 0;
+  /** Is called for each row of a relay. */
+  isLost = (): boolean => false;
   /** The writes so far, oldest first. */
   readonly commits: { readonly kind: Kind; redo(): void }[] = [];
   /** For this time a write locks the row, and can't be seen. */
@@ -74,8 +84,16 @@ export class MemoryDatabase {
   goBackTo(count: number): Kind[] {
     const lost = this.commits.splice(count).map(({ kind }) => kind);
     this.tables = createTables(this.#foundedMs);
+    this.messages = [];
     for (const { redo } of this.commits) redo();
     return lost;
+  }
+
+  /** Gets the rows of another database, as from a dump. */
+  copyFrom({ tables, messages }: MemoryDatabase): void {
+    const files = new Map([...tables.files].map(([id, file]) => [id, { ...file }]));
+    this.tables = { cluster: { ...tables.cluster }, epochs: [...tables.epochs], files };
+    this.messages = [...messages];
   }
 
   /** Runs the remedy of `DATA_ROLLED_BACK`. */
@@ -85,15 +103,39 @@ export class MemoryDatabase {
     this.commits.push({ kind: "mark", redo });
   }
 
-  async execute(text: string, values: unknown[]): Promise<Row[]> {
+  async execute(text: string, values: unknown[], session = 0): Promise<Row[]> {
+    this.statementCount++;
+    if (text.includes("pg_try_advisory_lock")) return this.hasPooler ? [] : [{}];
+    if (text.includes("messages WHERE receiver")) return this.#exchange(values);
+    if (text.includes("now() - sent_at"))
+      this.messages = this.messages.filter(({ sentMs }) => Date.now() - sentMs <= Number(values[0]));
     const kind = kindOf(text);
     if (kind === undefined) return this.#read(text, values);
-    const written = this.#writing.then(() => this.#write(kind, values));
+    const written = this.#writing.then(() =>
+      this.#write(kind, values, text.includes("pg_backend_pid") ? session : null),
+    );
     this.#writing = written;
     return written;
   }
 
-  async #write(kind: Kind, values: unknown[]): Promise<Row[]> {
+  #exchange([address, all, ...columns]: unknown[]): Row[] {
+    const [receivers = [], starts = [], sizes = [], isUrgent = []] = columns as unknown[][];
+    const received = this.messages.filter(({ receiver }) => receiver === address);
+    this.messages = this.messages.filter(({ receiver }) => receiver !== address);
+    for (const [i, receiver] of receivers.entries()) {
+      const start = Number(starts[i]);
+      if (this.isLost()) continue;
+      this.messages.push({
+        receiver,
+        bytes: (all as Uint8Array).slice(start, start + Number(sizes[i])),
+        sentMs: Date.now(),
+      });
+      if (isUrgent[i]) for (const notify of this.sessions.values()) notify(String(receiver));
+    }
+    return received.toReversed().map(({ bytes }) => ({ bytes: Buffer.from(bytes).toString("base64") }));
+  }
+
+  async #write(kind: Kind, values: unknown[], session: number | null): Promise<Row[]> {
     const nowMs = Date.now() + this.clockOffsetMs;
     const matches = (): boolean => {
       const { writes, epoch, holder, status, founded_ms } = this.tables.cluster;
@@ -102,7 +144,10 @@ export class MemoryDatabase {
     };
     if (this.commitMs > 0 && matches()) await sleep(this.commitMs);
     if (!matches()) return [];
-    const redo = (): void => change(this.tables, kind, values.slice(4), nowMs);
+    const redo = (): void => {
+      change(this.tables, kind, values.slice(4), nowMs);
+      if (kind !== "mark") this.tables.cluster.session = session;
+    };
     redo();
     this.commits.push({ kind, redo });
     return [{}];
@@ -110,12 +155,14 @@ export class MemoryDatabase {
 
   async #read(text: string, [a, b, id, start, end]: unknown[]): Promise<Row[]> {
     const { cluster, epochs, files } = this.tables;
-    if (text.includes("SELECT version")) return [{ version: 1, key: "none" }];
+    if (text.includes("SELECT version")) return [{ version: 1 }];
     if (text.includes("idle_ms")) {
       const later = epochs.filter(({ epoch }) => epoch > Number(a)).map(({ lastIndex }) => lastIndex);
       const idle_ms = Date.now() + this.clockOffsetMs - cluster.writtenMs;
       const holders = epochs.filter(({ holder }) => holder === b).length;
-      return [{ ...cluster, idle_ms, holders, start_index: later.length === 0 ? null : Math.min(...later) }];
+      const has_session_ended = Number(cluster.session !== null && !this.sessions.has(cluster.session));
+      const start_index = later.length === 0 ? null : Math.min(...later);
+      return [{ ...cluster, idle_ms, holders, has_session_ended, start_index }];
     }
     if (!text.includes("writes >= $1") || cluster.writes < Number(a) || cluster.holder !== b) return [];
     if (text.includes("AS bytes")) {

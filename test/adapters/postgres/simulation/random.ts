@@ -1,7 +1,7 @@
 /** Replicas under random faults, with a checked history. */
 
 import * as assert from "uvu/assert";
-import type { ClusterNode, Lock } from "../../../../src/index.ts";
+import { type ClusterNode, createSecret, type Lock } from "../../../../src/index.ts";
 import { standardRandom } from "../../../../src/platform/runtime/clock.ts";
 import type { Prng } from "../../../../src/tools/simulation/engine/prng.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
@@ -26,6 +26,9 @@ interface Member {
 export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   Object.assign(standardRandom, { next: () => prng.next() });
   const database = new MemoryDatabase();
+  database.hasPooler = prng.chance(0.3);
+  const secret = createSecret();
+  const hasPorts = prng.chance(0.3);
   const members = new Set<Member>();
   const violations: string[] = [];
   const counts = new Set<number>();
@@ -78,7 +81,11 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
 
   function start(): void {
     const options = { ttlMs: prng.pick([4_000, 10_000]), config: { limits: LIMITS }, onEvent: () => {} };
-    const member: Member = { replica: new Replica(host, database, `r${++started}`, options), wroteAfter: -1 };
+    const direct = hasPorts ? { secret, host: "127.0.0.1", port: 7_000 + started } : {};
+    const member: Member = {
+      replica: new Replica(host, database, `r${++started}`, { ...options, ...direct }),
+      wroteAfter: -1,
+    };
     members.add(member);
     run(member).catch(({ code }) => {
       if (code.startsWith("DATA_")) member.stopCode = code;
@@ -109,6 +116,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     () => lose([pick()], 1, "silence"),
     () => pick().replica.freeze(prng.between(1_000, MAX_FREEZE_MS)),
     () => host.network.cut(pick().replica.name, pick().replica.name),
+    () => database.messages.splice(0),
     () => replace(pick(), prng.chance(0.6)),
     () => {
       for (const member of [...members]) replace(member, true);

@@ -1,6 +1,7 @@
-/** A process that calls `join` in virtual time, with its own connection to a `MemoryDatabase`. */
+/** A process that calls `join` in virtual time, with its own connections to a `MemoryDatabase`. */
 
-import { type PostgresPool, postgres } from "../../../../src/adapters/postgres/index.ts";
+import { EventEmitter } from "node:events";
+import { postgres } from "../../../../src/adapters/postgres/index.ts";
 import { type ClusterNode, join, realEnvironment, type StorageOptions } from "../../../../src/index.ts";
 import { standardClock, standardRandom } from "../../../../src/platform/runtime/clock.ts";
 import type { Clock, Environment, Network, Timer } from "../../../../src/platform/runtime/environment.ts";
@@ -12,6 +13,8 @@ export type Loss = "request" | "answer" | "delay" | "silence" | null;
 
 export type ReplicaOptions = Omit<StorageOptions, "storage">;
 
+let lastSession = 0;
+
 export class Replica {
   readonly name: string;
   readonly joined: Promise<ClusterNode>;
@@ -21,6 +24,8 @@ export class Replica {
   /** Its timers and connections that would keep a process running. */
   readonly open = new Set<object>();
   readonly #host: VirtualHost;
+  readonly #database: MemoryDatabase;
+  readonly #sessions = new Set<number>();
   #frozenUntilMs = 0;
 
   constructor(
@@ -31,24 +36,43 @@ export class Replica {
     adapt = (environment: Environment) => environment,
   ) {
     this.#host = host;
+    this.#database = database;
     this.name = name;
     const { setTimer } = this;
     const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimer(ms, resolve));
-    const query = async (text: string, values: unknown[] = []) => {
+    const query = async (text: string, values: unknown[], session: number) => {
       const loss = this.getLoss(kindOf(text));
       if (loss === "silence") await new Promise(() => {});
-      if (loss === "delay") void sleep(standardRandom.next() ** 3 * 4_000).then(() => database.execute(text, values));
+      if (loss === "delay")
+        void sleep(standardRandom.next() ** 3 * 4_000).then(() => database.execute(text, values, session));
       await sleep(1);
-      const rows = loss === null || loss === "answer" ? await database.execute(text, values) : [];
+      const rows = loss === null || loss === "answer" ? await database.execute(text, values, session) : [];
       await wait(1);
       if (loss !== null) throw new Error("Connection terminated unexpectedly");
       return { rows };
     };
-    const connect: PostgresPool["connect"] = (lend) => {
-      const client = { query, on: () => {}, release: () => void this.open.delete(client) };
-      this.open.add(client);
-      queueMicrotask(() => lend(undefined, client));
-    };
+    const { open } = this;
+    const sessions = this.#sessions;
+    /** A session that can't reach the database gets no notifications, and can't say that it has ended. */
+    const isReachable = (): boolean => this.isAlive && this.getLoss(undefined) !== "silence";
+    class Client extends EventEmitter {
+      readonly processID = ++lastSession;
+      readonly query = (text: string, values: unknown[] = []) => query(text, values, this.processID);
+
+      async connect(): Promise<void> {
+        open.add(this);
+        sessions.add(this.processID);
+        database.sessions.set(this.processID, (channel) => {
+          if (!database.hasPooler && isReachable()) void wait(1).then(() => this.emit("notification", { channel }));
+        });
+      }
+
+      async end(): Promise<void> {
+        open.delete(this);
+        this.removeAllListeners();
+        if (isReachable()) database.sessions.delete(this.processID);
+      }
+    }
     const clock: Clock = { ...standardClock, setTimer, defer: (run) => void setTimer(0, run) };
     const { connect: dial, listen } = host.network.at(name);
     const network: Network = {
@@ -56,7 +80,8 @@ export class Replica {
       listen: (given, accept) => listen(given, (socket) => clock.nowMs() >= this.#frozenUntilMs && accept(socket)),
     };
     const environment = adapt({ ...realEnvironment, clock, network });
-    this.joined = join({ storage: postgres({ connect, totalCount: 0 }), environment, host: "127.0.0.1", ...options });
+    const pool = { Client, options: {}, totalCount: 0 };
+    this.joined = join({ storage: postgres(pool), environment, ...options });
   }
 
   readonly setTimer = (delayMs: number, fire: () => void): Timer => {
@@ -79,5 +104,6 @@ export class Replica {
     this.isAlive = false;
     this.getLoss = () => "silence";
     this.#host.network.breakOff(this.name);
+    for (const session of this.#sessions) this.#database.sessions.delete(session);
   }
 }

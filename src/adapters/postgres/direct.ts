@@ -1,0 +1,168 @@
+/**
+ * Direct links, which are faster than those through the database. Every link begins in the database:
+ *
+ *     dialer                             holder
+ *                 <-- database ---       offer: its URL and a ticket, or nothing
+ *     ticket      --- direct ---->
+ *                 <-- direct -----       ticket, if it is its own
+ *
+ * Only a holder that runs on the same database can make the offer, and only that holder knows the ticket. So a process
+ * on a copy never reaches the original, even with the same secret and URL. If the direct link fails, the first one stays.
+ */
+
+import { encodeText } from "../../platform/codec/bytes.ts";
+import type {
+  AcceptedSocket,
+  Clock,
+  Network,
+  Socket,
+  SocketHandlers,
+  SocketOptions,
+} from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/warning.ts";
+import { CloseCode } from "../../transport/link/index.ts";
+
+/** No hello begins like this. */
+const TICKET_PREFIX = "ticket:";
+const MAX_TRIAL_MS = 2_000;
+/** RFC 6455, section 7.4.1. */
+const NORMAL = 1000;
+
+/** The port of a holder. */
+export interface DirectPort {
+  readonly network: Network;
+  /** Null if the port is only for clients that know its address. */
+  readonly url: string | null;
+  readonly id: string;
+}
+
+/** Returns the network of the holder's node, which listens in the database, and on its port if it has one. */
+export function offerDirectLinks(relay: Network, port: DirectPort | null): Network {
+  const ticket = TICKET_PREFIX + port?.id;
+  const offer = encodeText(port?.url ? `${ticket} ${port.url}` : " ");
+  const listen: Network["listen"] = async (options, accept) => {
+    const direct = await port?.network.listen(options, (socket) => accept(checkTicket(socket, ticket)));
+    const relayed = await relay.listen(options, (socket) => {
+      socket.send(offer);
+      accept(socket);
+    });
+    const close = async (): Promise<void> => void (await Promise.all([direct?.close(), relayed.close()]));
+    return { port: (direct ?? relayed).port, close };
+  };
+  return { connect: relay.connect, listen };
+}
+
+/** Answers the first message if that is a ticket. Clients that connect by the address send none. */
+function checkTicket(socket: AcceptedSocket, ticket: string): AcceptedSocket {
+  const handle = socket.handle.bind(socket);
+  socket.handle = (handlers) => {
+    let onMessage = (first: Uint8Array): void => {
+      const isOwn = startsWith(first, ticket);
+      const isForeign = !isOwn && startsWith(first, TICKET_PREFIX);
+      onMessage = isForeign ? () => {} : handlers.onMessage;
+      if (isForeign) socket.close(CloseCode.wrongCluster, "that process does not run the node of this database");
+      else if (isOwn) socket.send(first);
+      else onMessage(first);
+    };
+    handle({ ...handlers, onMessage: (message) => onMessage(message) });
+  };
+  return socket;
+}
+
+/** Returns the network of a process that follows the holder. It tries the offer if it has a secret. */
+export function preferDirectLinks(relay: Network, direct: Network, clock: Clock): Network {
+  /** The ticket of a holder that has another secret. */
+  let rejected: string | null = null;
+  const connect: Network["connect"] = (address, options, handlers) => {
+    let trial: Socket | null = null;
+    let isDecided = false;
+    const choose = (chosen: Socket): void => {
+      if (isDecided) return;
+      isDecided = true;
+      socket = chosen;
+      if (chosen !== relayed) relayed.close(NORMAL, "a direct link replaces it");
+      handlers.onOpen();
+    };
+    const tryDirect = (ticket: string, url: string): Socket =>
+      showTicket(direct, clock, { ticket, url }, options, {
+        ...handlers,
+        onOpen: () => choose(trial ?? relayed),
+        onClose: (code, reason) => {
+          if (code === CloseCode.wrongSecret) rejected = ticket;
+          if (!isDecided || rejected === ticket) warnOfDetour(url, reason);
+          if (socket === relayed) choose(relayed);
+          else handlers.onClose(code, reason);
+        },
+      });
+    const relayed = relay.connect(address, options, {
+      onOpen: () => handlers.onConnect?.(),
+      onMessage: (message) => {
+        if (isDecided) return handlers.onMessage(message);
+        const [ticket, url] = new TextDecoder().decode(message).split(" ");
+        if (ticket && url && ticket !== rejected && options.security !== undefined) trial ??= tryDirect(ticket, url);
+        else choose(relayed);
+      },
+      onText: () => {},
+      onClose: (code, reason) => {
+        if (socket !== relayed) return;
+        isDecided = true;
+        trial?.terminate();
+        handlers.onClose(code, reason);
+      },
+    });
+    let socket = relayed;
+    return forwardTo(() => socket);
+  };
+  return { connect, listen: relay.listen };
+}
+
+function warnOfDetour(url: string, reason: string): void {
+  const problem = `This process has no direct link to the node at ${url}: ${reason || "it does not answer"}.`;
+  warn("no-direct-link", `${problem} Its calls go through the database, which is slower.`);
+}
+
+const forwardTo = (getSocket: () => Socket): Socket => ({
+  send: (message) => getSocket().send(message),
+  close: (code, reason) => getSocket().close(code, reason),
+  terminate: () => getSocket().terminate(),
+  get bufferedBytes() {
+    return getSocket().bufferedBytes;
+  },
+  get certificate() {
+    return getSocket().certificate;
+  },
+  get isTrusted() {
+    return getSocket().isTrusted;
+  },
+});
+
+/** Connects to the port of the holder. `onOpen` is called when the holder has accepted the ticket. */
+function showTicket(
+  direct: Network,
+  clock: Clock,
+  { ticket, url }: { readonly ticket: string; readonly url: string },
+  options: SocketOptions,
+  handlers: SocketHandlers,
+): Socket {
+  let isAccepted = false;
+  const socket = direct.connect(url, options, {
+    onOpen: () => socket.send(encodeText(ticket)),
+    onMessage: (message) => {
+      if (isAccepted) return handlers.onMessage(message);
+      if (!startsWith(message, ticket)) return socket.terminate();
+      isAccepted = true;
+      timer.cancel();
+      handlers.onOpen();
+    },
+    onText: () => socket.terminate(),
+    onClose: (code, reason) => {
+      timer.cancel();
+      handlers.onClose(code, reason);
+    },
+  });
+  const timer = clock.setTimer(MAX_TRIAL_MS, () => socket.terminate());
+  return socket;
+}
+
+const startsWith = (message: Uint8Array, text: string): boolean =>
+  encodeText(text).every((byte, i) => message[i] === byte);

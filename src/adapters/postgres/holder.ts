@@ -1,0 +1,114 @@
+/**
+ * The work of the holder on the thread of its node: the node, its writes and heartbeats, its links, and the outbox. So all that
+ * goes on while the program blocks its own thread.
+ */
+
+import { startOnThisThread } from "../../join/embedded-node.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
+import { createClient } from "../../join/takeover/client.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
+import type { Loopback } from "../../platform/runtime/loopback.ts";
+import { encodeError, type SentError } from "../../platform/runtime/thread/bridge.ts";
+import type { NodeEvent } from "../../server/index.ts";
+import type { Connection } from "./connection.ts";
+import { offerDirectLinks } from "./direct.ts";
+import { TableDisk } from "./disk.ts";
+import { Epoch } from "./epoch.ts";
+import { MessageTable } from "./messages.ts";
+import { Mover } from "./mover.ts";
+import { OutboxTable } from "./outbox.ts";
+import type { DriverData } from "./pool.ts";
+import { Relay } from "./relay.ts";
+import type { Fence, Tables } from "./tables.ts";
+
+/** The functions among these run on the program's thread. */
+export interface HolderOptions {
+  readonly driver: DriverData;
+  /** Without quotes. */
+  readonly schema: string;
+  /** See `HeldDatabaseLock`. */
+  readonly isRecovery: boolean;
+  /** Null if the node listens only in the database. For `url`, see `DirectPort`. */
+  readonly direct: { readonly url: string | null } | null;
+  /** The program's thread keeps the lock until this call, because a thread may take long to start. */
+  takeEpoch(): Promise<Fence>;
+  /** Resolves when the process no longer wants to hold the lock. */
+  untilClosing(): Promise<void>;
+  onLost(): void;
+  /** See `Connection.failure`. */
+  onDatabaseFailure(failure: SentError | null): void;
+}
+
+/** @param tables those of the program's thread, for a node that runs there */
+export const shapeOf = (tables: Tables): Shape<HolderOptions> => ({
+  threadFile: { name: "conclave-postgres-thread", beside: import.meta.url },
+  obstacle: tables.driver.isCopyable ? undefined : "its pool has a function of the program, or another driver",
+  start: (given, loopback, onTurn) => startHolder(tables, given, loopback, onTurn),
+});
+
+/** Starts the node, and publishes its address. Releases the lock if that fails, or when the node is closed. */
+export async function startHolder(
+  tables: Tables,
+  given: EmbeddedNodeOptions<HolderOptions>,
+  loopback: Loopback,
+  onTurn?: () => void,
+): Promise<EmbeddedNode> {
+  const { options, hooks, environment } = given;
+  const { direct } = options;
+  tables.connection.onFailure = (failure) => options.onDatabaseFailure(failure && encodeError(failure));
+  const closing = new AbortController();
+  void options.untilClosing().then(() => closing.abort());
+  const epoch = Epoch.resume(tables, environment.clock, await options.takeEpoch(), closing.signal);
+  const stopReporting = onAbort(epoch.lost, () => options.onLost());
+  // Messages must not wait for the flush of a write.
+  const forMessages = tables.connectAgain();
+  const relay = new Relay(new MessageTable(forMessages, tables.schema), environment);
+  const port = direct && { network: environment.network, url: direct.url, id: environment.random.id() };
+  const onEvent = (event: NodeEvent): void => {
+    if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});
+    if (direct !== null || (event.type !== "listening" && event.type !== "plain-text-accepted"))
+      options.onEvent?.(event);
+  };
+  let node: EmbeddedNode | undefined;
+  let stopMover = async (): Promise<void> => {};
+  const close = async (): Promise<void> => {
+    try {
+      await stopMover();
+      await node?.close();
+    } finally {
+      stopReporting();
+      await epoch.release();
+    }
+  };
+  try {
+    const disk = await TableDisk.open(epoch);
+    const shared = { disk, folder: options.dataDir, needsNewGeneration: options.isRecovery, confirm: epoch.confirm };
+    const network = offerDirectLinks(relay, port);
+    const parts = {
+      options: { ...options, onEvent },
+      hooks: { ...hooks, shared },
+      environment: { ...environment, network },
+    };
+    node = await startOnThisThread({ ...given, ...parts }, loopback, onTurn);
+    await epoch.write({ type: "publish", url: relay.address });
+    stopMover = startMover(tables, forMessages, { ...environment, network: node.network });
+    return { ...node, close };
+  } catch (error) {
+    await close();
+    throw error;
+  }
+}
+
+/** Returns a function that stops it. @param environment its network leads to the node */
+function startMover(tables: Tables, forNotifications: Connection, environment: Environment): () => Promise<void> {
+  const client = createClient({ network: environment.network, explain: () => "", obstacle: null }, environment, {});
+  const mover = new Mover(new OutboxTable(tables), client, environment.clock);
+  const stopped = new AbortController();
+  forNotifications.listen(tables.schema, () => mover.wake());
+  void mover.run(stopped.signal);
+  return () => {
+    stopped.abort();
+    return client.close();
+  };
+}

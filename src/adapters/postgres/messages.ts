@@ -1,0 +1,79 @@
+/** The table `messages`, which has the rows of `relay.ts` on their way. */
+
+import { decodeBase64 } from "../../platform/runtime/http.ts";
+import type { Connection } from "./connection.ts";
+
+export interface OutgoingRow {
+  readonly receiver: string;
+  readonly bytes: Uint8Array;
+  /** The receiver gets a notification, so that the row does not wait for a poll. */
+  readonly isUrgent: boolean;
+}
+
+/**
+ * The table is unlogged, so its statements wait for no flush and no standby, and a crash empties it. Autovacuum visits
+ * it as often as it can, and does not lock it to shorten it.
+ */
+export const createMessages = (s: string): string => `
+  CREATE UNLOGGED TABLE ${s}.messages (receiver text NOT NULL, bytes bytea NOT NULL, sent_at timestamptz NOT NULL)
+  WITH (autovacuum_vacuum_cost_delay = 0, vacuum_truncate = false, toast_tuple_target = 8160);
+  CREATE INDEX ON ${s}.messages (receiver);
+  ALTER TABLE ${s}.messages ALTER bytes SET STORAGE EXTERNAL`;
+
+/** The methods throw as `Connection.run` does. */
+export class MessageTable {
+  readonly connection: Connection;
+  readonly #receive: string;
+  readonly #exchange: string;
+  readonly #deleteOld: string;
+
+  /** @param s the quoted name of the schema */
+  constructor(connection: Connection, s: string) {
+    this.connection = connection;
+    this.#receive = `DELETE FROM ${s}.messages WHERE receiver = $1 RETURNING encode(bytes, 'base64') AS bytes`;
+    // The driver sends a single value as it is, and the values in an array as hexadecimal digits.
+    this.#exchange = `
+      WITH sent AS (
+        INSERT INTO ${s}.messages SELECT receiver, substring($2::bytea FROM start + 1 FOR size), now()
+        FROM unnest($3::text[], $4::int[], $5::int[], $6::bool[]) AS given (receiver, start, size, is_urgent)
+        WHERE CASE WHEN is_urgent THEN pg_notify(receiver, '') IS NOT NULL ELSE true END
+      ) ${this.#receive}`;
+    this.#deleteOld = `DELETE FROM ${s}.messages WHERE abs(extract(epoch FROM now() - sent_at)) * 1000 > $1`;
+  }
+
+  /**
+   * Inserts rows, and removes and returns those for an address, in any order.
+   *
+   * @param takeRows is called for each attempt. If that is repeated, an earlier one may have lost rows in both directions
+   */
+  exchange(
+    address: string,
+    signal: AbortSignal,
+    takeRows: (isRepeated: boolean) => readonly OutgoingRow[],
+  ): Promise<Uint8Array[]> {
+    return this.connection.run(signal, async (query, isRepeated) => {
+      const rows = takeRows(isRepeated);
+      const received = await (rows.length === 0
+        ? query(this.#receive, [address])
+        : query(this.#exchange, [address, ...toColumns(rows)]));
+      return received.map(({ bytes }) => decodeBase64(String(bytes)));
+    });
+  }
+
+  async deleteOlderThan(ageMs: number, signal: AbortSignal): Promise<void> {
+    await this.connection.run(signal, (query) => query(this.#deleteOld, [ageMs]));
+  }
+}
+
+/** Returns the values from $2 on. */
+function toColumns(rows: readonly OutgoingRow[]): unknown[] {
+  const sizes = rows.map(({ bytes }) => bytes.byteLength);
+  let end = 0;
+  const starts = sizes.map((size) => {
+    end += size;
+    return end - size;
+  });
+  const all = new Uint8Array(end);
+  for (const [i, { bytes }] of rows.entries()) all.set(bytes, starts[i]);
+  return [all, rows.map(({ receiver }) => receiver), starts, sizes, rows.map(({ isUrgent }) => isUrgent)];
+}
