@@ -5,6 +5,7 @@ import { machineOf } from "../../features/machines.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
 import { startEmbeddedNode } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
+import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import type { JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { type FollowOptions, followNode } from "../../join/takeover/client.ts";
@@ -22,7 +23,6 @@ import { resolver as realResolver } from "../../platform/runtime/resolver.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../../platform/security/create-security.ts";
-import type { SecretReader } from "../../platform/security/secret-files.ts";
 import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { type HolderOptions, shapeOf } from "./holder.ts";
@@ -142,7 +142,7 @@ interface NodeParts {
   readonly options: StorageOptions;
   readonly config: Config;
   readonly environment: Environment;
-  readonly readSecret: SecretReader;
+  readonly readSecret: NonNullable<EmbeddedNodeOptions["readSecret"]>;
   readonly direct: DirectPort | null;
 }
 
