@@ -16,7 +16,7 @@ export interface OutboxJob extends NewJob, Omit<QueueLimits, "queue"> {
   readonly receipt: string;
 }
 
-interface OutboxPush {
+export interface OutboxPush {
   readonly queue: string;
   readonly round: number;
   readonly rows: readonly OutboxJob[];
