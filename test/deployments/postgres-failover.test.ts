@@ -33,7 +33,7 @@ for (const isHolderKilled of [false, true]) {
     await using primary = await PostgresServer.start();
     await using replication = await DatabaseProxy.start(primary.url);
     await using standby = await primary.startStandby(replication.url);
-    await using replicas = await Replicas.start(primary.url, TTL_MS);
+    await using replicas = await Replicas.start(primary.url, { ttlMs: TTL_MS });
     const { holder, others } = await replicas.findHolder();
     const writer = others[0] as Replica;
     await writer.call("store", "put", "kept", "yes", LONG_TIMEOUT);

@@ -106,7 +106,7 @@ test.slow(
   "nothing acknowledged is lost and no lock has two holders, with leases that outlast a takeover",
   async () => {
     await using server = await PostgresServer.start();
-    test.note([await checkFaults({ server, ttlMs: 5_000, faults: shuffleFaults(1) })]);
+    test.note([await checkFaults({ server, ttlMs: 5_000, hasThread: true, faults: shuffleFaults(1) })]);
     await assertCompacted(server);
   },
   LONG,
@@ -120,6 +120,15 @@ test.slow(
     const { url } = await server.startPgBouncer({ default_pool_size: "2", server_login_retry: "1" });
     test.note([await checkFaults({ server, url, ttlMs: 1_000, faults: shuffleFaults(2) })]);
     await assertCompacted(server);
+  },
+  LONG,
+);
+
+test.slow(
+  "nothing acknowledged is lost and no lock has two holders, with direct links",
+  async () => {
+    await using server = await PostgresServer.start();
+    test.note([await checkFaults({ server, ttlMs: 2_000, hasDirectLinks: true, faults: shuffleFaults(3) })]);
   },
   LONG,
 );

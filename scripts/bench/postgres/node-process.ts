@@ -4,7 +4,8 @@ import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { join } from "../../../src/index.ts";
 
 const [schema = ""] = process.argv.slice(2);
-const node = await join({ storage: postgres(process.env["DATABASE_URL"], { schema }), host: "127.0.0.1" });
+const options = JSON.parse(process.env["OPTIONS"] ?? "{}");
+const node = await join({ storage: postgres(process.env["DATABASE_URL"], { schema }), ...options });
 await node.client.get("ready"); // No other process has joined yet, so this one runs the node.
 process.once("disconnect", () => void node.close());
 process.send?.("ready");

@@ -4,8 +4,9 @@ import { fork } from "node:child_process";
 import { once } from "node:events";
 import * as path from "node:path";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { join } from "../../../src/index.ts";
+import { createSecret, join, type StorageOptions } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
+import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import type { PostgresServer } from "../postgres-server.ts";
 import { loadPackage } from "./packages.ts";
 
@@ -30,8 +31,8 @@ const CONNECTIONS = 25;
 const count = async (server: PostgresServer, rows: string): Promise<number> =>
   Number((await server.sql(`select count(*) from ${rows}`))[0]?.["count"]);
 
-async function startConclave(url: string, schema: string, runJob: (id: string) => void): Promise<JobQueue> {
-  const node = await join({ storage: postgres(url, { schema }), host: "127.0.0.1" });
+async function startConclave(options: StorageOptions, runJob: (id: string) => void): Promise<JobQueue> {
+  const node = await join(options);
   const queue = node.client.queue<string>(QUEUE);
   const worker = queue.work(({ data }) => runJob(data), { concurrency: CONCURRENCY });
   return {
@@ -44,23 +45,28 @@ async function startConclave(url: string, schema: string, runJob: (id: string) =
   };
 }
 
-const startBesideNode: StartQueue = async ({ url }, runJob) => {
-  const schema = "conclave_elsewhere";
-  const child = fork(path.join(import.meta.dirname, "node-process.ts"), [schema], {
-    env: { ...process.env, DATABASE_URL: url },
-  });
-  const onExit = (): void => fail(new Error("The process that runs the node has ended."));
-  await once(child.once("exit", onExit), "message");
-  const queue = await startConclave(url, schema, runJob);
-  return {
-    ...queue,
-    async close() {
-      await queue.close();
-      child.off("exit", onExit).disconnect();
-      await once(child, "exit");
-    },
+/** Another process runs the node. */
+const startBesideNode =
+  (link: "notified" | "pooled" | "direct"): StartQueue =>
+  async (server, runJob) => {
+    const { url } = link === "pooled" ? await server.startPgBouncer() : server;
+    const schema = `conclave_${link}`;
+    const direct =
+      link === "direct" ? { secret: createSecret(), host: "127.0.0.1", port: (await freePorts(1))[0] } : {};
+    const env = { ...process.env, DATABASE_URL: url, OPTIONS: JSON.stringify(direct) };
+    const child = fork(path.join(import.meta.dirname, "node-process.ts"), [schema], { env });
+    const onExit = (): void => fail(new Error("The process that runs the node has ended."));
+    await once(child.once("exit", onExit), "message");
+    const queue = await startConclave({ storage: postgres(url, { schema }), ...direct }, runJob);
+    return {
+      ...queue,
+      async close() {
+        await queue.close();
+        child.off("exit", onExit).disconnect();
+        await once(child, "exit");
+      },
+    };
   };
-};
 
 /** Notifications wake the worker, which fetches and completes jobs in batches. */
 const startPgBoss: StartQueue = async (server, runJob) => {
@@ -108,8 +114,10 @@ const startGraphileWorker: StartQueue = async (server, runJob) => {
 };
 
 export const QUEUES: Readonly<Record<string, StartQueue>> = {
-  "Conclave, node in this process": ({ url }, runJob) => startConclave(url, "conclave_here", runJob),
-  "Conclave, node in another one": startBesideNode,
+  "Conclave, node in this process": ({ url }, runJob) => startConclave({ storage: postgres(url) }, runJob),
+  "Conclave, link through the database": startBesideNode("notified"),
+  "Conclave, link through PgBouncer": startBesideNode("pooled"),
+  "Conclave, direct link": startBesideNode("direct"),
   "pg-boss": startPgBoss,
   "graphile-worker": startGraphileWorker,
 };

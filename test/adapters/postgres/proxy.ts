@@ -1,7 +1,10 @@
 /** A TCP proxy before PostgreSQL that loses what a test tells it to lose. */
 
 import { once } from "node:events";
-import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { mkdtemp, rm } from "node:fs/promises";
+import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import * as path from "node:path";
 
 /** The message that ends a statement, at which the server commits. */
 const SYNC = Buffer.from("S\0\0\0\x04");
@@ -15,6 +18,8 @@ export type Loss = "request" | "answer" | "sync";
 
 export class DatabaseProxy implements AsyncDisposable {
   readonly #server = createServer((client) => this.#accept(client));
+  /** For processes without a network. */
+  #local: { readonly server: Server; readonly folder: string } | null = null;
   readonly #sockets = new Set<Socket>();
   /** The connections that stay silent while new ones work. */
   readonly #silent = new WeakSet<Socket>();
@@ -36,6 +41,16 @@ export class DatabaseProxy implements AsyncDisposable {
     const url = new URL(this.#target);
     url.port = String((this.#server.address() as AddressInfo).port);
     return url.href;
+  }
+
+  /** Also listens on a Unix socket, and returns the URL for that. */
+  async listenLocally(): Promise<string> {
+    const folder = await mkdtemp(path.join(tmpdir(), "conclave-"));
+    const server = createServer((client) => this.#accept(client));
+    this.#local = { server, folder };
+    await once(server.listen(path.join(folder, ".s.PGSQL.5432")), "listening");
+    const { username, password, pathname } = this.#target;
+    return `postgres://${username}:${password}@${pathname}?host=${folder}&port=5432`;
   }
 
   /** Resolves when the next statement with this text has been lost. */
@@ -69,6 +84,9 @@ export class DatabaseProxy implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.reset();
     await once(this.#server.close(), "close");
+    if (this.#local === null) return;
+    await once(this.#local.server.close(), "close");
+    await rm(this.#local.folder, { recursive: true });
   }
 
   #accept(client: Socket): void {

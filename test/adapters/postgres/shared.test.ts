@@ -1,52 +1,12 @@
-/** The shared suite with a real PostgreSQL, and four replicas in this process. */
+/** The shared suite with a real PostgreSQL. */
 
-import * as assert from "uvu/assert";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { type Client, type ClusterNode, connect, join } from "../../../src/index.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
-import type { Setup, Store } from "../../backends/feature.ts";
-import { addSharedTests, POSTGRES } from "../../backends/suite.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
-import { skipStalls } from "../../support/steady-clock.ts";
-import { afterTest, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
+import { addPostgresTests } from "./shared.ts";
 
 const test = suite("backends: PostgreSQL");
 const getServer = sharedPostgres(test);
-const HOST = "127.0.0.1";
-let schemas = 0;
 
-/** The first replica runs the node. When it ends, one of those that have the three clients takes over. */
-async function open({ machine, secret, restore, ...program }: Setup): Promise<Store> {
-  afterTest(skipStalls());
-  const storage = postgres((await getServer()).url, { schema: `test_${schemas++}` });
-  // Users find the node at one port, as behind a load balancer.
-  const forUsers = secret === undefined ? {} : { secret, host: HOST, port: (await freePorts(1))[0] };
-  const start = (backup?: string): Promise<ClusterNode> =>
-    join({ storage, ...program, ...forUsers, machine: machine?.(), restore: backup });
-  const first = await start(restore);
-  const [a, b, c] = await Promise.all([start(), start(), start()]);
-  const users: Client[] = [];
-  return {
-    clients: [a.client, b.client, c.client],
-    repeatsWrites: true,
-    async killLeader() {
-      assert.ok(first.isLeader, "the first replica still runs the node");
-      await first.close();
-    },
-    async connectUser(token) {
-      const user = await connect({ nodes: [`ws://${HOST}:${forUsers.port}`], accessToken: token });
-      users.push(user);
-      return user;
-    },
-    async [Symbol.asyncDispose]() {
-      await Promise.all(users.map((user) => user.close()));
-      // The node moves less often if its replica is the last one.
-      const nodes = [a, b, c, first].toSorted((one, other) => Number(one.isLeader) - Number(other.isLeader));
-      for (const node of nodes) await node.close();
-    },
-  };
-}
-
-addSharedTests(POSTGRES, () => test.slow, open);
+addPostgresTests(test, async () => (await getServer()).url);
 
 test.run();

@@ -12,7 +12,7 @@ test.slow("bench/postgres.ts prints the speed of each queue", () => {
   const args = [...script, "--rounds", "1", "--seconds", "0.3"];
   const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 200_000 });
   assert.is(status, 0, stderr);
-  assert.is(stdout.match(/^\| jobs +\| (1|64) +\| [^|]+\| [1-9]/gm)?.length, 12, stdout);
+  assert.is(stdout.match(/^\| jobs +\| (1|64) +\| [^|]+\| [1-9]/gm)?.length, 16, stdout);
 });
 
 test.run();

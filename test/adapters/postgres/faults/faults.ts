@@ -6,7 +6,7 @@ import { MAX_SILENCE_MS } from "../../../../src/adapters/postgres/epoch.ts";
 import type { PostgresServer } from "../../../support/postgres.ts";
 import { afterTest } from "../../../support/suite.ts";
 import { Load } from "./load.ts";
-import { type Replica, Replicas } from "./replicas.ts";
+import { canIsolate, type Replica, type ReplicaSettings, Replicas } from "./replicas.ts";
 
 export interface Scene {
   readonly server: PostgresServer;
@@ -100,17 +100,16 @@ export const FAULTS = {
   "all replicas are killed": ({ replicas }) => replaceAtOnce(replicas, "SIGKILL"),
 } satisfies Record<string, Fault>;
 
-export interface Run {
+export interface Run extends ReplicaSettings {
   readonly server: PostgresServer;
   /** Default: that of the server. */
   readonly url?: string;
-  readonly ttlMs: number;
   readonly faults: readonly (readonly [name: string, fault: Fault])[];
 }
 
 /** Starts replicas, and checks their calls through faults. They have to work again after each. @returns a summary */
-export async function checkFaults({ server, url = server.url, ttlMs, faults }: Run): Promise<string> {
-  await using replicas = await Replicas.start(url, ttlMs);
+export async function checkFaults({ server, url = server.url, faults, ...settings }: Run): Promise<string> {
+  await using replicas = await Replicas.start(url, settings);
   let started: string[] = [];
   afterTest(() => started.length > 0 && console.log(`The faults before the failure: ${started.join("; ")}`));
   const summary = await Load.check(replicas, async (load) => {
@@ -125,7 +124,7 @@ export async function checkFaults({ server, url = server.url, ttlMs, faults }: R
     }
   });
   started = [];
-  return summary;
+  return `${summary}; ${settings.hasDirectLinks || !canIsolate() ? "in one network" : "each replica without a network"}`;
 }
 
 /** Checks that snapshots have replaced the start of the log, and that its rows are gone. */

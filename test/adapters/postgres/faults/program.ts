@@ -1,5 +1,5 @@
 /**
- * A replica. Its arguments are the URL of the database and `ttlMs`. It works on a queue, competes for a lock, and makes
+ * A replica. Its argument has its `Settings` as JSON. It works on a queue, competes for a lock, and makes
  * the call that each line of its input names. It ends with its input, and on SIGTERM.
  */
 
@@ -8,8 +8,23 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { postgres } from "../../../../src/adapters/postgres/index.ts";
-import { type ConclaveError, defineActor, defineMachine, join, type Lock } from "../../../../src/index.ts";
+import {
+  type ConclaveError,
+  defineActor,
+  defineMachine,
+  join,
+  type Lock,
+  type StorageOptions,
+} from "../../../../src/index.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
+
+export interface Settings {
+  readonly url: string;
+  readonly ttlMs: number;
+  /** The node has a thread, so a key takes the place of the machine. */
+  readonly hasThread?: boolean | undefined;
+  readonly direct?: Pick<StorageOptions, "secret" | "host" | "port">;
+}
 
 const CHECK_MS = 20;
 /** So that a snapshot has several rows. */
@@ -39,11 +54,13 @@ const ownActor = defineActor({
 const print = (line: object): void => console.log(JSON.stringify(line));
 const describe = ({ code, message }: ConclaveError) => ({ code, message });
 
-const ttlMs = Number(process.argv[3]);
+const { url, ttlMs, hasThread = false, direct }: Settings = JSON.parse(process.argv[2] ?? "");
 const node = await join({
-  storage: postgres(process.argv[2]),
+  storage: postgres(url),
+  ...direct,
   ttlMs,
-  machines: [ownMachine],
+  thread: hasThread,
+  machines: hasThread ? [] : [ownMachine],
   actors: [ownActor],
   config: { limits: LIMITS },
   onEvent: ({ type }) => type === "snapshot-taken" && print({ type }),
@@ -75,12 +92,21 @@ async function takeTurns(): Promise<never> {
 }
 takeTurns().catch((error: unknown) => hasCode(error, "CLOSED") || Promise.reject(error));
 
+const swapInMachine = (value: number | null): Promise<number> =>
+  value === null ? client.machine(ownMachine).read() : client.machine(ownMachine).swap({ value });
+
+async function swapInKey(value: number | null): Promise<number> {
+  for (;;) {
+    const before = (await client.get("own register"))?.value ?? null;
+    if (value === null || (await client.cas("own register", before, `${value}`)).swapped) return Number(before);
+  }
+}
+
 let wanted = new AbortController();
 
 const calls = {
   store: (method: "get", ...args: [string]) => client[method](...args),
-  machine: (value: number | null) =>
-    value === null ? client.machine(ownMachine).read() : client.machine(ownMachine).swap({ value }),
+  machine: hasThread ? swapInKey : swapInMachine,
   actor: (value: number) => client.actor(ownActor, "a").swap(value),
   push: (data: number) => jobs.push(data),
   jobCounts: () => jobs.getJobCounts(),

@@ -1,16 +1,40 @@
-/** Processes that run `program.ts`. Each one reaches the database through a proxy of its own. */
+/**
+ * Processes that run `program.ts`. Each one reaches the database through a proxy of its own. Unless it has a port, it
+ * runs in a network namespace without any interface, where the system allows that.
+ */
 
+import { spawnSync } from "node:child_process";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConclaveError } from "../../../../src/client.ts";
-import { command, type LogLine, POLL_MS, Running } from "../../../end-to-end/cluster.ts";
+import { createSecret } from "../../../../src/index.ts";
+import { freePorts } from "../../../../src/tools/cli/processes/ports.ts";
+import { type Command, command, type LogLine, POLL_MS, Running } from "../../../end-to-end/cluster.ts";
 import { afterTest } from "../../../support/suite.ts";
 import { DatabaseProxy } from "../proxy.ts";
-import type { Method } from "./program.ts";
+import type { Method, Settings } from "./program.ts";
 
 const PROGRAM = path.join(import.meta.dirname, "program.ts");
 const REPLICAS = 3;
+const SECRET = createSecret();
+const ISOLATE = ["--map-current-user", "--net"];
+
+export const canIsolate = (): boolean => spawnSync("unshare", [...ISOLATE, "true"]).status === 0;
+
+export interface ReplicaSettings extends Pick<Settings, "ttlMs" | "hasThread"> {
+  readonly hasDirectLinks?: boolean | undefined;
+}
+
+async function commandOf(proxy: DatabaseProxy, { hasDirectLinks, ...given }: ReplicaSettings): Promise<Command> {
+  const run = (settings: Settings): Command => command(PROGRAM, JSON.stringify(settings));
+  if (hasDirectLinks) {
+    const [port] = await freePorts(1);
+    return run({ ...given, url: proxy.url, direct: { secret: SECRET, host: "127.0.0.1", port } });
+  }
+  if (!canIsolate()) return run({ ...given, url: proxy.url });
+  return ["unshare", [...ISOLATE, ...run({ ...given, url: await proxy.listenLocally() }).flat()]];
+}
 
 interface Answer {
   readonly result?: unknown;
@@ -24,8 +48,8 @@ export class Replica extends Running {
   readonly #calls = new Map<number, (answer: Answer) => void>();
   #lastId = 0;
 
-  constructor(proxy: DatabaseProxy, ttlMs: number) {
-    super(...command(PROGRAM, proxy.url, `${ttlMs}`));
+  constructor(proxy: DatabaseProxy, program: Command) {
+    super(...program);
     this.proxy = proxy;
     this.child.stdin?.on("error", () => {}); // It has ended.
     createInterface({ input: this.child.stdout as NodeJS.ReadableStream }).on("line", (line) => {
@@ -66,19 +90,19 @@ export class Replicas implements AsyncDisposable {
   /** Rejects when a replica stops, or ends by itself. */
   readonly failed: Promise<never>;
   readonly #all: Replica[] = [];
-  readonly #ttlMs: number;
+  readonly #settings: ReplicaSettings;
   #url: string;
   #fail: (error: Error) => void = () => {};
 
-  private constructor(url: string, ttlMs: number) {
+  private constructor(url: string, settings: ReplicaSettings) {
     this.#url = url;
-    this.#ttlMs = ttlMs;
+    this.#settings = settings;
     this.failed = new Promise((_, reject) => (this.#fail = reject));
     this.failed.catch(() => {});
   }
 
-  static async start(url: string, ttlMs: number): Promise<Replicas> {
-    const replicas = new Replicas(url, ttlMs);
+  static async start(url: string, settings: ReplicaSettings): Promise<Replicas> {
+    const replicas = new Replicas(url, settings);
     replicas.current.push(...(await Promise.all(Array.from({ length: REPLICAS }, () => replicas.#start()))));
     return replicas;
   }
@@ -114,7 +138,8 @@ export class Replicas implements AsyncDisposable {
   }
 
   async #start(): Promise<Replica> {
-    const replica = new Replica(await DatabaseProxy.start(this.#url), this.#ttlMs);
+    const proxy = await DatabaseProxy.start(this.#url);
+    const replica = new Replica(proxy, await commandOf(proxy, this.#settings));
     this.#all.push(replica);
     // Not earlier: the database may still have a session of a process that has ended.
     afterTest(() => void replica.end("SIGKILL").then(() => replica.proxy[Symbol.asyncDispose]()));

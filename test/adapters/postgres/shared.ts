@@ -1,0 +1,62 @@
+/** The shared suite with a real PostgreSQL, and four replicas in this process that reach only the database. */
+
+import * as assert from "uvu/assert";
+import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { type Client, type ClusterNode, connect, join, realEnvironment } from "../../../src/index.ts";
+import type { Network } from "../../../src/platform/runtime/environment.ts";
+import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import type { Setup, Store } from "../../backends/feature.ts";
+import { addSharedTests, POSTGRES } from "../../backends/suite.ts";
+import { skipStalls } from "../../support/steady-clock.ts";
+import { afterTest, type Suite } from "../../support/suite.ts";
+
+const HOST = "127.0.0.1";
+let schemas = 0;
+
+const useNetwork = (): never => {
+  throw new Error("a replica has used the network");
+};
+const NO_NETWORK: Network = { connect: useNetwork, listen: useNetwork };
+
+/** The first replica runs the node. When it ends, one of those that have the three clients takes over. */
+async function open(url: string, { machine, secret, restore, ...program }: Setup): Promise<Store> {
+  afterTest(skipStalls());
+  const storage = postgres(url, { schema: `test_${schemas++}` });
+  // Users find the node at one port, as behind a load balancer.
+  const forUsers =
+    secret === undefined
+      ? { environment: { ...realEnvironment, network: NO_NETWORK } }
+      : { secret, host: HOST, port: (await freePorts(1))[0] };
+  const start = (backup?: string): Promise<ClusterNode> =>
+    join({ storage, ...program, ...forUsers, machine: machine?.(), restore: backup });
+  const first = await start(restore);
+  const [a, b, c] = await Promise.all([start(), start(), start()]);
+  const users: Client[] = [];
+  return {
+    clients: [a.client, b.client, c.client],
+    repeatsWrites: true,
+    async killLeader() {
+      assert.ok(first.isLeader, "the first replica still runs the node");
+      await first.close();
+    },
+    async connectUser(token) {
+      const user = await connect({ nodes: [`ws://${HOST}:${forUsers.port}`], accessToken: token });
+      users.push(user);
+      return user;
+    },
+    async [Symbol.asyncDispose]() {
+      await Promise.all(users.map((user) => user.close()));
+      // The node moves less often if its replica is the last one.
+      const nodes = [a, b, c, first].toSorted((one, other) => Number(one.isLeader) - Number(other.isLeader));
+      for (const node of nodes) await node.close();
+    },
+  };
+}
+
+export function addPostgresTests(test: Suite, getUrl: () => Promise<string>): void {
+  addSharedTests(
+    POSTGRES,
+    () => test.slow,
+    async (setup) => open(await getUrl(), setup),
+  );
+}

@@ -1,0 +1,16 @@
+/** The shared suite through PgBouncer in transaction mode, where no notification arrives. */
+
+import { addPostgresTests } from "../adapters/postgres/shared.ts";
+import { sharedPostgres } from "../support/postgres.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("backends: PostgreSQL through PgBouncer");
+const getServer = sharedPostgres(test);
+let url: Promise<string> | undefined;
+
+addPostgresTests(test, () => {
+  url ??= getServer().then(async (server) => (await server.startPgBouncer({ default_pool_size: "3" })).url);
+  return url;
+});
+
+test.run();
