@@ -56,6 +56,16 @@ const CLIENT = `
   const node = await join({ id: "a", peers: { a: "ws://127.0.0.1:7101" }, dataDir: "data" });
   const { client } = node;`;
 
+/** The program around a transaction. */
+const MAILS = `
+  import { join } from "conclave";
+  import { postgres } from "conclave/postgres";
+  import pg from "pg";
+  const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+  await pool.query("CREATE TABLE orders (email text)");
+  const mails = (await join({ storage: postgres(process.env.DATABASE_URL) })).client.queue("mails");
+  mails.work(({ data }) => console.log("mail to", data.to));`;
+
 /** Express returns its server before that listens. */
 const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));`;
 
@@ -136,6 +146,11 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^start number 1$/m),
     },
     { begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\nimport pg from "pg"' },
+  ],
+  "src/adapters/postgres/transactions.md": [
+    { begin: "// orders.mjs", check: (_url, running) => running.text(/^mail to ann/m) },
+    { begin: "import { drizzle }", before: MAILS, check: (_url, running) => running.text(/^mail to bob/m) },
+    { begin: "import { Kysely", before: MAILS, check: (_url, running) => running.text(/^mail to eve/m) },
   ],
   "src/platform/security/tokens.md": [
     {
@@ -227,7 +242,7 @@ if (SKIP_REASON === null) {
             .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
           const file = path.join(cwd, "program.mjs");
           writeFileSync(file, fromSources(`process.chdir(import.meta.dirname);\n${program}`));
-          await using database = code.includes("DATABASE_URL") ? await PostgresServer.start() : null;
+          await using database = program.includes("DATABASE_URL") ? await PostgresServer.start() : null;
           const running = new Running(
             process.execPath,
             [file],

@@ -1,0 +1,260 @@
+/** `push` with `transaction`, on a real PostgreSQL. Faults are in `outbox-simulation.test.ts`. */
+
+// Needs its own process: it listens for process warnings.
+
+import { readFileSync } from "node:fs";
+import pg from "pg";
+import * as assert from "uvu/assert";
+import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { connect, join, type Queue, type StorageOptions } from "../../../src/index.ts";
+import { messageOf } from "../../../src/platform/errors.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { sharedPostgres } from "../../support/postgres.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("PostgreSQL: outbox");
+const getServer = sharedPostgres(test);
+const warnings: string[] = [];
+process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
+let schemas = 0;
+
+const closers: (() => Promise<unknown>)[] = [];
+
+/** Adds a test, and closes its connections before the next one starts or the server stops. */
+const slow = (name: string, body: () => Promise<void>): void =>
+  test.slow(name, async () => {
+    try {
+      await body();
+    } finally {
+      for (const close of closers.splice(0)) await close();
+    }
+  });
+
+type Use = (transaction: object) => Promise<unknown>;
+
+async function start(options: Omit<StorageOptions, "storage"> = {}) {
+  const { url } = await getServer();
+  const schema = `s${++schemas}`;
+  const storage = postgres(url, { schema });
+  const node = await join({ storage, ...options });
+  const pool = new pg.Pool({ connectionString: url });
+  closers.push(() => node.close().then(() => pool.end()));
+  const sql = async (text: string) => (await pool.query(text.replaceAll("conclave.", `${schema}.`))).rows;
+  async function transact<T>(use: (transaction: pg.PoolClient) => Promise<T>): Promise<T> {
+    const transaction = await pool.connect();
+    try {
+      await transaction.query("BEGIN");
+      return await use(transaction);
+    } catch (error) {
+      await transaction.query("ROLLBACK");
+      throw error;
+    } finally {
+      await transaction.query("COMMIT");
+      transaction.release();
+    }
+  }
+  const whenLeft = (states: string): Promise<unknown> =>
+    eventually(`the rows "${states}"`, async () => {
+      const rows = await sql("SELECT state FROM conclave.outbox ORDER BY position");
+      return rows.map(({ state }) => state).join(" ") === states;
+    });
+  return { client: node.client, url, schema, storage, pool, sql, transact, whenLeft };
+}
+
+const waitingIn = async <T>(queue: Queue<T>): Promise<T[]> =>
+  (await queue.getJobs({ state: "waiting", limit: Number.POSITIVE_INFINITY })).map(({ data }) => data);
+
+/** Hides the declarations of the libraries from the compiler, which would take long to check them. */
+const load = (name: string) => import(name);
+
+/** Each returns the object that is no transaction, and a function that runs one. */
+const LIBRARIES: Record<
+  string,
+  (store: Awaited<ReturnType<typeof start>>) => Promise<[object, (use: Use) => unknown]>
+> = {
+  pg: async ({ pool, transact }) => [pool, transact],
+  async Drizzle({ pool }) {
+    const db = (await load("drizzle-orm/node-postgres")).drizzle(pool);
+    return [db, (use) => db.transaction(use)];
+  },
+  async Kysely({ pool }) {
+    const { Kysely, PostgresDialect, CamelCasePlugin } = await load("kysely");
+    const db = new Kysely({ dialect: new PostgresDialect({ pool }), plugins: [new CamelCasePlugin()] });
+    return [db, (use) => db.transaction().execute(use)];
+  },
+  async Knex({ url }) {
+    const db = (await load("knex")).default({ client: "pg", connection: url });
+    closers.push(() => db.destroy());
+    return [db, (use) => db.transaction(use)];
+  },
+  async "postgres.js"({ url }) {
+    const db = (await load("postgres")).default(url);
+    closers.push(() => db.end());
+    return [db, (use) => db.begin(use)];
+  },
+};
+
+for (const [name, open] of Object.entries(LIBRARIES)) {
+  slow(`with ${name}, a job is added by a commit, not by a rollback, and a pool is rejected`, async () => {
+    const store = await start();
+    const [pool, transact] = await open(store);
+    const queue = store.client.queue("mails");
+    const undone = transact((transaction) => queue.push("no", { transaction }).then(() => Promise.reject("undone")));
+    assert.is(await Promise.resolve(undone).catch(String), "undone");
+    assert.is(await codeOf(queue.push("no", { transaction: pool })), "INVALID_ARGUMENT");
+    await transact((transaction) => queue.push("it's $1 ?", { transaction }));
+    await store.whenLeft("");
+    assert.equal(await waitingIn(queue), ["it's $1 ?"]);
+  });
+}
+
+slow("all data arrives unchanged and in order, also from connect, and in more than one batch", async () => {
+  const { storage, transact, whenLeft } = await start();
+  await using client = await connect({ storage });
+  const queue = client.queue("mails");
+  const special = [undefined, null, "\0\ud800\\", { b: 1, a: "ü".repeat(500_000) }, new Map([[1n, new Date(0)]])];
+  const all = [...special, ...Array.from({ length: 1_200 }, (_, i) => i)];
+  const jobs = all.map((data) => ({ data }));
+  const ids = await transact((transaction) => queue.pushBulk(jobs, { transaction }));
+  await whenLeft("");
+  assert.equal(await waitingIn(queue), all);
+  assert.is((await queue.getJob(ids.at(-1) ?? ""))?.data, all.at(-1));
+});
+
+slow("a job whose transaction commits after that of a later job is added, too", async () => {
+  const { client, transact, whenLeft } = await start();
+  const queue = client.queue("mails");
+  await transact(async (transaction) => {
+    await queue.push("first", { transaction });
+    await transact((other) => queue.push("second", { transaction: other }));
+    await whenLeft("");
+    assert.equal(await waitingIn(queue), ["second"]);
+  });
+  await whenLeft("");
+  assert.equal(await waitingIn(queue), ["second", "first"]);
+});
+
+slow("the options of a job and the defaults of its queue apply, and a delay counts from the push", async () => {
+  const { client, sql, transact, whenLeft } = await start();
+  const queue = client.queue("mails", { defaultJobOptions: { name: "mail", removeOnFail: false } });
+  await transact(async (transaction) => {
+    await queue.push("late", { transaction, id: 7, priority: 5, delayMs: 3_600_000, backoff: 10 });
+    for (const data of ["a", "b"]) await queue.push(data, { transaction, id: "same" });
+    for (const data of ["c", "d"]) await queue.push(data, { transaction, deduplication: { id: "x", replace: true } });
+  });
+  await sql(`INSERT INTO conclave.outbox (queue, data, options, created_at)
+    VALUES ('mails', '"due"', '{"delayMs": 3600000}', now() - interval '1 hour')`);
+  await whenLeft("");
+  const { name, priority, state } = (await queue.getJob(7)) ?? {};
+  assert.equal([name, priority, state, await waitingIn(queue)], ["mail", 5, "delayed", ["a", "d", "due"]]);
+});
+
+slow("result waits for a job that is still in the table, also if an earlier one had its id", async () => {
+  const { client, transact } = await start();
+  const queue = client.queue<number>("numbers");
+  queue.work(({ data }) => 2 * data);
+  for (const n of [1, 2]) {
+    assert.is(await queue.result(await transact((transaction) => queue.push(n, { transaction, id: "a" }))), 2 * n);
+  }
+  assert.is(await codeOf(queue.result("b")), "JOB_NOT_FOUND");
+});
+
+slow("push rejects what the cluster would reject, inserts nothing, and leaves the transaction usable", async () => {
+  const { client, transact } = await start();
+  const queue = client.queue("mails", { maxBytes: 100 });
+  await transact(async (transaction) => {
+    const invalid = [{ priority: -1 }, { id: "" }, { onDuplicate() {} }, { timeoutMs: 1 }, { transaction: {} }];
+    for (const options of invalid) {
+      assert.is(await codeOf(queue.push(1, { transaction, ...options })), "INVALID_ARGUMENT", Object.keys(options)[0]);
+    }
+    assert.is(await codeOf(client.queue("\0").push(1, { transaction })), "INVALID_ARGUMENT");
+    assert.is(await codeOf(queue.pushBulk([{ data: 1 }, { data: "x".repeat(100) }], { transaction })), "TOO_LARGE");
+    assert.is((await transaction.query("SELECT txid_current_if_assigned() AS id")).rows[0].id, null);
+  });
+});
+
+slow("a user needs only the right to insert, and other errors of the database keep their codes", async () => {
+  const { client, schema, sql, transact } = await start();
+  const pushAfter = (statement: string) =>
+    transact((transaction) => transaction.query(statement).then(() => client.queue("mails").push(1, { transaction })));
+  await sql(`CREATE ROLE shop; GRANT USAGE ON SCHEMA ${schema} TO shop`);
+  assert.match(await pushAfter("SET LOCAL ROLE shop").catch(messageOf), "a user with the right INSERT");
+  await sql("GRANT INSERT ON conclave.outbox TO shop");
+  await pushAfter("SET LOCAL ROLE shop");
+  assert.is(await pushAfter("SET TRANSACTION READ ONLY").catch(({ code }) => code), "25006");
+});
+
+slow("the jobs of a full queue wait in the table, in order, while other queues go on", async () => {
+  const { client, sql, transact, whenLeft } = await start();
+  const [full, other] = [client.queue("full", { maxItems: 2 }), client.queue("other")];
+  const all = Array.from({ length: 12 }, (_, i) => i);
+  await transact(async (transaction) => {
+    for (const data of all) await full.push(data, { transaction });
+    await other.push("passes", { transaction });
+  });
+  await whenLeft(`waiting${" new".repeat(9)}`);
+  assert.equal(await waitingIn(other), ["passes"]);
+  assert.match((await sql("SELECT max(reason) FROM conclave.outbox"))[0].max, "no room");
+  await eventually("a warning", () => warnings.some((text) => text.includes('"full" wait in')));
+  for (const data of all) {
+    const job = await full.take();
+    assert.is(job.data, data);
+    await job.ack();
+  }
+});
+
+slow("jobs beyond the quota wait in the table until workers have made room", async () => {
+  const { client, sql, whenLeft } = await start({ quotaBytes: 4 << 20 });
+  await sql(`INSERT INTO conclave.outbox (queue, data, options)
+    SELECT 'large', to_json(repeat('x', 100000)), '{"removeOnComplete": true}' FROM generate_series(1, 60)`);
+  await eventually(
+    "a job that waits",
+    async () => (await sql("SELECT FROM conclave.outbox WHERE reason ~ 'quota'")).length > 0,
+  );
+  await sql("INSERT INTO conclave.outbox (queue) VALUES ('small')");
+  await client.queue("small").take();
+  for (let i = 0; i < 60; i++) await (await client.queue("large").take()).ack();
+  await whenLeft("");
+});
+
+slow("an invalid row stays with its reason, holds up no other job, and is added once it is corrected", async () => {
+  const { client, sql, whenLeft } = await start();
+  await sql(`INSERT INTO conclave.outbox (queue, data, encoded, options) VALUES
+    ('mails', '1', NULL, '{"delay": 5}'), ('mails', '2', NULL, '{"\\u0000": 5}'), ('mails', '3', NULL, 'null'),
+    ('mails', '4', NULL, '{"priority": -1}'), ('mails', NULL, 'junk', '{}'),
+    ('mails', (repeat('[', 600) || repeat(']', 600))::json, NULL, '{}'), ('mails', '"valid"', NULL, '{}')`);
+  await whenLeft(Array(6).fill("rejected").join(" "));
+  assert.match((await sql("SELECT reason FROM conclave.outbox WHERE position = 1"))[0].reason, 'mean "delayMs"');
+  await eventually("a warning", () => warnings.some((text) => text.includes(`can't be added to the queue "mails"`)));
+  await sql("UPDATE conclave.outbox SET options = '{}', state = 'new' WHERE position = 1");
+  await whenLeft(Array(5).fill("rejected").join(" "));
+  assert.equal(await waitingIn(client.queue("mails")), ["valid", 1]);
+});
+
+slow("a queue gets its jobs although more queues than one read returns are full", async () => {
+  const { client, sql } = await start();
+  await sql(`INSERT INTO conclave.outbox (queue, options)
+    SELECT 'full ' || i / 2, '{"maxItems": 1}' FROM generate_series(0, 1199) i`);
+  const countWaiting = async () => (await sql("SELECT FROM conclave.outbox WHERE state = 'waiting'")).length;
+  await eventually("600 full queues", async () => (await countWaiting()) === 600);
+  await sql("INSERT INTO conclave.outbox (queue) VALUES ('last')");
+  await client.queue("last").take();
+});
+
+slow("the statements of the guide add jobs, and a commit notifies the channel of the schema", async () => {
+  const { client, url, schema, sql } = await start();
+  const listener = new pg.Client(url);
+  await listener.connect();
+  closers.push(() => listener.end());
+  await listener.query(`LISTEN ${schema}`);
+  const notified = new Promise((resolve) =>
+    listener.on("notification", ({ payload }) => payload === "outbox" && resolve(null)),
+  );
+  const guide = readFileSync(new URL("../../../src/adapters/postgres/transactions.md", import.meta.url), "utf8");
+  for (const [, statements = ""] of guide.matchAll(/^```sql\n([^`]+)/gm)) await sql(statements);
+  await notified;
+  const mails = client.queue("mails");
+  assert.equal([(await mails.take()).data, (await mails.take()).id], [{ to: "ann@example.org" }, "reminder 7"]);
+});
+
+test.run();

@@ -1,0 +1,55 @@
+/** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their texts. */
+
+import type { Row } from "../../../../src/adapters/postgres/pool.ts";
+import { MemoryDatabase } from "./database.ts";
+
+interface StoredRow {
+  readonly position: number;
+  readonly receipt: string;
+  readonly queue: string;
+  readonly id: string;
+  state: unknown;
+}
+
+/** So few that a turn needs several reads. */
+const MAX_ROWS = 12;
+
+export class OutboxDatabase extends MemoryDatabase {
+  /** The committed rows, by position. */
+  rows: StoredRow[] = [];
+  reads = 0;
+  #position = 0;
+
+  /** Returns something that passes as a client of `pg` after `BEGIN`. */
+  begin() {
+    const inserted: StoredRow[] = [];
+    const query = async (_: string, [json = ""]: string[]): Promise<void> => {
+      for (const row of JSON.parse(json)) {
+        const position = ++this.#position;
+        const receipt = `00000000-0000-0000-0000-${String(position).padStart(12, "0")}`;
+        inserted.push({ ...row, position, receipt, state: "new", encoded: null, age_ms: 0 });
+      }
+    };
+    const commit = (): void => {
+      this.rows = [...this.rows, ...inserted].sort((a, b) => a.position - b.position);
+    };
+    return { query, commit, escapeLiteral: String };
+  }
+
+  override async execute(text: string, values: unknown[]): Promise<Row[]> {
+    if (!text.includes(".outbox") || text.includes("WHERE false")) return super.execute(text, values);
+    const [a, b] = values;
+    const open = this.rows.filter(({ state }) => state !== "rejected");
+    if (text.includes("DELETE")) this.rows = this.rows.filter(({ receipt }) => !(a as string[]).includes(receipt));
+    if (text.includes("UPDATE")) for (const row of this.rows) if (row.receipt === a) row.state = b;
+    if (!text.includes("RECURSIVE")) return [];
+    this.reads++;
+    const names = [...new Set(open.map(({ queue }) => queue))].filter((name) => name > String(a)).sort();
+    const found = names.flatMap((name) => {
+      const rows = open.filter(({ queue }) => queue === name);
+      return rows[0]?.state === "waiting" ? rows.slice(0, Number(b)) : rows;
+    });
+    // With its own id, the queue would drop a second copy of a job that still waits, and hide the mistake.
+    return found.slice(0, MAX_ROWS).map((row) => ({ ...row, id: `${row.id} ${this.reads}` }));
+  }
+}
