@@ -4,6 +4,7 @@ import { MACHINE_NAME } from "../machine/typed/definition.ts";
 import { type ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../platform/options.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
+import type { Hosting } from "../transport/protocol/hosting.ts";
 import { NO_VERSION } from "../transport/protocol/machine-entries.ts";
 import type { MembershipChange, MemberView, NodeStatus } from "../transport/protocol/node.ts";
 import { type BackupPart, type BackupsOptions, readBackup } from "./backups.ts";
@@ -12,7 +13,11 @@ import { BACKUP_OPTIONS, type BackupOptions, CALL_OPTIONS, type CallOptions } fr
 
 /** The status of a node, or the error if it did not answer. */
 export type NodeReport =
-  | (NodeStatus & { readonly url: string })
+  | (NodeStatus & {
+      readonly url: string;
+      /** Only on one host, and with PostgreSQL. */
+      readonly hosting?: Hosting;
+    })
   | { readonly id: string | null; readonly url: string; readonly error: ConclaveError };
 
 /** The result of `pinMachine` and `removeMachine`. */
@@ -136,7 +141,7 @@ export class ClusterAdmin {
     const reports = members.map(({ id, url: given }): Promise<NodeReport> => {
       const url = normalUrl(given);
       return requests.request({ type: "status" }, { ...ONE_ATTEMPT, to: { url } }).then(
-        ({ status }) => ({ ...status, url }),
+        ({ status, hosting }) => ({ ...status, url, ...(hosting && { hosting }) }),
         (error: unknown) => ({ id, url, error: toConclaveError(error) }),
       );
     });

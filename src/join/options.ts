@@ -126,7 +126,10 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
 
 /** @internal Lets the simulator observe a node, and gives tests settings that programs cannot choose. */
 export interface JoinHooks
-  extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "discovery" | "shared" | "processes"> {
+  extends Pick<
+    NodeOptions,
+    "onStart" | "recorder" | "hasGracePeriod" | "discovery" | "shared" | "hosting" | "processes"
+  > {
   /** As long as this returns true, the start waits until the node is ready, as that of a replica does. */
   readonly awaitsReadiness?: (() => boolean) | undefined;
   /**

@@ -17,6 +17,7 @@ type PassedOptions =
   | "discovery"
   | "shared"
   | "downtime"
+  | "hosting"
   | "processes"
   | "environment"
   | "machine"

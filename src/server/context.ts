@@ -17,6 +17,7 @@ import type { Failure, IdentityFile, SnapshotStore, Wal } from "../storage/index
 import type { ActorContext } from "../transport/mailbox/index.ts";
 import { isFoundedBy } from "../transport/protocol/cluster-id.ts";
 import type { Downtime } from "../transport/protocol/entry.ts";
+import type { Hosting } from "../transport/protocol/hosting.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
 import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
 import type { OutcomeRecords } from "./divergence/outcome-records.ts";
@@ -60,6 +61,8 @@ export interface NodeResources {
   readonly discovery: DiscoveryResources | null;
   /** Null unless other processes can take the storage of this node over. */
   readonly shared: Pick<SharedStorage, "confirm"> | null;
+  /** See `NodeOptions.hosting`. */
+  readonly getHosting?: (() => Hosting) | undefined;
   /** See `NodeOptions.downtime`. */
   readonly downtime?: Downtime | undefined;
   /** See `NodeOptions.processes`. */

@@ -259,9 +259,11 @@ export class DeliveryHandler {
         answer.ok({ type: "leader", view: announcer.subscribe(peer, name), ...(reason !== null && { reason }) });
         return;
       }
-      case "status":
-        answer.ok({ type: "status", status: this.#getStatus() });
+      case "status": {
+        const hosting = this.#context.getHosting?.();
+        answer.ok({ type: "status", status: this.#getStatus(), ...(hosting && { hosting }) });
         return;
+      }
       case "recording": {
         const json = getRecording(this.#context, membership.views, message.after);
         answer.ok({ type: "recording", json });

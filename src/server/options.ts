@@ -9,6 +9,7 @@ import type { InitialMember } from "../storage/index.ts";
 import type { Place } from "../transport/link/index.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
 import type { Downtime } from "../transport/protocol/entry.ts";
+import type { Hosting } from "../transport/protocol/hosting.ts";
 import type { Member } from "../transport/protocol/node.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
@@ -106,6 +107,8 @@ export interface NodeOptions extends ReplayOptions {
   readonly downtime?: Downtime | undefined;
   /** @internal For such a node: with this, it frees at once what a process has held at its end. */
   readonly processes?: ProcessWatch | undefined;
+  /** @internal For such a node: the names that its status shows. */
+  readonly hosting?: Pick<Hosting, "storage" | "holder"> | undefined;
   readonly machine: StateMachine;
   readonly timing: Timing;
   readonly limits: Limits;

@@ -15,6 +15,7 @@ import {
 } from "../storage/index.ts";
 import { CloseCode } from "../transport/link/index.ts";
 import { ActorSystem, normalUrl } from "../transport/mailbox/index.ts";
+import { type Hosting, MAX_PROCESSES } from "../transport/protocol/hosting.ts";
 import { NODE_ACTOR, type NodeStatus, nodeProtocolWith } from "../transport/protocol/node.ts";
 import { TOPICS_ACTOR, topicsProtocol } from "../transport/protocol/topics.ts";
 import { isFounder, type NodeSystem } from "./context.ts";
@@ -116,7 +117,7 @@ async function startActor(
   holder: ActorHolder,
 ): Promise<NodeRun> {
   const { environment, limits, cluster, id, host, port, allowedOrigins, restore: backup, restarts } = options;
-  const { discovery, shared = null } = options;
+  const { discovery, hosting, shared = null } = options;
   const { clock, random, resolver = realResolver } = environment;
   const { recorder = new Recorder(clock) } = options;
   const onEvent = (event: NodeEvent): void => {
@@ -243,6 +244,7 @@ async function startActor(
     hasJoinOption: (options.joinUrls ?? []).length > 0,
     discovery: discovery === undefined ? null : { ...discovery, resolver },
     shared,
+    getHosting: hosting && (() => withProcesses(hosting, system.getProcesses())),
     downtime: options.downtime,
     processes: options.processes,
     quotaBytes,
@@ -296,6 +298,12 @@ async function startActor(
     },
   };
 }
+
+const withProcesses = (names: Pick<Hosting, "storage" | "holder">, all: ReadonlyMap<string, number>): Hosting => ({
+  ...names,
+  processes: [...all].slice(0, MAX_PROCESSES).map(([name, connectedAt]) => ({ name, connectedAt })),
+  processCount: all.size,
+});
 
 function getRaftConfig(
   { id, timing, limits, maxClockDrift = null }: NodeOptions,

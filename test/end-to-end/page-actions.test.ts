@@ -70,7 +70,7 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
       await page.getByRole("link", { name: "Locks" }).click();
       await page.getByRole("link", { name: "invoices" }).click();
       await page
-        .getByRole("row", { name: new RegExp(`^holds .*pid ${process.pid} .* ${lock.fencingToken}$`) })
+        .getByRole("row", { name: new RegExp(`^holds .*pid ${process.pid}, .* ${lock.fencingToken}$`) })
         .waitFor();
 
       await page.getByRole("link", { name: "Members" }).click();

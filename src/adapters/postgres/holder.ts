@@ -92,7 +92,7 @@ export async function startHolder(
     };
     node = await startOnThisThread({ ...given, ...parts }, loopback, onTurn);
     await epoch.write({ type: "publish", url: relay.address });
-    stopMover = startMover(tables, forMessages, { ...environment, network: node.network });
+    stopMover = startMover(tables, forMessages, { ...environment, network: node.network, processName: undefined });
     return { ...node, close };
   } catch (error) {
     await close();

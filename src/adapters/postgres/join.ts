@@ -9,7 +9,7 @@ import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import type { JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { type FollowOptions, followNode } from "../../join/takeover/client.ts";
-import { NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
+import { hostingOf, NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
 import { requireThread } from "../../join/thread/start.ts";
@@ -172,9 +172,10 @@ const nodeStarter =
     };
     const ofNode = { ...rest, id: NODE_ID, dataDir: `${schema}.files`, host: direct?.host, onEvent } as JoinOptions;
     const downtime = { hostId: await (environment.resolver ?? realResolver).getHostId(), idleMs: held.idleMs };
+    const hosting = hostingOf(`${tables.driver.data.name}, schema ${schema}`, environment);
     const node = await startEmbeddedNode(shapeOf(tables), {
       options: { ...ofNode, ...ofHolder },
-      hooks: { port: direct?.port ?? 0, downtime },
+      hooks: { port: direct?.port ?? 0, downtime, hosting },
       config,
       environment,
       readSecret,

@@ -1,7 +1,7 @@
 /** Opens connections to the database: by a URL, or with the address and the credentials of the program's pool. */
 
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { mayMisreadPassword } from "../../platform/security/redact.ts";
+import { mayMisreadPassword, redact } from "../../platform/security/redact.ts";
 import { invalidUrl } from "./errors.ts";
 
 /** Its values are text, or null. */
@@ -71,9 +71,8 @@ const OWN_SETTINGS = { fallback_application_name: "conclave", types: { getTypePa
 /** @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
 export async function openDriver(database: unknown): Promise<Driver> {
   if (typeof database === "string" && database !== "") {
-    const place = placeOf(database);
     const isUrlAmbiguous = mayMisreadPassword(database);
-    const name = place === "" || isUrlAmbiguous ? "PostgreSQL" : `PostgreSQL at ${place}`;
+    const name = nameOf(placeOf(database), isUrlAmbiguous);
     const { Client, defaults } = await loadPg();
     return createDriver(Client, { name, isUrlAmbiguous, settings: { connectionString: database }, defaults }, true);
   }
@@ -81,7 +80,12 @@ export async function openDriver(database: unknown): Promise<Driver> {
   const settings = pickAccessOptions(options);
   const isUrlAmbiguous = mayMisreadPassword(String(settings["connectionString"] ?? ""));
   const pg = await loadPg().catch(() => null);
-  const data = { name: "PostgreSQL", isUrlAmbiguous, settings, defaults: pg?.defaults ?? {} };
+  const data = {
+    name: nameOf(placeOfPool(settings), isUrlAmbiguous),
+    isUrlAmbiguous,
+    settings,
+    defaults: pg?.defaults ?? {},
+  };
   return createDriver(Client, data, pg?.Client === Client);
 }
 
@@ -133,6 +137,14 @@ function placeOf(url: string): string {
   if (place === undefined) throw invalidUrl();
   return place;
 }
+
+function placeOfPool({ connectionString, host, port, database }: Settings): string {
+  if (typeof connectionString === "string") return DATABASE_URL.exec(connectionString)?.[1] ?? "";
+  return redact(`${host ?? ""}${port === undefined ? "" : `:${port}`}${database === undefined ? "" : `/${database}`}`);
+}
+
+const nameOf = (place: string, isUrlAmbiguous: boolean): string =>
+  place === "" || isUrlAmbiguous ? "PostgreSQL" : `PostgreSQL at ${place}`;
 
 async function loadPg(): Promise<{ readonly Client: ClientClass; readonly defaults: Settings }> {
   try {

@@ -16,7 +16,7 @@ import { SLOTS } from "./state.ts";
 export interface ActorProcess {
   /** A random id, which is new after each start. */
   readonly id: string;
-  /** Its host and process id, such as `web-1, pid 4711`; null in a browser. */
+  /** Its host, process id and program, such as `web-1, pid 4711, server.js`; null in a browser. */
   readonly name: string | null;
   readonly zone: string | null;
   /** The names of the types that it can run. */

@@ -3,9 +3,10 @@
 import type { NodeStatus } from "../../client.ts";
 import type { Config } from "../../platform/config/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
 import { VERSION } from "../../server/version.ts";
 import { DAMAGE_ADVICE } from "../../storage/index.ts";
-import { configOfSettings, type Settings } from "../options.ts";
+import { configOfSettings, type JoinHooks, type Settings } from "../options.ts";
 
 export const NODE_ID = "local";
 /** The URL in the log and in clients. It stays the same, although each process listens at another address. */
@@ -15,6 +16,15 @@ export const NODE_URL = "ws://127.0.0.1:0";
 export const sharedConfigOf = (settings: Settings): Config => ({
   ...configOfSettings(settings),
   nodes: [{ id: NODE_ID, url: NODE_URL }],
+});
+
+/** Returns the names that the status shows. Call it on the thread of the program, which knows the name of that. */
+export const hostingOf = (
+  storage: string,
+  { processName = "a process without a name" }: Environment,
+): JoinHooks["hosting"] => ({
+  storage,
+  holder: processName,
 });
 
 /** Replaces the remedy for damaged data: there are no other nodes from which this one could copy its own. */

@@ -1,9 +1,14 @@
 /** The name by which operators find this process. */
 
 import { hostname } from "node:os";
+import { basename, isAbsolute } from "node:path";
 import { isPermitted } from "./permissions.ts";
 
 const host = isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : "unknown host";
 
-/** Returns, for example, `web-1, pid 4711`. */
-export const PROCESS_NAME: string = `${host}, pid ${process.pid}`;
+/** The runtime makes the path of a program absolute. After `node -e`, this is an argument, which may be a secret. */
+const [, file = ""] = process.argv;
+const program = isAbsolute(file) ? `, ${basename(file)}` : "";
+
+/** For example `web-1, pid 4711, server.js`. */
+export const PROCESS_NAME: string = `${host}, pid ${process.pid}${program}`;

@@ -5,13 +5,13 @@ import type { Recording } from "../../transport/protocol/recording.ts";
 import type { NodeContext } from "../context.ts";
 import type { Peers } from "../membership/peers.ts";
 
-type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder"> & {
+type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder" | "getHosting"> & {
   readonly peers: Pick<Peers, "isLinked">;
 };
 
 /** Returns a `Recording` with the records after the number `after`, as JSON. */
 export function getRecording(
-  { cluster, raft, peers, recorder }: RecordingContext,
+  { cluster, raft, peers, recorder, getHosting }: RecordingContext,
   members: readonly MemberView[],
   after: number,
 ): string {
@@ -30,6 +30,7 @@ export function getRecording(
       recordingUrl: `${httpUrlOf(url)}/ui/recording`,
       isLinked: id === ownId || peers.isLinked(id),
     })),
+    hosting: getHosting?.(),
     next,
     hasMore,
     endMs: null,

@@ -52,6 +52,8 @@ export interface Hello {
   readonly quotaBytes?: number;
   /** Where a replica runs. Missing for all processes without the option `discover`. */
   readonly place?: Place;
+  /** The `processName` of a client. A process that listens has none here, because it sends its hello to strangers. */
+  readonly processName?: string;
   /** The address of the process, if it listens. */
   readonly url: string | null;
 }
@@ -69,6 +71,7 @@ const Tag = {
   quotaBytes: 11,
   zone: 12,
   host: 13,
+  processName: 14,
   /** Always the last field. */
   authentication: 9,
 } as const;
@@ -93,6 +96,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   }
   if (hello.quotaBytes !== undefined) writer.u8(Tag.quotaBytes).u16(8).u53(hello.quotaBytes);
   if (hello.place !== undefined) for (const name of ["zone", "host"] as const) field(Tag[name], hello.place[name]);
+  if (hello.processName !== undefined) field(Tag.processName, hello.processName);
   return writer.finish();
 }
 
@@ -128,6 +132,7 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
       watermark: mark.remaining === 0 ? null : [mark.u53(), mark.u53(), mark.u53()],
       ...(quota === undefined ? {} : { quotaBytes: new ByteReader(quota).u53() }),
       ...(fields.has(Tag.host) && { place: { zone: textIn(fields, Tag.zone, 0), host: textIn(fields, Tag.host) } }),
+      ...(fields.has(Tag.processName) && { processName: textIn(fields, Tag.processName) }),
       url: fields.has(Tag.url) ? textIn(fields, Tag.url, 0) : null,
     };
   } catch {

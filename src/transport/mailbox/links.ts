@@ -61,6 +61,8 @@ interface OpenLink {
   /** The endpoint with the peer's URL; null if the peer does not listen. */
   readonly endpoint: Endpoint | null;
   readonly watchers: Set<LinkWatcher>;
+  /** In Unix time. */
+  readonly openedAt: number;
 }
 
 /** Room for the headers of WebSocket frames, and for control frames. */
@@ -133,6 +135,16 @@ export class Links {
 
   get openCount(): number {
     return this.#openLinks.size;
+  }
+
+  /** Returns the names that connected processes have stated, each with the time of its oldest link. Oldest first. */
+  getProcesses(): ReadonlyMap<string, number> {
+    const processes = new Map<string, number>();
+    for (const { peer, openedAt } of this.#openLinks.values()) {
+      const name = peer.hello.processName;
+      if (name !== undefined && !processes.has(name)) processes.set(name, openedAt);
+    }
+    return processes;
   }
 
   /** Sends a frame to the process at a URL. Returns the link or endpoint that carries it, or null if it can't be sent. */
@@ -273,7 +285,7 @@ export class Links {
       this.#detach(existing, null);
       existing.close(CloseCode.duplicate, "there is another link to this process");
     }
-    const open: OpenLink = { peer, endpoint, watchers: new Set() };
+    const open: OpenLink = { peer, endpoint, watchers: new Set(), openedAt: this.#options.environment.clock.timeMs() };
     this.#openLinks.set(link, open);
     this.#byPeer.set(peer, open);
     if (endpoint === null) return;

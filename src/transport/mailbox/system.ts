@@ -84,6 +84,7 @@ const MAILBOX_RETRY_MS = 50;
 const REJECTIONS_PER_EVENT = 1_024;
 /** The reason why a message is invalid may quote it. */
 const MAX_REASON_LENGTH = 300;
+const MAX_PROCESS_NAME_LENGTH = 200;
 const MAX_URGENT_BYTES = 256;
 
 /** Delivers to an actor, whatever its protocol. */
@@ -123,6 +124,7 @@ export class ActorSystem {
     this.#asks = new Asks(environment.clock);
     const limits = { ...DEFAULT_LINK_LIMITS, ...options.linkLimits };
     this.#routes = { asks: this.#asks, maxMessageBytes: limits.maxMessageBytes };
+    const processName = shorten(environment.processName ?? "", MAX_PROCESS_NAME_LENGTH);
     const hello: Hello = {
       versions: PROTOCOL_VERSIONS,
       features: options.features ?? [],
@@ -134,6 +136,7 @@ export class ActorSystem {
       watermark: options.watermark ?? null,
       ...(options.quotaBytes === undefined ? {} : { quotaBytes: options.quotaBytes }),
       ...(options.place && { place: options.place }),
+      ...(processName !== "" && this.#url === null && { processName }),
       url: this.#url,
     };
     if (decodeHello(encodeHello(hello)) === null) {
@@ -198,6 +201,11 @@ export class ActorSystem {
   /** An actor by its address, `ws://host:port/name`, for a caller that is not an actor itself. */
   ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A> {
     return this.#ref("", address, protocol);
+  }
+
+  /** See `Links.getProcesses`. */
+  getProcesses(): ReadonlyMap<string, number> {
+    return this.#links.getProcesses();
   }
 
   /** See `Hello.process`. */

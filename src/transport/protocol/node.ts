@@ -7,6 +7,7 @@ import { TrafficClass } from "../link/index.ts";
 import { type Protocol, packed, variants } from "../mailbox/index.ts";
 import { DISCOVERY_MESSAGES, descriptionSchema } from "./discovery.ts";
 import { commandsIn, decodeList, isBatch, MAX_READINGS } from "./entry.ts";
+import { hostingSchema } from "./hosting.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 import { callsAmong, LEASE_ID } from "./leases.ts";
 import { changeSchema, memberSchema } from "./members.ts";
@@ -43,7 +44,7 @@ const controlAnswerSchema = v.variant("type", [
   v.object({ type: v.literal("session"), session: count }),
   /** Without a leader, `reason` says what the node waits for. */
   v.object({ type: v.literal("leader"), view: leaderViewSchema, reason: v.optional(v.string()) }),
-  v.object({ type: v.literal("status"), status: statusSchema }),
+  v.object({ type: v.literal("status"), status: statusSchema, hosting: v.exactOptional(hostingSchema) }),
   v.object({ type: v.literal("members"), members: v.array(memberSchema) }),
   /** A `Recording` as JSON. */
   v.object({ type: v.literal("recording"), json: v.string() }),

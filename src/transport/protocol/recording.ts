@@ -1,5 +1,6 @@
 /** The records of a node's last minutes, for the live page (`src/server/ui`). */
 
+import type { Hosting } from "./hosting.ts";
 import type { MemberView, NodeStatus } from "./node.ts";
 
 /**
@@ -55,6 +56,8 @@ export interface Recording {
   readonly nowMs: number;
   /** The members that this node knows, with the URL of each one's recording. */
   readonly members: readonly RecordedMember[];
+  /** Missing unless processes take turns to run the node. */
+  readonly hosting?: Hosting | undefined;
   /** Oldest first. */
   readonly records: readonly TimedRecord[];
   /** The value of `after` for the next request. */

@@ -35,6 +35,17 @@ test("the verdict names the leader, or what is wrong", () => {
   assert.is(titleAt(history, 5_000), "No majority. Nothing can be written.");
 });
 
+test("the verdict of a shared node names its process and its storage, also in a replay and without a leader", () => {
+  const history = healthyCluster();
+  const hosting = { storage: "/srv/shop", holder: "web-1, pid 7\n", processes: [], processCount: 0 };
+  history.add({ ...recording("n1", []), hosting }, 0, START_MS + 1_000);
+  const moment = momentAt(history, START_MS + 500);
+  const { title, details } = verdictOf(moment);
+  assert.equal([title, details], ["Healthy.", "The data is in /srv/shop. The node runs in web-1, pid 7\\n."]);
+  assert.match(verdictOf({ ...moment, atMs: 0 }).details, "The node runs in an earlier process.");
+  assert.is(verdictOf({ ...moment, leader: null }).title, "No process runs the node. Calls wait.");
+});
+
 test("the verdict gives the command to type", () => {
   const { advice } = verdictOf(momentAt(clusterWithElection(), START_MS + 3_000));
   assert.is(advice?.command, "npx --no-install conclave node --id n1 --data-dir <its folder>");

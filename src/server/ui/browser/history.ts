@@ -1,5 +1,6 @@
 /** Collects what the nodes have recorded, on one time axis. Of a running cluster, it keeps the last ten minutes. */
 
+import type { Hosting } from "../../../transport/protocol/hosting.ts";
 import type { RecordedMessage, RecordedState, Recording, TimedRecord } from "../../../transport/protocol/recording.ts";
 
 export const HISTORY_MS = 600_000;
@@ -109,6 +110,8 @@ export class History {
   /** The leader of each term, and when a node first noticed it. */
   readonly leaders = new Map<number, { readonly node: string; readonly fromMs: number }>();
   cluster = "";
+  /** Of the newest answer. Its holder has started the node at `sinceMs`. */
+  hosting: (Hosting & { readonly sinceMs: number }) | null = null;
   oldestMs = Number.POSITIVE_INFINITY;
   /** Changes with every addition, so that views know when to compute again. */
   version = 0;
@@ -127,6 +130,8 @@ export class History {
     if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs, answeredMs);
     node.startedMs = recording.startedMs;
     this.cluster = recording.cluster;
+    this.hosting =
+      recording.hosting === undefined ? null : { ...recording.hosting, sinceMs: recording.startedMs - aheadMs };
     this.version += 1;
     for (const record of recording.records) this.#addRecord(node, record, record.atMs - aheadMs);
     this.#endOutage(node, recording, aheadMs, answeredMs);

@@ -1,5 +1,7 @@
-/** Draws the members, and the buttons that change them. */
+/** Draws the members and the buttons that change them, or else the connected processes. */
 
+import { onOneLine } from "../../../platform/codec/escape.ts";
+import type { Hosting } from "../../../transport/protocol/hosting.ts";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
@@ -16,6 +18,13 @@ export interface MembersOptions {
 
 export function drawMembers(history: History, moment: Moment, { changes, access }: MembersOptions): void {
   const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
+  // A node that processes take turns to run has no members to change.
+  for (const id of ["member-list", "add-member"]) element(id).hidden = moment.hosting !== null;
+  element("processes").hidden = moment.hosting === null;
+  if (moment.hosting !== null) {
+    render(drawProcesses(moment.hosting), element("processes"));
+    return;
+  }
   const members = `${nodes.length} ${verb(nodes.length, "member", "members")}`;
   const voting = `${voters.length} ${verb(voters.length, "voter", "voters")}`;
   setText("member-count", `${members}, ${majority} of ${voting} make a majority`);
@@ -54,6 +63,23 @@ export function drawMembers(history: History, moment: Moment, { changes, access 
   });
   const none = html`<li class="minor">None in the last minutes.</li>`;
   render(items.length === 0 ? none : items.reverse(), element("member-changes"));
+}
+
+function drawProcesses({ holder, processes, processCount }: Hosting): TemplateResult {
+  const rows = processes.map(
+    ({ name, connectedAt }) =>
+      html`<tr>
+        <th scope="row">${onOneLine(name)}</th>
+        <td>${name === holder ? "runs the node" : "client"}</td>
+        <td class="minor">${new Date(connectedAt).toLocaleString()}</td>
+      </tr>`,
+  );
+  const count = processCount > rows.length ? `the first ${rows.length} of ${processCount}` : processCount;
+  return html`<div class="caption"><h2>Connected processes</h2> <span>${count}</span></div>
+    <table>
+      <thead><tr><th>Process</th><th>Part</th><th>Connected since</th></tr></thead>
+      <tbody>${rows}</tbody>
+    </table>`;
 }
 
 const drawButton = (type: keyof typeof LABELS, id: string, isDisabled = false): TemplateResult =>

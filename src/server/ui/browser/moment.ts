@@ -42,6 +42,7 @@ export interface Moment {
   readonly term: number;
   readonly lastIndex: number;
   readonly commitIndex: number;
+  readonly hosting: History["hosting"];
 }
 
 const VOTING = ["voter", "demoting", "leaving"];
@@ -84,6 +85,7 @@ export function momentAt(history: History, atMs: number): Moment {
       .at(0) ?? null;
   return {
     atMs,
+    hosting: history.hosting,
     nodes,
     voters,
     majority: Math.floor(voters.length / 2) + 1,

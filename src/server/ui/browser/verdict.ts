@@ -1,5 +1,6 @@
 /** The sentence at the top: how the cluster is, and what to do. */
 
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";
 import { duration, shellWord, verb } from "./text.ts";
 
@@ -18,6 +19,7 @@ const MAX_ELECTION_MS = 5_000;
 
 export function verdictOf(moment: Moment): Verdict {
   const { voters, majority, leader } = moment;
+  if (moment.hosting !== null) return ofSharedNode(moment, moment.hosting);
   if (voters.length === 0) return verdict("warn", "The members are not known yet.", "No node has reported them.");
   const working = voters.filter((node) => !isLost(node) && !isEmpty(moment, node));
   if (working.length < majority) return withoutMajority(moment);
@@ -25,6 +27,19 @@ export function verdictOf(moment: Moment): Verdict {
   if (leader === null) return withoutLeader(moment);
   const supporting = voters.filter((node) => node.contact === "unknown" || isFollowing(moment, leader, node));
   return supporting.length < majority ? withoutLeader(moment) : withLeader(moment, leader);
+}
+
+/** On one host and with PostgreSQL, there is one node. Its id, its term and its majority mean nothing to an operator. */
+function ofSharedNode({ leader, atMs }: Moment, { storage, holder, sinceMs }: NonNullable<Moment["hosting"]>): Verdict {
+  const data = `The data is in ${storage}.`;
+  if (leader === null) return verdict("warn", "No process runs the node. Calls wait.", data);
+  const runs = `The node runs in ${atMs < sinceMs ? "an earlier process" : onOneLine(holder)}.`;
+  if (leader.state?.isDiskFull !== true) return verdict("ok", "Healthy.", `${data} ${runs}`);
+  const advice = {
+    text: "Free some space: it continues by itself",
+    command: "npx --no-install conclave client status",
+  };
+  return verdict("bad", "Writes wait: the disk is full.", `${data} ${runs}`, advice);
 }
 
 /** Whether a node has contact with the leader, or is it. */

@@ -1,7 +1,7 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
 import { once } from "node:events";
-import type { MembershipChange, MemberView, NodeReport } from "../../../client.ts";
+import type { Hosting, MembershipChange, MemberView, NodeReport } from "../../../client.ts";
 import { WARNING_SHARE } from "../../../machine/index.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { hasSecretPrefix, idOfSecret } from "../../../platform/security/secret.ts";
@@ -14,6 +14,7 @@ import {
   nodeOption,
   parseInteger,
 } from "./command.ts";
+import { timeText } from "./listing.ts";
 import { byteSize, colourOf, colours, leaderText, table } from "./text.ts";
 
 /** Backups need the storage and all state machines, which would double the time that each command takes to start. */
@@ -50,7 +51,8 @@ const status: ConsoleCommand = {
   usage: "status",
   help: "show the state of every node",
   words: [0, 0],
-  run: async (_args, { client, signal, print, isPaused = () => false }) => {
+  run: async (_args, context) => {
+    const { client, signal, print, isPaused = () => false } = context;
     const reports = await client.cluster.status();
     const rows = reports.map((report) => statusRow(report, isPaused(report.id ?? "")));
     print(
@@ -74,12 +76,20 @@ const status: ConsoleCommand = {
     // The error of this call has the reason for each node, and tells a wrong secret from nodes that are down.
     if (failed.length === reports.length) await client.cluster.members({ signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
     for (const { id, url, error } of failed) print(colours.red(onOneLine(`${id ?? url}: ${error.message}`)));
-    print(toleranceText(reports));
+    const [hosting] = reports.flatMap((report) => ("error" in report ? [] : (report.hosting ?? [])));
+    print(hosting === undefined ? toleranceText(reports) : hostingText(hosting, context));
     return reports.map((report) =>
       "error" in report ? { ...report, error: report.error.code, reason: report.error.message } : report,
     );
   },
 };
+
+function hostingText({ storage, holder, processes, processCount }: Hosting, context: ConsoleContext): string {
+  const rows = processes.map(({ name, connectedAt }) => [onOneLine(name), timeText(connectedAt, context)]);
+  if (processCount > rows.length) rows.push([`and ${processCount - rows.length} more`]);
+  const place = `The data is in ${onOneLine(storage)}.\nThe node runs in ${onOneLine(holder)}.`;
+  return `\n${place}\n\n${table([["process", "connected since"], ...rows])}`;
+}
 
 /** Only the leader sees that a voter lags, and only a follower that it can't reach another one. */
 function toleranceText(reports: readonly NodeReport[]): string {

@@ -22,7 +22,7 @@ export interface Prompt {
 /** Sets the title of the terminal, clears it, and reverses the rest of the line. */
 export const ESCAPES = "\u001b]0;x\u0007\u009b2J\r\n\u202e";
 export const ESCAPED = "\\x1b]0;x\\x07\\x9b2J\\x0d\\n\\u202e";
-const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}`, "g");
+const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}, [\\w.-]+`, "g");
 
 type Connect = (options?: ConnectOptions) => Promise<Prompt>;
 
