@@ -24,8 +24,8 @@ import type { MessageTable, OutgoingRow } from "./messages.ts";
 
 /** With notifications, only keep-alive messages wait for a poll. */
 const NOTIFIED_POLL_MS = 1_000;
-/** Without them, a relay waits for half of the time for which it has been idle, within these bounds. */
-const MIN_POLL_MS = 1;
+/** Without them, a relay waits as long as it has been idle, within these bounds. */
+const MIN_POLL_MS = 2;
 const MAX_POLL_MS = 500;
 /** A statement sends further messages only while it has fewer bytes. */
 const MAX_STATEMENT_BYTES = 1024 * 1024;
@@ -153,7 +153,7 @@ export class Relay implements Network {
     }
     this.#running = null;
     if (signal.aborted || (this.#listener === null && this.#open.size === 0)) return;
-    const backOffMs = Math.min(Math.max((this.#clock.nowMs() - this.#activeMs) / 2, MIN_POLL_MS), MAX_POLL_MS);
+    const backOffMs = Math.min(Math.max(this.#clock.nowMs() - this.#activeMs, MIN_POLL_MS), MAX_POLL_MS);
     const delayMs = this.#table.connection.hasOwnSession ? NOTIFIED_POLL_MS : backOffMs;
     this.#timer = this.#clock.setTimer(delayMs, () => this.#wake());
   }
