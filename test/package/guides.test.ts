@@ -146,6 +146,13 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^start number 1$/m),
     },
     { begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\nimport pg from "pg"' },
+    {
+      begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst address',
+      before: `
+        import { createSecret } from "conclave";
+        Object.assign(process.env, { CONCLAVE_SECRET: createSecret(), POD_IP: "127.0.0.1" });`,
+      check: async (url) => assert.is((await fetch(`${url}/readyz`)).status, 200),
+    },
   ],
   "src/adapters/postgres/transactions.md": [
     { begin: "// orders.mjs", check: (_url, running) => running.text(/^mail to ann/m) },
