@@ -18,15 +18,28 @@ import {
   type Snapshot,
   term,
 } from "../raft/index.ts";
-import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry } from "../storage/index.ts";
+import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry, Wal } from "../storage/index.ts";
 import { revokedSecretOf } from "../transport/protocol/entry.ts";
 import { OutcomeRecords } from "./divergence/outcome-records.ts";
 import type { NodeOptions } from "./options.ts";
+
+const MAX_READ_BYTES = 1024 * 1024;
 
 /** @throws RangeError if the kind is unknown */
 export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {
   if (!isEntryKind(kind)) throw new RangeError(`unknown entry kind ${kind}`);
   return { index: logIndex(index), term: term(entryTerm), kind, payload };
+}
+
+/** Returns the entries of a recovered log that follow an index, in batches. */
+export async function* readEntries(log: Log, wal: Wal, afterIndex: number): AsyncGenerator<readonly Entry[]> {
+  const termAt = (index: number): number | null => log.termAt(logIndex(index));
+  for (let next = logIndex(afterIndex + 1); next <= log.lastIndex; ) {
+    const entries =
+      log.slice(next, MAX_READ_BYTES) ?? (await wal.read(next, log.lastIndex, MAX_READ_BYTES, termAt)).map(toEntry);
+    yield entries;
+    next = logIndex(next + entries.length);
+  }
 }
 
 /** Adds the id of the secret that the entry revokes, if it does. */
@@ -43,7 +56,10 @@ export const toSnapshot = ({ index, term: lastTerm, configuration }: SnapshotInf
 });
 
 /** The newest snapshot; before the first one, an empty state with the initial members. */
-export const getLatestSnapshot = ({ latest }: SnapshotStore, { initialMembers }: IdentityFile): Snapshot =>
+export const getLatestSnapshot = (
+  { latest }: SnapshotStore,
+  { initialMembers }: Pick<IdentityFile, "initialMembers">,
+): Snapshot =>
   latest === null
     ? { index: NO_INDEX, term: NO_TERM, configuration: createConfiguration(initialMembers) }
     : toSnapshot(latest);

@@ -3,7 +3,9 @@
  *
  *     header  a chunk (see `snapshot-format.ts`) with number 0, kind 5 and salt 0. Its content:
  *             8 bytes "CONCBACK", u32 format version, u32 length, name of the cluster, u32 length, id of the
- *             cluster, u53 time
+ *             cluster, u53 time; in version 2 also u53 number of log entries
+ *
+ * Only a backup with log entries has version 2.
  */
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -11,7 +13,7 @@ import { invalidArgument } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { checkVersion, dataError, isNotFoundError, toDiskError } from "./files.ts";
 import { clusterSaltOf } from "./identity.ts";
-import { readSnapshot, type VerifiedSnapshot, verifySnapshot } from "./snapshot-file.ts";
+import { type Pieces, readSnapshot, type VerifiedSnapshot, verifySnapshot, writeSnapshot } from "./snapshot-file.ts";
 import {
   addChunk,
   CHUNK_HEADER_BYTES,
@@ -19,10 +21,11 @@ import {
   INITIAL_PROGRESS,
   MAX_CHUNK_BYTES,
   readChunk,
+  type SnapshotHeader,
   writeChunk,
 } from "./snapshot-format.ts";
 
-const FORMAT_VERSION = 1;
+const FORMAT_VERSION = 2;
 const MAGIC = new TextEncoder().encode("CONCBACK");
 /** The header can be read before the cluster is known. */
 const NO_SALT = 0;
@@ -34,17 +37,44 @@ export interface BackupOrigin {
   readonly clusterId: string;
   /** The time of day at the node that has sent it, in milliseconds since 1970. */
   readonly savedAt: number;
+  /** If it was saved from the files of a stopped node: how many log entries follow the state. */
+  readonly entries?: number;
 }
 
 /** A complete, intact backup. */
 export interface VerifiedBackup extends VerifiedSnapshot, BackupOrigin {}
 
 /** Returns the bytes before the snapshot in a backup. */
-export function encodeBackupHeader({ cluster, clusterId, savedAt }: BackupOrigin): Uint8Array {
+export function encodeBackupHeader({ cluster, clusterId, savedAt, entries = 0 }: BackupOrigin): Uint8Array {
   const writer = new ByteWriter(128);
-  const content = new ByteWriter(128).raw(MAGIC).u32(FORMAT_VERSION).text(cluster).text(clusterId).u53(savedAt);
+  const version = entries === 0 ? 1 : FORMAT_VERSION;
+  const content = new ByteWriter(128).raw(MAGIC).u32(version).text(cluster).text(clusterId).u53(savedAt);
+  if (entries > 0) content.u53(entries);
   writeChunk(writer, NO_SALT, { number: 0, kind: ChunkKind.backup, content: content.finish() });
   return writer.finish();
+}
+
+/** Writes a backup to a new file, durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, and what the pieces throw */
+export async function writeBackupFile(
+  disk: Disk,
+  path: string,
+  origin: BackupOrigin,
+  header: SnapshotHeader,
+  pieces: Pieces,
+): Promise<void> {
+  let file: DiskFile | null = null;
+  try {
+    const opened = await disk.open(path, "create");
+    file = opened;
+    const start = encodeBackupHeader(origin);
+    await opened.write(0, [start]);
+    const write: DiskFile["write"] = (offset, chunks) => opened.write(start.byteLength + offset, chunks);
+    await writeSnapshot({ write, sync: () => opened.sync() }, clusterSaltOf(origin), header, pieces);
+  } catch (error) {
+    throw toDiskError(error, `${path} can't be written`);
+  } finally {
+    await file?.close();
+  }
 }
 
 /**
@@ -116,10 +146,12 @@ function decodeOrigin(path: string, content: Uint8Array): BackupOrigin {
     const reader = new ByteReader(content);
     const magic = reader.raw(MAGIC.length);
     if (MAGIC.some((byte, i) => magic[i] !== byte)) throw new RangeError("this is not a backup");
-    checkVersion(reader.u32(), FORMAT_VERSION);
+    const version = reader.u32();
+    checkVersion(version, FORMAT_VERSION);
     const origin = { cluster: reader.text(), clusterId: reader.text(), savedAt: reader.u53() };
+    const log = version === 1 ? {} : { entries: reader.u53() };
     reader.end();
-    return origin;
+    return { ...origin, ...log };
   } catch (error) {
     throw dataError(path, 0, error);
   }

@@ -28,17 +28,20 @@ export {
   readBackupHead,
   type VerifiedBackup,
   verifyBackup,
+  writeBackupFile,
 } from "./backup-file.ts";
 export { waitForDescriptors } from "./descriptors.ts";
 export { DAMAGE_ADVICE, isNotFoundError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
 export {
+  clusterSaltOf,
   type Failure,
   findIdentity,
   IdentityFile,
   type InitialMember,
   isNodeFolder,
   type NewCluster,
+  nodeSaltOf,
   readIdentity,
 } from "./identity.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";

@@ -6,16 +6,14 @@
 import type { ReplayOptions, Replica } from "../../machine/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
-import { EntryKind, findMember, type LogIndex, logIndex, type Raft } from "../../raft/index.ts";
+import { EntryKind, findMember, type Raft } from "../../raft/index.ts";
 import { type IdentityFile, installNewClusterSnapshot, readIdentity, SnapshotStore, Wal } from "../../storage/index.ts";
 import { normalUrl } from "../../transport/mailbox/index.ts";
 import { isForced } from "../../transport/protocol/cluster-id.ts";
 import type { NewClusterEvent } from "../events.ts";
 import type { NodeOptions } from "../options.ts";
-import { getLatestSnapshot, Recovery, toEntry } from "../recovery.ts";
+import { getLatestSnapshot, Recovery, readEntries } from "../recovery.ts";
 import { type GenerationOptions, startGeneration } from "./generation.ts";
-
-const MAX_READ_BYTES = 1024 * 1024;
 
 export type ForceOptions = GenerationOptions &
   Pick<NodeOptions, "id" | "limits" | "machine" | "onEvent"> &
@@ -103,11 +101,7 @@ export async function forceNewCluster(
 
 /** Applies the whole log: without the lost nodes it is not known which entries were committed. */
 async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<void> {
-  const termAt = (index: number): number | null => log.termAt(logIndex(index));
-  const next = (): LogIndex => logIndex(replica.appliedIndex + 1);
-  while (replica.appliedIndex < log.lastIndex) {
-    const entries =
-      log.slice(next(), MAX_READ_BYTES) ?? (await wal.read(next(), log.lastIndex, MAX_READ_BYTES, termAt)).map(toEntry);
+  for await (const entries of readEntries(log, wal, replica.appliedIndex)) {
     for (const { index, term, kind, payload } of entries) {
       replica.apply(index, kind === EntryKind.command ? payload : null, term);
     }
