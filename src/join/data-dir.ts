@@ -1,10 +1,74 @@
 /** Where the data directory of a program is. */
 
 import * as path from "node:path";
+import { exists } from "../platform/runtime/host.ts";
+import { readOptionalVariable } from "../platform/runtime/permissions.ts";
 
 /** A standalone server of Next.js changes its working directory to this folder, which the next build deletes. */
 const STANDALONE = /(?<=[\\/])\.next[\\/]standalone(?:[\\/].*)?$/;
+/** A command of a package belongs to the project that has installed it. */
+const NODE_MODULES = /(?<=[\\/])node_modules(?:[\\/].*)?$/;
+/** The files that make a folder a project: for npm and Bun, and for Deno. */
+const PROJECT_FILES = ["package.json", "deno.json", "deno.jsonc"];
 
 /** Returns an absolute path, because the program may change its working directory later. */
 export const resolveDataDir = (dataDir: string, ...below: readonly string[]): string =>
   path.resolve(path.resolve().replace(STANDALONE, ""), dataDir, ...below);
+
+/** Where a process was started. */
+export interface Origin {
+  readonly workingDirectory: string;
+  readonly home: string | undefined;
+  /** The path of the main module. */
+  readonly script: string | undefined;
+}
+
+const getOwnOrigin = (): Origin => ({
+  workingDirectory: path.resolve(),
+  home: readOptionalVariable(process.platform === "win32" ? "USERPROFILE" : "HOME"),
+  script: process.argv[1],
+});
+
+interface SharedFolder {
+  /** Absolute. The folder may not exist yet. */
+  readonly path: string;
+  /** If it does not exist: the same folder of an outer project, such as the root of a workspace. */
+  readonly outer: string | undefined;
+}
+
+/**
+ * Finds a folder that the processes of a project share. A relative path starts at the project, unless it exists only
+ * from the working directory, or there is no project.
+ */
+export async function findSharedFolder(given: string, origin?: Origin): Promise<SharedFolder> {
+  if (path.isAbsolute(given)) return { path: path.resolve(given), outer: undefined };
+  const { workingDirectory, ...rest } = origin ?? getOwnOrigin();
+  const start = path.resolve(workingDirectory.replace(STANDALONE, ""));
+  const plain = path.resolve(start, given);
+  const projects = await findProjects({ workingDirectory: start, ...rest });
+  const [own = plain, ...outer] = projects.map((project) => path.resolve(project, given));
+  const found = await findExisting([own, plain]);
+  return { path: found ?? own, outer: found === undefined ? await findExisting(outer) : undefined };
+}
+
+/**
+ * Returns the projects around the working directory, the nearest first. The home folder and the root are none. cron
+ * and systemd start a process there, so the search then begins at its script.
+ */
+async function findProjects({ workingDirectory, home, script }: Origin): Promise<string[]> {
+  const isTop = (folder: string): boolean => folder === path.dirname(folder) || folder === (home && path.resolve(home));
+  let folder = workingDirectory;
+  if (isTop(folder) && script) {
+    folder = path.resolve(folder, path.dirname(script).replace(STANDALONE, "").replace(NODE_MODULES, ""));
+  }
+  const projects: string[] = [];
+  for (; !isTop(folder); folder = path.dirname(folder)) {
+    if (await findExisting(PROJECT_FILES.map((name) => path.join(folder, name)))) projects.push(folder);
+  }
+  return projects;
+}
+
+async function findExisting(files: readonly string[]): Promise<string | undefined> {
+  const found = await Promise.all(files.map(exists));
+  return files[found.indexOf(true)];
+}

@@ -1,7 +1,7 @@
 /** `join` on one host, in the workers of pm2 and `node:cluster`, in threads and in containers. */
 
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, readFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import * as path from "node:path";
 import { json } from "node:stream/consumers";
@@ -140,7 +140,9 @@ async function prepare(): Promise<{ project: string; cwd: string }> {
   const files = { "app.js": APP, "primary.js": PRIMARY, "threads.js": THREADS, "reloads.js": RELOADS, "once.js": ONCE };
   installed ??= installProject("one-host", { packages: { pm2: "7.0.4" }, files });
   const project = await installed;
-  return { project, cwd: mkdtempSync(path.join(project, "run-")) };
+  const cwd = mkdtempSync(path.join(project, "run-"));
+  writeFileSync(path.join(cwd, "package.json"), "{}"); // So it has data of its own.
+  return { project, cwd };
 }
 
 const LOST = "the worker has not answered";

@@ -24,7 +24,7 @@ import { warn } from "../../platform/runtime/warning.ts";
 import { createSecurity } from "../../platform/security/create-security.ts";
 import { createSecret } from "../../platform/security/secret.ts";
 import { isNotFoundError, toDiskError } from "../../storage/index.ts";
-import { resolveDataDir } from "../data-dir.ts";
+import { findSharedFolder } from "../data-dir.ts";
 import { environmentOf } from "../environment.ts";
 import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
@@ -66,8 +66,12 @@ export class HostFolder implements NodeLock<HeldFolder> {
   }
 
   /** @throws ConclaveError `DATA_FOREIGN`, `DISK_FULL`, `DISK_FAILED` */
-  static create(dataDir: string): Promise<HostFolder> {
-    const given = resolveDataDir(dataDir, FOLDER);
+  static async create(dataDir: string): Promise<HostFolder> {
+    const { path: given, outer } = await findSharedFolder(path.join(dataDir, FOLDER));
+    if (outer !== undefined) {
+      const remedy = `To share the data in ${outer}, pass the folder above that one as \`dataDir\`.`;
+      warn("second-data-dir", `This project starts with empty data of its own, in ${given}. ${remedy}`);
+    }
     return onDisk(given, async () => {
       requireLockPermissions(); // Now, and not at a takeover.
       await realEnvironment.disk.makeFolder(given);
@@ -81,7 +85,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   /** Returns null if no process has used the data directory. @throws ConclaveError `DISK_FAILED` */
   static async find(dataDir: string): Promise<HostFolder | null> {
-    const folder = path.resolve(dataDir, FOLDER);
+    const { path: folder } = await findSharedFolder(path.join(dataDir, FOLDER));
     const id = await onDisk(folder, () => readId(folder));
     return id === null ? null : new HostFolder(folder, id);
   }

@@ -32,7 +32,10 @@ export interface OneHostOptions
    * each of several containers would silently be a cluster of its own.
    */
   readonly oneHost?: boolean | undefined;
-  /** Processes with the same data directory share one node. Default: ".conclave" in the working directory. */
+  /**
+   * Processes with the same data directory share one node. Default: ".conclave". A relative path starts at the project:
+   * the nearest folder with a package.json or deno.json, from the working directory upwards.
+   */
   readonly dataDir?: string | undefined;
 }
 

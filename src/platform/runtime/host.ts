@@ -15,7 +15,8 @@ const CONTAINER_VARIABLES = [
   "container",
 ];
 
-const exists = async (path: string): Promise<boolean> =>
+/** Returns false if Deno does not permit the look. */
+export const exists = async (path: string): Promise<boolean> =>
   isPermitted({ name: "read", path }) && (await fsp.stat(path).catch(() => null)) !== null;
 
 export const isInContainer = async (): Promise<boolean> =>
