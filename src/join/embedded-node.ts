@@ -7,6 +7,7 @@ import { networkOn } from "../platform/runtime/network.ts";
 import { threads } from "../platform/runtime/thread/start.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "./node-interface.ts";
 import { startConfiguredNode } from "./start.ts";
+import { sharedOptionsOf } from "./takeover/data.ts";
 import { noThread, startInThread } from "./thread/start.ts";
 import { warnOfFailures } from "./warnings.ts";
 
@@ -59,6 +60,7 @@ export async function startOnThisThread(
     onTurn,
     getDirectoryListener: () => () => {},
     onFatal,
+    ...sharedOptionsOf(config, options, environment),
   });
   let leaving = Promise.resolve();
   // Clients in other processes can no longer connect, so this node must not lead. To leave, it needs its links.

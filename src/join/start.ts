@@ -27,6 +27,7 @@ type PassedOptions =
   | "onFatal"
   | "onTurn"
   | "onStart"
+  | "checkData"
   | "recorder"
   | "hasGracePeriod";
 

@@ -7,12 +7,13 @@ import type { ClusterNode } from "./cluster-node.ts";
 import { checkJoinOptions, type JoinOptions } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import type { FollowOptions } from "./takeover/client.ts";
+import type { CommandOptions } from "./takeover/data.ts";
 
 /** A database for the log and the snapshots: the result of `postgres` in `conclave/postgres`. */
 export interface NodeStorage {
   readonly type: "postgres";
   /** @internal */
-  join(options: StorageOptions): Promise<ClusterNode>;
+  join(options: StorageOptions & CommandOptions): Promise<ClusterNode>;
   /** @internal */
   connect(options: FollowOptions): Promise<Client>;
 }

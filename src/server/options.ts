@@ -127,6 +127,8 @@ export interface NodeOptions extends ReplayOptions {
   readonly onTurn?: (() => void) | undefined;
   /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
   readonly onStart?: ((raft: Raft) => void) | undefined;
+  /** @internal Called when the node has locked its data, before it reads it. An error ends the start. */
+  readonly checkData?: ((disk: Disk, folder: string) => Promise<void>) | undefined;
   /** @internal False if no client of an earlier generation can exist, so that new leases need not wait for theirs. */
   readonly hasGracePeriod?: boolean | undefined;
   /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */

@@ -50,6 +50,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
   const { clock, random } = environment;
   const lock = await lockFolder(disk, folder);
   try {
+    if (options.checkData !== undefined) await options.checkData(disk, folder);
     if (confirmation !== undefined) await checkForceNewCluster(disk, folder, id, confirmation);
     const identity = await IdentityFile.open(
       environment,

@@ -17,6 +17,7 @@ import {
   join,
   type OneHostOptions,
   realEnvironment,
+  type StateMachine,
   saveBackup,
 } from "../../src/index.ts";
 import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
@@ -76,6 +77,7 @@ function load(dataDir: string, options: OneHostOptions = {}): Promise<ClusterNod
 
 function startProgram(folder: string, code: string): Running {
   const file = path.join(folder, "app.mjs");
+  fs.writeFileSync(path.join(folder, "package.json"), "{}");
   if (!fs.existsSync(file)) fs.writeFileSync(file, fromSources(code));
   return new Running(...command(file), {}, folder);
 }
@@ -128,19 +130,41 @@ test("a takeover keeps the locks of the other processes, and frees those of a pr
   assert.equal([lock.isHeld, await third.client.tryLock("of the second")], [true, null]);
 });
 
-test("a process that can't take over reports why, and remains a client of one that can", async () => {
+test("a later join that adds a machine gets the node from a process that lacks it", async () => {
   const dataDir = createFolder();
-  const machines = [tally(1)];
-  const first = await joinSeparately(dataDir, { machines });
-  await first.client.machine(tally(1)).add(undefined, LONG_TIMEOUT);
   await using without = await joinSeparately(dataDir);
-  await first.close();
-  assert.is((await without.stopped)?.code, "MACHINE_MISSING");
-  assert.is(without.status().failure?.code, "MACHINE_MISSING");
-  assert.match(await errorOf(without.client.get("a", { timeoutMs: 1 })), /can't run in this process: .*tally/);
-  await until(() => warnings.some((text) => /can't run the node: .*tally/.test(text)));
-  await using _next = await joinSeparately(dataDir, { machines });
-  assert.is(await without.client.machine(tally(1)).add(undefined, LONG_TIMEOUT), 2);
+  await using _first = await load(dataDir);
+  await using second = await load(dataDir, { machines: [tally(1)] });
+  assert.is(await without.client.machine(tally(1)).add(undefined, LONG_TIMEOUT), 1);
+  assert.equal([second.isLeader, without.status().role], [true, "follower"]);
+});
+
+test.slow("a process without the option `machine` gives way to one with it, and never runs on its data", async () => {
+  const dataDir = createFolder();
+  const machine: StateMachine = {
+    apply: (command) => command,
+    query: (query) => query,
+    snapshot: () => [],
+    restore: async () => {},
+  };
+  const without = await joinSeparately(dataDir);
+  const owner = await joinSeparately(dataDir, { machine });
+  await until(() => owner.isLeader);
+  await without.close();
+  await owner.close();
+  assert.match(await errorOf(connectByOptions({ dataDir })), /^MACHINE_MISSING .* a state machine of its own/);
+});
+
+test("connect rejects options that have no effect beside dataDir", async () => {
+  const dataDir = createFolder();
+  const reject = (options: object): Promise<string> => errorOf(connect({ dataDir, ...options }));
+  assert.match(
+    await reject({ nodes: ["ws://127.0.0.1:1"] }),
+    /^INVALID_ARGUMENT The option "nodes" .* beside "dataDir"/,
+  );
+  assert.match(await reject({ secret: "none" }), /"secret" of connect has no effect/);
+  assert.match(await reject({ storage: {} }), /"dataDir" of connect has no effect beside "storage"/);
+  assert.match(await reject({ ttlMs: 1 }), /^INVALID_ARGUMENT .*ttlMs/);
 });
 
 test("join rejects damaged data, and leaves the lock free", async () => {
@@ -201,6 +225,8 @@ test("a process whose folder was replaced does not run a node in the new one", a
   fs.copyFileSync(path.join(other, "one-host", "id"), path.join(dataDir, "one-host", "id"));
   await first.close();
   assert.match((await second.stopped)?.message ?? "", /was deleted or replaced/);
+  assert.is(second.status().failure?.code, "DATA_FOREIGN");
+  await until(() => warnings.some((text) => /can't run the node: .*was deleted or replaced/.test(text)));
 });
 
 test("only the owner can open the folder, and no file has the secret that the node requires", async () => {
@@ -397,15 +423,18 @@ test("a backup moves the data from one host to three nodes, and back", async () 
   assert.is((await restored.client.get("greeting", LONG_TIMEOUT))?.value, "hello again");
 });
 
-test("the client of the command line follows takeovers, and never runs the node", async () => {
+test("the client of the command line runs the node only while no program does, and keeps its quota", async () => {
   const dataDir = createFolder();
-  assert.match(await errorOf(connectByOptions({ dataDir })), /^INVALID_ARGUMENT No program has called join/);
-  const first = await joinSeparately(dataDir);
+  assert.match(await errorOf(connectByOptions({ dataDir })), /^INVALID_ARGUMENT No program has stored data/);
+  const quotaBytes = 8 * 1024 * 1024;
+  const first = await joinSeparately(dataDir, { quotaBytes });
+  await first.client.put("greeting", "hi", LONG_TIMEOUT);
+  await first.close();
   await using client = (await connectByOptions({ dataDir })).client;
   await client.put("greeting", "hello", LONG_TIMEOUT);
-  await first.close();
-  assert.match(await errorOf(connectByOptions({ dataDir })), /^NO_LEADER .* Start your program/);
+  assert.match(JSON.stringify(await client.cluster.status()), `"quotaBytes":${quotaBytes},`);
   await using second = await joinSeparately(dataDir);
+  await until(() => second.isLeader);
   assert.equal([(await client.get("greeting", LONG_TIMEOUT))?.value, second.isLeader], ["hello", true]);
 });
 
@@ -462,7 +491,7 @@ test.skipIf(NO_SIGNALS).slow("the program of the front page counts on after Ctrl
       ticks.every((tick, i) => tick > (ticks[i - 1] ?? 0)),
       ticks.join(),
     );
-    assert.equal(fs.readdirSync(folder).sort(), [".conclave", "app.mjs"]);
+    assert.equal(fs.readdirSync(folder).sort(), [".conclave", "app.mjs", "package.json"]);
   } finally {
     await Promise.all(all.map((running) => running.kill("SIGKILL")));
   }

@@ -124,7 +124,13 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     { begin: 'import express from "express"', after: UNTIL_LISTENING, check: countVisits },
     { begin: 'import Fastify from "fastify"', check: countVisits },
   ],
-  "src/join/one-host.md": [{ begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' }],
+  "src/join/one-host.md": [
+    { begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' },
+    {
+      begin: 'import { connect } from "conclave";',
+      before: 'import { join } from "conclave";\nawait join({ oneHost: true });',
+    },
+  ],
   "src/tools/cli/backup.md": [{ begin: 'import { join } from "conclave";\n\nconst peers' }],
   "src/adapters/etcd/README.md": [
     {
@@ -152,6 +158,10 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         import { createSecret } from "conclave";
         Object.assign(process.env, { CONCLAVE_SECRET: createSecret(), POD_IP: "127.0.0.1" });`,
       check: async (url) => assert.is((await fetch(`${url}/readyz`)).status, 200),
+    },
+    {
+      begin: 'import { connect } from "conclave";',
+      before: 'import { join } from "conclave";\nawait join({ storage: postgres(process.env.DATABASE_URL) });',
     },
   ],
   "src/adapters/postgres/transactions.md": [
@@ -250,11 +260,9 @@ if (SKIP_REASON === null) {
           const file = path.join(cwd, "program.mjs");
           writeFileSync(file, fromSources(`process.chdir(import.meta.dirname);\n${program}`));
           await using database = program.includes("DATABASE_URL") ? await PostgresServer.start() : null;
-          const running = new Running(
-            process.execPath,
-            [file],
-            database === null ? {} : { DATABASE_URL: database.url },
-          );
+          // The search for the data of a project ends at the home folder.
+          const env = { HOME: cwd, USERPROFILE: cwd, ...(database === null ? {} : { DATABASE_URL: database.url }) };
+          const running = new Running(process.execPath, [file], env);
           try {
             await running.text(ready);
             await check?.(`http://127.0.0.1:${port}`, running);

@@ -1,4 +1,4 @@
-/** `join` with PostgreSQL, and the client with which commands reach its node. */
+/** `join` with PostgreSQL, and the client with which scripts reach its node. */
 
 import { Client } from "../../features/client.ts";
 import { machineOf } from "../../features/machines.ts";
@@ -9,13 +9,14 @@ import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import type { JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { type FollowOptions, followNode } from "../../join/takeover/client.ts";
+import { type CommandOptions, noDataError } from "../../join/takeover/data.ts";
 import { hostingOf, NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
 import { requireThread } from "../../join/thread/start.ts";
 import { warnOfFailures } from "../../join/warnings.ts";
 import { type Config, portOf } from "../../platform/config/index.ts";
-import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
+import { type ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
@@ -38,7 +39,7 @@ const MAX_REDIAL_MS = 100;
 export async function joinPostgres(
   database: unknown,
   schema: string | undefined,
-  options: StorageOptions,
+  options: StorageOptions & CommandOptions,
 ): Promise<ClusterNode> {
   // These must fail now, and not at a takeover.
   machineOf(options);
@@ -49,7 +50,10 @@ export async function joinPostgres(
   const tables = await openTables(database, schema, options.environment);
   if (options.thread) await requireThread(shapeOf(tables), options);
   await closeIfFails(tables, async () => {
-    if (!(await tables.exist())) await tables.create();
+    if (!(await tables.exist())) {
+      if (options.command !== undefined) throw noDataError(`schema ${tables.schema}`);
+      await tables.create();
+    }
     await tables.checkRights();
   });
   const { resolver = realResolver } = environment;
@@ -70,7 +74,7 @@ export async function joinPostgres(
 /**
  * Returns a client that never runs the node, and creates no tables.
  *
- * @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, and as `join`
+ * @throws ConclaveError as `connect`
  */
 export async function connectToPostgres(
   database: unknown,
@@ -79,22 +83,13 @@ export async function connectToPostgres(
 ): Promise<Client> {
   const tables = await openTables(database, schema, options.environment);
   return closeIfFails(tables, async () => {
-    if (!(await tables.exist()))
-      throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
-    const environment = environmentOf(
-      { ...options, id: NODE_ID },
-      sharedConfigOf({}),
-      await loadSecurityFiles(options),
-    );
-    const lock = new DatabaseLock(tables, environment, "a command");
-    if ((await lock.findHolder(new AbortController().signal)) === null) {
-      throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
-    }
-    const client = await followNode(
-      lock,
-      { ...environment, network: lock.network },
-      { maxRedialMs: MAX_REDIAL_MS, ...options },
-    );
+    await tables.exist(); // A wrong password must fail now.
+    const readSecret = await loadSecurityFiles(options);
+    const environment = environmentOf({ ...options, id: NODE_ID }, sharedConfigOf({}), readSecret);
+    const lock = new DatabaseLock(tables, environment, "a script");
+    const followed = { lock, exists: () => tables.exist(), environment: { ...environment, network: lock.network } };
+    const client = await followNode(followed, { maxRedialMs: MAX_REDIAL_MS, ...options });
+    lock.getSeenIndex = () => Client.getLastSeenIndex(client);
     return Client.useOutbox(client, new OutboxTable(tables));
   });
 }

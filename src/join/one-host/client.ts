@@ -1,17 +1,31 @@
-/** The client with which commands reach the node of one host. */
+/** The clients with which scripts and commands reach the node of one host. */
 
 import type { Client } from "../../features/client.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { beforePause } from "../../platform/runtime/signals.ts";
 import { type FollowOptions, followNode } from "../takeover/client.ts";
-import { HostFolder } from "./folder.ts";
+import { type CommandOptions, noDataError } from "../takeover/data.ts";
+import { Participant } from "../takeover/participant.ts";
+import { type HeldFolder, HostFolder } from "./folder.ts";
+import { nodeStarter } from "./node.ts";
+import type { OneHostOptions } from "./options.ts";
 
-/** @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, `DATA_LOCKED`, `DISK_FAILED` */
-export async function connectToOneHost(dataDir: string, options: FollowOptions = {}): Promise<Client> {
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export async function connectToOneHost(dataDir: string, options: FollowOptions): Promise<Client> {
   const folder = await HostFolder.find(dataDir);
-  if (folder === null) throw invalidArgument(`No program has called join on one host with the dataDir ${dataDir}.`);
-  if ((await folder.findHolder()) === null) {
-    const remedy = "Start your program first. For another cluster, pass --url or --postgres.";
-    throw new ConclaveError("NO_LEADER", `The node in ${folder.path} does not run. ${remedy}`);
-  }
-  return followNode(folder, folder.environment, options);
+  return followNode({ lock: folder, environment: folder.environment, exists: () => folder.exists() }, options);
+}
+
+/** Returns a client that runs the node while no program does. @throws ConclaveError `INVALID_ARGUMENT`, and as `join` */
+export async function joinAsCommand(folder: HostFolder, options: CommandOptions): Promise<Client> {
+  if (!(await folder.exists())) throw noDataError(folder.place);
+  const participant = new Participant<OneHostOptions & CommandOptions, HeldFolder>({
+    lock: folder,
+    environment: folder.environment,
+    clientOptions: {},
+    starterOf: (merged) => nodeStarter(folder, merged),
+  });
+  const { client, stopped } = await participant.join(options);
+  // After Ctrl-Z, the command would keep the lock from a program that starts.
+  void stopped.then(beforePause(() => participant.handOver()));
+  return client;
 }

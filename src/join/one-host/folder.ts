@@ -53,7 +53,8 @@ export interface HeldFolder extends HeldNodeLock {
 
 export class HostFolder implements NodeLock<HeldFolder> {
   readonly path: string;
-  readonly id: string;
+  /** Empty until a script has found the folder. */
+  id: string;
   /** A process that takes over keeps the secret of the last holder, so the other processes need not ask again. */
   #secret = createSecret();
   #environment: Environment | null = null;
@@ -83,11 +84,20 @@ export class HostFolder implements NodeLock<HeldFolder> {
     });
   }
 
-  /** Returns null if no process has used the data directory. @throws ConclaveError `DISK_FAILED` */
-  static async find(dataDir: string): Promise<HostFolder | null> {
-    const { path: folder } = await findSharedFolder(path.join(dataDir, FOLDER));
-    const id = await onDisk(folder, () => readId(folder));
-    return id === null ? null : new HostFolder(folder, id);
+  /** Returns the folder without creating it, for scripts and commands. */
+  static async find(dataDir: string): Promise<HostFolder> {
+    return new HostFolder((await findSharedFolder(path.join(dataDir, FOLDER))).path, "");
+  }
+
+  /** Returns false until a program has created the folder. @throws ConclaveError `DATA_FOREIGN`, `DISK_FAILED` */
+  exists(): Promise<boolean> {
+    return onDisk(this.path, async () => {
+      const id = await readId(this.path);
+      if (id === null) return false;
+      if (getUserId() !== 0) await checkOwner(path.join(this.path, "id")); // Root may be a client of any user.
+      this.id = id;
+      return true;
+    });
   }
 
   /** The environment for a client. Its secret changes to that of each holder. */
@@ -125,6 +135,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   tryAcquire(): Promise<HeldFolder | null> {
     return onDisk(this.path, async () => {
+      await checkOwner(path.join(this.path, "id")); // The program could not use the files of a command of root.
       const lock = await lockFolder(this.path).catch((error: unknown) => {
         if (hasCode(error, "DATA_LOCKED")) return null;
         throw error;

@@ -27,9 +27,16 @@ export function createClient(
   return new Client({ ...own, ...options }, { ...environment, network: takeover.network });
 }
 
+interface Followed {
+  readonly lock: NodeLock;
+  readonly environment: Environment;
+  /** Returns false until a program has created the folder or the tables. */
+  exists(signal: AbortSignal): Promise<boolean>;
+}
+
 /** Returns a client that never runs the node itself. It closes the lock with itself. */
-export async function followNode(lock: NodeLock, environment: Environment, options: ConnectOptions): Promise<Client> {
-  const takeover = new Takeover({ environment, lock, start: null, onFailure: () => {} });
+export async function followNode({ lock, environment, exists }: Followed, options: ConnectOptions): Promise<Client> {
+  const takeover = new Takeover({ environment, lock, exists, start: null, onFailure: () => {} });
   try {
     const client = createClient(takeover, environment, options);
     const close = client.close.bind(client);

@@ -4,16 +4,16 @@
 
 import type { ConnectOptions, NodeStatus } from "../../client.ts";
 import { Client } from "../../features/client.ts";
-import { definitionOf } from "../../machine/typed/versions.ts";
 import type { ConclaveError } from "../../platform/errors.ts";
 import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import { NO_VERSION } from "../../transport/protocol/machine-entries.ts";
 import type { ClusterNode } from "../cluster-node.ts";
 import type { JoinOptions } from "../options.ts";
+import { Candidate } from "./candidate.ts";
 import { createClient } from "./client.ts";
-import { FOLLOWER_STATUS, NODE_ID } from "./node.ts";
+import type { CommandOptions } from "./data.ts";
+import { FOLLOWER_STATUS, isMachineLacking, NODE_ID } from "./node.ts";
 import { replaceEarlierWork } from "./reload.ts";
 import { type HeldNodeLock, type NodeLock, type StartNode, Takeover } from "./takeover.ts";
 
@@ -21,7 +21,7 @@ import { type HeldNodeLock, type NodeLock, type StartNode, Takeover } from "./ta
 const WAIT_MS = 5_000;
 
 /** The options with the code of the program, which a later call of `join` can replace. */
-type Program = Pick<JoinOptions, "machines" | "machine" | "actors">;
+type Program = Pick<JoinOptions, "machines" | "machine" | "actors"> & Pick<CommandOptions, "command">;
 
 type StarterOf<Options, Held> = (options: Partial<Options>) => StartNode<Held>;
 
@@ -38,6 +38,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   readonly client: Client;
   readonly #environment: Environment;
   readonly #takeover: Takeover<Held>;
+  readonly #candidate: Candidate;
   readonly #sinceMs: number;
   /** The options of all calls of `join`. Later ones take precedence. */
   #options: Partial<Options> = {};
@@ -45,8 +46,6 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   #joinCount = 0;
   #openCount = 0;
   #hasJoined = false;
-  /** The machines that have passed `#checkVersions`. */
-  #checked: Program["machines"];
   #failed = withResolvers<ConclaveError>();
   /** The calls of `join` that wait for the node. */
   readonly #joining = new Set<(error: ConclaveError | null) => void>();
@@ -62,6 +61,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
       withoutContext(() => this.#starterOf(this.#options)(onFatal, held));
     this.#takeover = new Takeover({ environment, lock, start, onFailure: (error) => this.#fail(error) });
     this.client = createClient(this.#takeover, environment, clientOptions);
+    const onCompared = (): void => this.#answerJoining();
+    this.#candidate = new Candidate({ client: this.client, takeover: this.#takeover, environment, onCompared });
     const closeClient = this.client.close.bind(this.client);
     this.client.close = () => {
       if (this.#closing === null) onClosing?.();
@@ -85,61 +86,65 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     }
   }
 
+  /** Stops the node if this process runs it. A command then leaves the lock to the others for a while. */
+  handOver(): Promise<void> {
+    return this.#takeover.handOver();
+  }
+
   async #join(options: Options, starterOf: StarterOf<Options, Held>): Promise<ClusterNode> {
     const before = this.#options;
     const machines = mergeByName(before.machines, options.machines);
     const actors = mergeByName(before.actors, options.actors);
     this.#options = { ...before, ...options, machines, actors };
     if (actors !== before.actors) Client.runActors(this.client, actors);
-    if (machines !== before.machines || this.#options.machine !== before.machine) {
+    const hasChanged = machines !== before.machines || this.#options.machine !== before.machine;
+    if (hasChanged || this.#joinCount === 1) this.#candidate.setProgram(this.#options);
+    if (hasChanged) {
       this.#starterOf = starterOf;
       await this.#takeover.handOver();
     }
-    if (this.#takeover.failure !== null) {
-      this.#failed = withResolvers();
-      this.#takeover.retry();
-    }
+    if (this.#failure !== null) this.#failed = withResolvers();
+    if (this.#failure !== null || hasChanged) this.#takeover.retry();
     const failed = this.#failed.promise;
     const error = await this.#waitForNode();
     if (error !== null) throw error;
-    if (machines !== this.#checked) await this.#checkVersions(machines);
     this.#hasJoined = true;
     return this.#createNode(failed);
   }
 
-  /** Returns the error if this process fails before it has reached the node, or can't reach it. */
+  /**
+   * Returns the error if this process fails before it has reached the node, or can't reach it. If it lacks a machine,
+   * a process that has it may be starting, so that error counts only at the end of the wait.
+   *
+   * A process with an outdated machine could never take over. If it started, a rollback without a pin would go on until
+   * no process can run the node.
+   */
   async #waitForNode(): Promise<ConclaveError | null> {
     const { promise, resolve } = withResolvers<ConclaveError | null>();
     this.#joining.add(resolve);
-    const stopListening = this.client.on("leader", (leader) => leader !== null && resolve(null));
+    this.#answerJoining();
     const { clock } = this.#environment;
+    const findError = (): ConclaveError | null => {
+      const { obstacle, holder, failure } = this.#takeover;
+      return obstacle ?? this.#candidate.comparison?.conflict ?? (holder === null ? failure : null);
+    };
     const check = (): void => {
       const { obstacle, started } = this.#takeover;
       if (obstacle !== null) resolve(obstacle); // The start would wait for its end.
-      void started.then(() => resolve(this.#takeover.obstacle));
+      void started.then(() => resolve(findError()));
       timer = clock.setTimer(WAIT_MS, check);
     };
     let timer = clock.setTimer(WAIT_MS, check);
     const error = await promise;
     this.#joining.delete(resolve);
-    stopListening();
     timer.cancel();
     return error;
   }
 
-  /**
-   * A process with an outdated machine could never take over. If it started, a rollback without a pin would go on until
-   * no process can run the node. It may lack a whole machine, because a later call of `join` may add it.
-   *
-   * @throws ConclaveError `MACHINE_MISSING`
-   */
-  async #checkVersions(machines: Program["machines"]): Promise<void> {
-    if (this.#takeover.node !== null || this.client.leader === null) return;
-    for (const { name, version } of await this.client.machines({ timeoutMs: WAIT_MS }).catch(() => [])) {
-      const own = machines?.find((one) => one.name === name);
-      if (own !== undefined && version !== NO_VERSION) definitionOf(own, version);
-    }
-    this.#checked = machines;
+  #answerJoining(): void {
+    const { comparison } = this.#candidate;
+    if (comparison === null || (comparison.conflict !== null && comparison.outdated === null)) return;
+    for (const resolve of this.#joining) resolve(comparison.outdated);
   }
 
   #createNode(failed: Promise<ConclaveError>): ClusterNode {
@@ -152,7 +157,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
       return closing;
     };
     const status = (): NodeStatus => {
-      const { node, failure } = this.#takeover;
+      const { node } = this.#takeover;
+      const failure = this.#failure;
       const { term = 0, id: leader = null } = this.client.leader ?? {};
       const last = node?.status() ?? { ...FOLLOWER_STATUS, roleSince: this.#sinceMs, term, leader };
       if (closing === null && this.#closing === null && failure === null) return last;
@@ -190,7 +196,15 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     this.#closed.resolve(null);
   }
 
+  /** A process that lacks a machine has not failed: it waits for one that has it. */
+  get #failure(): ConclaveError | null {
+    const { failure } = this.#takeover;
+    return isMachineLacking(failure) ? null : failure;
+  }
+
   #fail(error: ConclaveError): void {
+    const isCommandStarting = this.#options.command !== undefined && !this.#hasJoined; // Its user waits.
+    if (this.#failure === null && !isCommandStarting) return;
     if (this.#hasJoined) warn("takeover-failed", `This process can't run the node: ${error.message}`);
     this.#failed.resolve(error);
     for (const reject of this.#joining) reject(error);

@@ -7,6 +7,7 @@ import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { Environment, Network, Socket } from "../../platform/runtime/environment.ts";
 import type { EmbeddedNode } from "../node-interface.ts";
+import { isMachineLacking } from "./node.ts";
 
 /**
  * The right to run the node, which one process has at a time. Its methods throw `ConclaveError`. Their signal is aborted
@@ -51,14 +52,22 @@ export interface TakeoverOptions<Held extends HeldNodeLock> {
   readonly lock: NodeLock<Held>;
   /** Null for a process that only follows. */
   readonly start: StartNode<Held> | null;
+  /** For a process that only follows: the lock is not used until this has returned true. */
+  exists?(signal: AbortSignal): Promise<boolean>;
   /** This process can't run the node. It leaves the lock to the others, and remains their client. */
   onFailure(error: ConclaveError): void;
 }
 
 /** The longest random delay after two processes have tried to lock at the same time. */
 const COLLISION_MS = 20;
+/** A process that gives way takes the lock only if that stays free for this time. */
+const GIVE_WAY_MS = 1_000;
+/** A process that lacks a machine tries again if the lock stays free for this time: the machine may be removed. */
+const RETRY_MS = 30_000;
 /** A process that can't run the node looks for a holder at this interval. */
 const SEARCH_MS = 100;
+/** A script looks for the folder or the tables at this interval. */
+const CREATION_MS = 500;
 /** The pause after a wait that has ended without a change of the holder. */
 const RECHECK_MS = 20;
 /** RFC 6455, section 7.4.1. */
@@ -72,6 +81,8 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   /** Null unless another process has the lock. */
   holder: Holder | null = null;
   failure: ConclaveError | null = null;
+  /** Another process may be a better holder, see `candidate.ts`. */
+  givesWay = false;
   /** Resolves when this process has ended its present attempt to start the node, and reported a failure. */
   started: Promise<unknown> = Promise.resolve();
   readonly #options: TakeoverOptions<Held>;
@@ -82,15 +93,19 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   /** Ends the present step: holding, following or waiting. */
   #step = new AbortController();
   #holding: Promise<unknown> | null = null;
+  #exists: boolean;
+  /** Since when this process has seen the lock free, by `clock.nowMs`. */
+  #freeSinceMs: number | null = null;
 
   constructor(options: TakeoverOptions<Held>) {
     this.#options = options;
+    this.#exists = options.exists === undefined;
     this.network = { listen: options.environment.network.listen, connect: this.#connect };
     this.#running = this.#run();
   }
 
   get obstacle(): ConclaveError | null {
-    return this.#options.lock.findObstacle?.() ?? null;
+    return (this.#exists && this.#options.lock.findObstacle?.()) || null;
   }
 
   /** Says why calls may have to wait. */
@@ -101,6 +116,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     if (holder !== null) {
       return `${subject} runs in ${holder.name}. If that process is paused or blocked, resume it or end it.`;
     }
+    if (this.#options.start === null) return failure?.message ?? this.#explainToScript();
     if (failure !== null) return `${subject} can't run in this process: ${failure.message}`;
     if (node?.status().isDiskFull) return `${subject} can't write, because the disk is full. Free some space.`;
     if (node !== null) return `${subject} runs in this process.`;
@@ -122,6 +138,14 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   close(): Promise<void> {
     this.#closing.abort();
     return this.#running;
+  }
+
+  #explainToScript(): string {
+    const { place } = this.#options.lock;
+    const problem = this.#exists
+      ? `No program runs the node in ${place}. Start your program`
+      : `No program has stored data in ${place}. Check that this is the right place, and start your program`;
+    return `${problem}, or call \`join\` in place of \`connect\`, so that this process runs the node itself.`;
   }
 
   async #run(): Promise<void> {
@@ -147,21 +171,30 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     const { lock, environment, start } = this.#options;
     const { clock, random, network } = environment;
     const before = this.holder;
-    this.holder = await lock.findHolder(signal);
+    this.#exists ||= (await this.#options.exists?.(signal)) === true;
+    this.holder = this.#exists ? await lock.findHolder(signal) : null;
+    if (start === null) this.retry();
+    if (!this.#exists) return sleep(clock, CREATION_MS, signal);
     const url = this.holder?.url ?? null;
     if (before?.name !== this.holder?.name) this.#setRoute(null); // Both may have the same URL.
     this.#setRoute(url === null ? null : { network, url });
     if (this.holder !== null) {
+      this.#freeSinceMs = null;
       // A holder without free file descriptors ends each wait at once.
       if (before?.name === this.holder.name && before.url === url) await sleep(clock, RECHECK_MS, signal);
       return this.holder.waitForChange(signal);
     }
-    if (start === null || this.failure !== null || signal.aborted) return sleep(clock, SEARCH_MS, signal);
+    this.#freeSinceMs ??= clock.nowMs();
+    const freeMs = clock.nowMs() - this.#freeSinceMs;
+    if (freeMs >= RETRY_MS && isMachineLacking(this.failure)) this.retry();
+    const mustWait = this.givesWay && freeMs < GIVE_WAY_MS;
+    if (start === null || this.failure !== null || mustWait || signal.aborted) return sleep(clock, SEARCH_MS, signal);
     const held = await lock.tryAcquire(signal);
     if (held === null) return sleep(clock, random.next() * COLLISION_MS, signal);
     this.#holding = this.#hold(held, start, signal).catch(this.#fail);
     await this.#holding;
     this.#holding = null;
+    this.#freeSinceMs = null;
   }
 
   /** Runs the node until the signal is aborted. A failure is reported after the release: the program may exit then. */
@@ -195,7 +228,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   }
 
   readonly #fail = (cause: unknown): void => {
-    if (this.failure !== null) return;
+    if (this.failure !== null && !isMachineLacking(this.failure)) return;
     this.failure =
       cause instanceof ConclaveError ? cause : new ConclaveError("MACHINE_FAILED", messageOf(cause), { cause });
     this.#options.onFailure(this.failure);

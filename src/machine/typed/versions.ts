@@ -12,12 +12,15 @@ export function versionsOf(newest: AnyMachine): AnyMachine[] {
 
 /** Returns the error of a program that lacks a version. @param own its newest version, if it has the machine */
 export function machineMissing({ name, version }: Pick<AnyMachine, "name" | "version">, own?: number): ConclaveError {
-  const missing = (rest: string): ConclaveError =>
-    new ConclaveError("MACHINE_MISSING", `The cluster uses version ${version} of machine "${name}", ${rest}.`);
+  const missing = (rest: string, details = {}): ConclaveError =>
+    new ConclaveError("MACHINE_MISSING", `The cluster uses version ${version} of machine "${name}", ${rest}.`, {
+      details,
+    });
   if (own === undefined) {
     return missing(
       "which this program does not have. Start a program that has it. To delete the machine with all its data, then " +
         `run \`conclave client remove-machine ${name}\`, or call \`client.cluster.removeMachine("${name}")\``,
+      { machine: name },
     );
   }
   const remedy =

@@ -82,3 +82,11 @@ function keepHandled(signal: Signal): () => void {
     if (emitter.listeners(signal).includes(ignore)) emitter.off(signal, ignore);
   };
 }
+
+/** Lets Ctrl-Z pause the process only after `prepare`. Returns a function that ends that. */
+export function beforePause(prepare: () => Promise<void>): () => void {
+  if (process.platform === "win32") return () => {};
+  const pause = (): void => void prepare().then(() => process.kill(process.pid, "SIGSTOP"));
+  process.on("SIGTSTP", pause);
+  return () => void process.off("SIGTSTP", pause);
+}

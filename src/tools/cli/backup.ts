@@ -9,16 +9,18 @@ import * as path from "node:path";
 import { type Command, InvalidArgumentError } from "commander";
 import { saveBackup, testRestore } from "../../backup.ts";
 import type { Client } from "../../client.ts";
+import { isMachineLacking } from "../../join/takeover/node.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../platform/runtime/memory-disk.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { readFile, toDiskError } from "../../storage/index.ts";
+import { writeLogBackup } from "../../server/log-backup.ts";
+import { readFile, toDiskError, type VerifiedBackup, verifyBackup } from "../../storage/index.ts";
 import { originOf } from "../../transport/protocol/cluster-id.ts";
 import { addBackup, checkContinues, listBackups } from "./backup-folder.ts";
 import type { ProcessEvent } from "./console/index.ts";
-import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
+import { type ClusterValues, connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger } from "./processes/server.ts";
 
@@ -60,6 +62,11 @@ interface Draft {
   readonly file: string;
 }
 
+interface Written {
+  readonly backup: VerifiedBackup;
+  readonly canTest: boolean;
+}
+
 interface Destination {
   readonly to?: string | undefined;
   readonly keep?: number | undefined;
@@ -82,10 +89,18 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const backUp = async (): Promise<boolean> => {
     let client: Client | undefined;
     try {
-      ({ client } = await connectByOptions(values));
-      onEvent(await save(client, draft, values));
+      const write = async (): Promise<Written> => {
+        try {
+          ({ client } = await connectByOptions(values));
+          return { backup: await saveBackup(client, draft.file, { disk: draft.disk }), canTest: true };
+        } catch (error) {
+          if (!isMachineLacking(error)) throw error;
+          return { backup: await saveFromFiles(values, draft), canTest: false };
+        }
+      };
+      onEvent(await save(write, draft, values));
       // A retry would save another backup, and remove an older one.
-      await client.cluster.recordBackup().catch((error) => report(error, "The backup is saved, but not recorded: "));
+      await client?.cluster.recordBackup().catch((error) => report(error, "The backup is saved, but not recorded: "));
       return true;
     } catch (error) {
       report(error);
@@ -128,17 +143,36 @@ function createDraft(): Draft {
   }
 }
 
-async function save(client: Client, draft: Draft, { to, keep, exec }: Destination): Promise<ProcessEvent> {
+/** Saves the data of a stopped program whose machines this command lacks. */
+async function saveFromFiles(values: ClusterValues, { disk, file }: Draft): Promise<VerifiedBackup> {
+  const done = new ConclaveError("ABORTED", "The files are saved, so the node need not start.");
+  const readData = async (source: Disk, folder: string): Promise<void> => {
+    await disk.remove(file).catch(() => {}); // A killed command may have left it.
+    await writeLogBackup({ disk: source, path: folder }, { disk, path: file }, clock);
+    throw done;
+  };
+  const connection = await connectByOptions(values, { readData }).catch((error: unknown) =>
+    error === done ? null : Promise.reject(error),
+  );
+  if (connection === null) return verifyBackup(disk, file);
+  return saveBackup(connection.client, file, { disk }).finally(() => connection.client.close()); // The program is back.
+}
+
+async function save(
+  write: () => Promise<Written>,
+  draft: Draft,
+  { to, keep, exec }: Destination,
+): Promise<ProcessEvent> {
   const { disk, file } = draft;
   await disk.makeFolder(path.dirname(file)).catch((error: unknown) => {
     throw toDiskError(error, `${path.dirname(file)} can't be created`);
   });
   try {
-    const backup = await saveBackup(client, file, { disk });
+    const { backup, canTest } = await write();
     const { cluster, clusterId, index, bytes } = backup;
     const earlier = to === undefined ? [] : await listBackups(to, cluster);
     checkContinues(backup, earlier);
-    const result = await testRestore(disk, file, index);
+    const result = canTest ? await testRestore(disk, file, index) : "untested";
     if (to === undefined && result === "new") {
       throw new ConclaveError(
         "WRONG_CLUSTER",

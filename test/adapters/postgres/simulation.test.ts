@@ -296,10 +296,72 @@ test("replicas with an old program take over once, and leave the data to a new o
   await newer.client.machine(notes).add();
   const older = [await start(), await start()];
   await newer.close();
-  for (const [node] of older) assert.is((await node.stopped)?.code, "MACHINE_MISSING");
+  await sleep(10_000);
+  assert.match(await start().then(String, messageOf), 'machine "notes", which this program does not have');
   await start({ machines: [notes] });
-  for (const [i, [node]] of older.entries()) assert.is(await add(node), i + 1);
-  assert.is(database.tables.cluster.epoch, 4);
+  for (const [i, [node]] of older.entries()) assert.equal([await add(node), node.status().failure], [i + 1, null]);
+  assert.is(database.tables.cluster.epoch, 5);
+});
+
+const counterOf = (name: string) =>
+  defineMachine({ name, version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
+const [stock, seats] = [counterOf("stock"), counterOf("seats")];
+
+test("in a deployment that adds a machine, the node moves to a new replica, and never to an old one", async (host) => {
+  const { database, start } = createCluster(host);
+  const startAll = async (options: ReplicaOptions) => [
+    await start(options),
+    await start(options),
+    await start(options),
+  ];
+  const older = await startAll({ machines: [stock] });
+  await older[0]?.[0].client.machine(stock).add();
+  const newer = await startAll({ machines: [stock, seats] });
+  for (const [i, [node]] of newer.entries()) assert.is(await node.client.machine(seats).add(), i + 1);
+  await sleep(20_000);
+  const [holder] = newer.find(([node]) => node.isLeader) ?? [];
+  assert.equal([holder?.isLeader, database.tables.cluster.epoch], [true, 2]);
+  await holder?.close();
+  for (const [i, [node]] of older.entries()) assert.is(await node.client.machine(stock).add(), i + 2);
+  await sleep(20_000);
+  assert.is(database.tables.cluster.epoch, 3);
+});
+
+test("a replica with a new machine, but without an active one, starts only if another replica has both", async (host) => {
+  const { database, launch, start } = createCluster(host);
+  const [first] = await start({ machines: [stock] });
+  await first.client.machine(stock).add();
+  assert.match(
+    await start({ machines: [seats] }).then(String, messageOf),
+    /"seats".* lacks machine "stock".* Pass both/,
+  );
+  assert.is(database.tables.cluster.epoch, 1);
+  const waiting = launch({ machines: [seats] });
+  await sleep(1_000);
+  await start({ machines: [stock, seats] });
+  assert.is(await (await waiting.joined).client.machine(seats).add(), 1);
+});
+
+test("a replica that has lacked a machine runs the node after that machine was removed", async (host) => {
+  const { start } = createCluster(host);
+  const [first] = await start({ machines: [stock] });
+  await first.client.machine(stock).add();
+  const [without] = await start();
+  await first.close();
+  await sleep(5_000);
+  const [second] = await start({ machines: [stock] });
+  await without.client.cluster.removeMachine("stock");
+  await second.close();
+  assert.equal([await add(without), without.isLeader], [1, true]);
+});
+
+test("a replica with a new machine gets the node from one that still has a removed machine", async (host) => {
+  const { start } = createCluster(host);
+  const [older] = await start({ machines: [stock] });
+  await older.client.machine(stock).add();
+  await older.client.cluster.removeMachine("stock");
+  const [newer] = await start({ machines: [seats] });
+  assert.is(await newer.client.machine(seats).add(), 1);
 });
 
 test("a replica with an older version of a machine starts only after a pin, and takes over after a crash", async (host) => {

@@ -356,10 +356,10 @@ test.slow("with a secret and a port, other programs connect as clients, and can'
   }
 });
 
-test.slow("commands reach the node through the database, and create no tables", async () => {
+test.slow("commands reach the node through the database, and create neither tables nor a cluster", async () => {
   const { start, server, schema } = await createStore();
   const options = { postgres: server.url, schema };
-  assert.match(await errorOf(connectByOptions(options)), "No program has called join");
+  assert.match(await errorOf(connectByOptions(options)), "No program has stored data");
   const first = await start();
   const second = await start();
   const { client } = await connectByOptions(options);
@@ -367,7 +367,8 @@ test.slow("commands reach the node through the database, and create no tables", 
   assert.is(await client.counter("calls").add(), 1);
   await client.close();
   await second.close();
-  assert.match(await errorOf(connectByOptions(options)), "Start your program first");
+  await server.sql(`TRUNCATE ${schema}.files, ${schema}.blocks`);
+  assert.match(await errorOf(connectByOptions(options)), "No program has stored data");
 });
 
 test("arguments that can't work are rejected before any connection", async () => {

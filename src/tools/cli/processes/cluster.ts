@@ -2,14 +2,15 @@
 
 import { existsSync } from "node:fs";
 import { type Command, Option } from "commander";
-import { connectToPostgres } from "../../../adapters/postgres/join.ts";
+import { postgres } from "../../../adapters/postgres/index.ts";
 import { DEFAULT_SCHEMA } from "../../../adapters/postgres/tables.ts";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
-import { connectToOneHost } from "../../../join/one-host/client.ts";
+import { joinAsCommand } from "../../../join/one-host/client.ts";
 import { DEFAULT_DATA_DIR, HostFolder } from "../../../join/one-host/folder.ts";
-import { sharedConfigOf } from "../../../join/takeover/node.ts";
+import type { CommandOptions } from "../../../join/takeover/data.ts";
+import { isMachineLacking, sharedConfigOf } from "../../../join/takeover/node.ts";
 import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { redact } from "../../../platform/security/redact.ts";
 import { isUrl } from "../../../transport/mailbox/index.ts";
 import { integer, repeated } from "./command.ts";
@@ -76,13 +77,13 @@ export const URL_OPTION = new Option("-u, --url <url>", "a node, such as ws://10
 /** Names the node of a program that calls `join` on one host, instead of `CONFIG_OPTION`. */
 const ONE_HOST_OPTION = new Option(
   "--data-dir <dir>",
-  `the dataDir of a running program on one host (default without a configuration: "${DEFAULT_DATA_DIR}")`,
+  `the dataDir of a program on one host (default without a configuration: "${DEFAULT_DATA_DIR}")`,
 ).conflicts(["config", "url"]);
 
 /** Names the node of a program that calls `join` with PostgreSQL, instead of `CONFIG_OPTION`. */
 const POSTGRES_OPTION = new Option(
   "--postgres <url>",
-  "the database of a running program with the option storage. PGPASSWORD can have the password",
+  "the database of a program with the option storage. PGPASSWORD can have the password",
 ).conflicts(["config", "url", "dataDir"]);
 const SCHEMA_OPTION = new Option("--schema <name>", `its schema (default: "${DEFAULT_SCHEMA}")`);
 
@@ -95,7 +96,7 @@ export const withClusterOptions = (command: Command) =>
     .addOption(POSTGRES_OPTION)
     .addOption(SCHEMA_OPTION);
 
-interface ClusterValues {
+export interface ClusterValues {
   readonly postgres?: string | undefined;
   readonly schema?: string | undefined;
   readonly dataDir?: string | undefined;
@@ -112,28 +113,43 @@ interface Connection {
 }
 
 /**
- * Connects to the cluster that the options name.
+ * Connects to the cluster that the options name. On one host and with PostgreSQL, this process runs the node while no
+ * program does.
  *
- * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`
+ * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`; there also as `join`
  */
-export async function connectByOptions(values: ClusterValues): Promise<Connection> {
-  const { postgres, schema } = values;
+export async function connectByOptions(
+  values: ClusterValues,
+  command: CommandOptions["command"] = {},
+): Promise<Connection> {
+  const { postgres: url, schema } = values;
   const stored = { config: sharedConfigOf({}), hasStoredSecret: true };
-  if (postgres !== undefined) {
-    return { client: await connectToPostgres(postgres, schema), ...stored };
+  const options = { command, thread: false };
+  if (url !== undefined) {
+    const storage = postgres(url, { schema });
+    return { client: (await storage.join({ storage, ...options }).catch(explainLack)).client, ...stored };
   }
   if (schema !== undefined) throw invalidArgument("--schema needs --postgres.");
-  const dataDir = await chooseDataDir(values);
-  if (dataDir !== null) return { client: await connectToOneHost(dataDir), ...stored };
+  const folder = await chooseFolder(values);
+  if (folder !== null) return { client: await joinAsCommand(folder, options).catch(explainLack), ...stored };
   const config = await chooseConfig(values);
   return { client: await (config === null ? connect({ nodes: values.url ?? [] }) : connectToCluster(config)), config };
 }
 
+function explainLack(error: ConclaveError): never {
+  if (!isMachineLacking(error)) throw error;
+  const { details } = error;
+  const machine = details["machine"] === "" ? "a state machine of its own" : `the machine "${details["machine"]}"`;
+  const problem = `Your program is stopped, and has ${machine}. Without that code, this command can't read the data.`;
+  throw new ConclaveError(error.code, `${problem} Start the program, and run the command again.`, { details });
+}
+
 /** Returns null unless the options mean the node of one host. */
-async function chooseDataDir({ dataDir, url = [], config }: ClusterValues): Promise<string | null> {
-  if (dataDir !== undefined) return dataDir;
+async function chooseFolder({ dataDir, url = [], config }: ClusterValues): Promise<HostFolder | null> {
+  if (dataDir !== undefined) return HostFolder.find(dataDir);
   if (url.length > 0 || config !== undefined || existsSync(CONFIG_FILE) || configOfInvitation() !== null) return null;
-  return (await HostFolder.find(DEFAULT_DATA_DIR)) === null ? null : DEFAULT_DATA_DIR;
+  const folder = await HostFolder.find(DEFAULT_DATA_DIR);
+  return (await folder.exists()) ? folder : null;
 }
 
 /**

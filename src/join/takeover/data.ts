@@ -1,0 +1,57 @@
+/** Checks whether a process may run the shared node on the data that it finds. */
+
+import type { Config } from "../../platform/config/index.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import type { Disk, Environment } from "../../platform/runtime/environment.ts";
+import type { NodeOptions } from "../../server/index.ts";
+import { readIdentity, toDiskError } from "../../storage/index.ts";
+import type { JoinOptions } from "../options.ts";
+import { NODE_URL } from "./node.ts";
+
+/** Exists if a program with the option `machine` has used the data. The key-value store would misread its log. */
+const OWN_MACHINE_FILE = "own-machine";
+
+/** The options with which a command joins. It runs the node only while no program does, and only on existing data. */
+export interface CommandOptions extends Pick<JoinOptions, "thread" | "onEvent"> {
+  readonly command?:
+    | {
+        /** Called when the command has the lock, before its node starts. */
+        readData?(disk: Disk, folder: string): Promise<void>;
+      }
+    | undefined;
+}
+
+export const noDataError = (place: string): ConclaveError =>
+  invalidArgument(
+    `No program has stored data in ${place}. Start your program first, or name its data with --data-dir, or with ` +
+      "--postgres and --schema.",
+  );
+
+/** Returns the options that only a shared node has. */
+export function sharedOptionsOf(
+  config: Config,
+  { command, machine }: CommandOptions & Pick<JoinOptions, "machine">,
+  environment: Environment,
+): Partial<Pick<NodeOptions, "checkData" | "environment">> {
+  if (config.nodes[0]?.url !== NODE_URL) return {};
+  const checkData = async (disk: Disk, folder: string): Promise<void> => {
+    if (command !== undefined && !(await readIdentity(disk, folder))?.clusterId) throw noDataError(folder);
+    await command?.readData?.(disk, folder);
+    await checkOwnMachine(disk, folder, machine !== undefined).catch((error: unknown) => {
+      throw toDiskError(error, `${folder} can't be used`);
+    });
+  };
+  // Without a limit of its own, the node of a command keeps the quota of the program.
+  return command === undefined ? { checkData } : { checkData, environment: { ...environment, memoryBytes: Infinity } };
+}
+
+async function checkOwnMachine(disk: Disk, folder: string, hasMachine: boolean): Promise<void> {
+  if ((await disk.list(folder)).includes(OWN_MACHINE_FILE) === hasMachine) return;
+  if (!hasMachine) {
+    const message =
+      "The data belongs to a program with the option `machine`, which this one lacks. Start that program.";
+    throw new ConclaveError("MACHINE_MISSING", message, { details: { machine: "" } });
+  }
+  await (await disk.open(`${folder}/${OWN_MACHINE_FILE}`, "create")).close();
+  await disk.syncFolder(folder);
+}

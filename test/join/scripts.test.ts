@@ -1,0 +1,205 @@
+/** Scripts, commands, and programs with different machines, as real processes: on one host and with PostgreSQL. */
+
+import * as fs from "node:fs";
+import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import * as assert from "uvu/assert";
+import { findOwner } from "../../src/platform/runtime/data-lock.ts";
+import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
+import { fromSources } from "../package/from-sources.ts";
+import { NO_SIGNALS } from "../support/platform.ts";
+import { sharedPostgres } from "../support/postgres.ts";
+import { afterTest, suite } from "../support/suite.ts";
+
+const test = suite("join: scripts and commands");
+const getServer = sharedPostgres(test);
+
+// In the project, so that Deno finds its packages.
+fs.mkdirSync(path.join(PROJECT, ".conclave"), { recursive: true });
+const root = fs.mkdtempSync(path.join(PROJECT, ".conclave", "scripts-"));
+test.after(() => fs.rmSync(root, { recursive: true, force: true, maxRetries: 3 }));
+
+/** Evaluates each line of its input, and prints the result. It closes its client at the end of the input. */
+const PROGRAM = `
+import { createInterface } from "node:readline";
+import { connect, defineMachine, join } from "conclave";
+import { postgres } from "conclave/postgres";
+
+const counter = (name) =>
+  defineMachine({ name, version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
+const [stock, seats] = [counter("stock"), counter("seats")];
+const { DATABASE, SCHEMA } = process.env;
+const storage = DATABASE ? postgres(DATABASE, { schema: SCHEMA }) : undefined;
+const LONG = { timeoutMs: 60_000 };
+let node, client;
+const asProgram = async (options) => {
+  node = await join({ ...(storage ? { storage } : { oneHost: true }), ...options });
+  client = node.client;
+};
+const asScript = async (options) => {
+  client = await connect({ ...(storage ? { storage } : { dataDir: ".conclave" }), ...options });
+};
+const add = (machine) => client.machine(machine).add(undefined, LONG);
+const count = () => client.counter("calls").add(1, LONG);
+const lead = async () => {
+  while (!node.isLeader) await new Promise((resolve) => setTimeout(resolve, 20));
+};
+for await (const line of createInterface({ input: process.stdin })) {
+  const value = await Promise.resolve(eval(line)).catch((error) => error.code + " " + error.message);
+  console.log(JSON.stringify({ value }));
+}
+await client?.close();
+`;
+
+class Process extends Running {
+  async run(code: string): Promise<unknown> {
+    const from = this.lines.length;
+    this.child.stdin?.write(`${code}\n`);
+    return (await this.line(() => true, from))["value"];
+  }
+
+  /** Fails unless the process then exits by itself. */
+  async end(): Promise<void> {
+    this.child.stdin?.end();
+    assert.is((await this.exited).code, 0, this.errors);
+  }
+}
+
+let schemas = 0;
+
+async function createProject(hasDatabase: boolean) {
+  const folder = fs.mkdtempSync(path.join(root, "p"));
+  fs.writeFileSync(path.join(folder, "package.json"), "{}");
+  fs.mkdirSync(path.join(folder, "scripts"));
+  const file = path.join(folder, "scripts", "program.mjs");
+  fs.writeFileSync(file, fromSources(PROGRAM));
+  const server = hasDatabase ? await getServer() : null;
+  const schema = `s${++schemas}`;
+  const spawn = ([program, args]: ReturnType<typeof command>, cwd: string, env = {}): Process => {
+    const started = new Process(program, args, { DATABASE: server?.url ?? "", SCHEMA: schema, ...env }, cwd);
+    afterTest(() => void started.kill("SIGKILL"));
+    return started;
+  };
+  const place = server === null ? ["--data-dir", ".conclave"] : ["--postgres", server.url, "--schema", schema];
+  const startCommand = (name: string, ...args: string[]): Process =>
+    spawn(command(path.join(PROJECT, "scripts", "conclave.ts"), name, ...place, ...args), path.dirname(file));
+  return {
+    folder,
+    start: (cwd = folder, env = {}): Process => spawn(command(file), cwd, env),
+    startCommand,
+    async runCommand(name: string, ...args: string[]): Promise<string> {
+      const started = startCommand(name, ...args);
+      return `${(await started.exited).code} ${started.output}${started.errors}`.trim();
+    },
+    async hasCreated(): Promise<boolean> {
+      if (server === null)
+        return fs.readdirSync(folder, { recursive: true }).some((name) => name.includes(".conclave"));
+      return (await server.sql(`SELECT FROM pg_namespace WHERE nspname = '${schema}'`)).length > 0;
+    },
+  };
+}
+
+for (const [shape, hasDatabase] of [
+  ["one host", false],
+  ["PostgreSQL", true],
+] as const) {
+  test.slow(`${shape}: a script creates nothing, waits for the program, follows it, and exits`, async () => {
+    const { start, hasCreated } = await createProject(hasDatabase);
+    const [script, first, second] = [start(), start(), start()];
+    await script.run("asScript({ ttlMs: 60_000 })");
+    const get = 'client.get("a", { timeoutMs: 300 })';
+    assert.match(
+      String(await script.run(get)),
+      /^NO_LEADER .* No program has stored data .* start your program, or call `join`/,
+    );
+    assert.not(await hasCreated());
+    const added = script.run("add(stock)");
+    await first.run("asProgram({ machines: [stock] })");
+    assert.is(await added, 1);
+    await first.end();
+    // The script notices the end at its next look at the lock.
+    while (!/^NO_LEADER .* No program runs the node/.test(String(await script.run(get))));
+    await second.run("asProgram({ machines: [stock] })");
+    assert.is(await script.run("add(stock)"), 2);
+    await script.end();
+  });
+
+  test.slow(
+    `${shape}: a process without a machine hands the node over, and stays a client through restarts`,
+    async () => {
+      const { start } = await createProject(hasDatabase);
+      const [worker, first, second] = [start(), start(), start()];
+      await worker.run("asProgram()");
+      assert.equal([await worker.run("count()"), await worker.run("node.isLeader")], [1, true]);
+      await first.run("asProgram({ machines: [stock] })");
+      assert.equal([await first.run("add(stock)"), await first.run("node.isLeader")], [1, true]);
+      await first.end();
+      const get = 'client.get("a", { timeoutMs: 300 })';
+      while (!/can't run in this process: .*"stock"/.test(String(await worker.run(get))));
+      await second.run("asProgram({ machines: [stock] })");
+      assert.equal([await second.run("add(stock)"), await worker.run("count()")], [2, 2]);
+      assert.is(await worker.run("node.status().role"), "follower");
+    },
+  );
+
+  test.slow(`${shape}: commands work while the program is stopped, give way to it, and create no cluster`, async () => {
+    const { start, startCommand, runCommand, hasCreated, folder } = await createProject(hasDatabase);
+    assert.match(await runCommand("client", "put", "a", "1"), /^[12] .*No program has stored data/);
+    assert.not(await hasCreated());
+    const [first, second] = [start(), start()];
+    await first.run("asProgram()");
+    await first.end();
+    assert.match(await runCommand("client", "put", "a", "1"), /^0 /);
+    await startCommand("ui").text(/is shown at/);
+    assert.match(await runCommand("backup", "--to", "backups"), /^0 /);
+    assert.is(fs.readdirSync(path.join(folder, "scripts", "backups")).length, 1);
+    await second.run("asProgram().then(lead)");
+    assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), "1");
+  });
+
+  test.slow(`${shape}: backup saves a stopped program with machines, and client says to start it`, async () => {
+    const { start, runCommand, folder } = await createProject(hasDatabase);
+    const program = start();
+    await program.run("asProgram({ machines: [stock] }).then(() => add(stock))");
+    assert.match(await runCommand("client", "backup", "running.backup"), /^0 /); // So the log follows a snapshot.
+    await program.run("add(stock).then(count)");
+    await program.kill("SIGKILL");
+    assert.match(
+      await runCommand("client", "get", "a"),
+      /^1 .*is stopped, and has the machine "stock".* Start the program/,
+    );
+    const backups = path.join(folder, "backups");
+    assert.match(await runCommand("backup", "--to", backups), /^0 /);
+    const restore = path.join(backups, fs.readdirSync(backups)[0] ?? "");
+    for (const [next, options] of [
+      [start(), {}],
+      [(await createProject(hasDatabase)).start(), { restore }],
+    ] as const) {
+      await next.run(`asProgram({ machines: [stock], ...${JSON.stringify(options)} })`);
+      assert.equal([await next.run("add(stock)"), await next.run("count()")], [3, 2]);
+    }
+  });
+}
+
+test.slow("processes in a subfolder, and those of cron, use the data of their project", async () => {
+  const { start, folder } = await createProject(false);
+  const home = fs.mkdtempSync(path.join(root, "home"));
+  const all = [start(path.join(folder, "scripts")), start(), start(home, { HOME: home, USERPROFILE: home })];
+  for (const [i, started] of all.entries()) assert.is(await started.run("asProgram().then(count)"), i + 1);
+  assert.is(await start(path.join(folder, "scripts")).run("asScript().then(count)"), 4);
+  assert.equal(fs.readdirSync(path.join(folder, "scripts")), ["program.mjs"]);
+});
+
+test.skipIf(NO_SIGNALS).slow("a command releases the lock before Ctrl-Z pauses it", async () => {
+  const { start, startCommand, folder } = await createProject(false);
+  const [first, second] = [start(), start()];
+  await first.run("asProgram()");
+  await first.end();
+  const ui = startCommand("ui");
+  await ui.text(/is shown at/);
+  process.kill(ui.pid, "SIGTSTP");
+  while ((await findOwner(path.join(folder, ".conclave", "one-host"))) !== null) await sleep(POLL_MS);
+  assert.is(await second.run("asProgram().then(lead).then(count)"), 1);
+});
+
+test.run();
