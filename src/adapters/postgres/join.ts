@@ -19,6 +19,7 @@ import { type Config, portOf } from "../../platform/config/index.ts";
 import { type ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
+import { findHostId } from "../../platform/runtime/host-clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { resolver as realResolver } from "../../platform/runtime/resolver.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
@@ -166,7 +167,7 @@ const nodeStarter =
       onDatabaseFailure: (failure) => held.setNodeFailure(failure && (decodeError(failure) as ConclaveError)),
     };
     const ofNode = { ...rest, id: NODE_ID, dataDir: `${schema}.files`, host: direct?.host, onEvent } as JoinOptions;
-    const downtime = { hostId: await (environment.resolver ?? realResolver).getHostId(), idleMs: held.idleMs };
+    const downtime = { hostId: await findHostId(environment.resolver ?? realResolver), idleMs: held.idleMs };
     const hosting = hostingOf(`${tables.driver.data.name}, schema ${schema}`, environment);
     const node = await startEmbeddedNode(shapeOf(tables), {
       options: { ...ofNode, ...ofHolder },

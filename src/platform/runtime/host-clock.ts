@@ -2,7 +2,7 @@
 
 import * as os from "node:os";
 import process from "node:process";
-import type { Clock } from "./environment.ts";
+import type { Clock, Resolver } from "./environment.ts";
 import { isPermitted } from "./permissions.ts";
 
 /** A copy, because test runners replace it. */
@@ -13,6 +13,10 @@ export const hostClock: { readonly name: string; readonly stepMs: number; nowMs(
   "Deno" in globalThis || "Bun" in globalThis
     ? { name: "uptime", stepMs: 1_000, nowMs: () => os.uptime() * 1_000 }
     : { name: "hrtime", stepMs: 1, nowMs: () => Number(getNanoseconds()) / 1e6 };
+
+/** Only Linux has an id for the host. There a name can't replace it, because containers of many hosts may share one. */
+export const findHostId = async (resolver: Resolver): Promise<string | null> =>
+  (await resolver.getHostId()) ?? (process.platform === "linux" ? null : resolver.getHostName());
 
 const UNKNOWN = { id: "", originMs: 0, errorMs: 0 };
 
