@@ -12,6 +12,7 @@ interface Libraries {
   executeQuery(query: object): Promise<unknown>;
   raw(text: string, values: string[]): PromiseLike<unknown>;
   unsafe(text: string, values: string[]): PromiseLike<unknown>;
+  $executeRawUnsafe(text: string, value: string): PromiseLike<unknown>;
   readonly isTransaction?: boolean;
 }
 
@@ -24,9 +25,10 @@ export function executeIn(transaction: unknown): Execute {
   if (has("execute", "rollback", "selectDistinctOn")) return (text, value) => executeInDrizzle(given, text, value);
   if (given.isTransaction === true && has("executeQuery")) return (text, value) => executeInKysely(given, text, value);
   if (given.isTransaction === true && has("raw")) return (text, value) => given.raw(text.replace("$1", "?"), [value]); // Knex
+  if (has("$executeRawUnsafe") && !has("$connect")) return (text, value) => given.$executeRawUnsafe(text, value); // Prisma
   throw invalidArgument(
     "The option `transaction` must be a client of pg, as from `await pool.connect()`, or a transaction of Drizzle, " +
-      "Kysely, Knex or postgres.js, as their callbacks get it. A pool or a database would add the job outside of your " +
+      "Kysely, Prisma, Knex or postgres.js, as their callbacks get it. A pool or a database would add the job outside of your " +
       "transaction. With other libraries, insert into the table `outbox` with SQL.",
   );
 }

@@ -102,9 +102,9 @@ export const ROW_OPTIONS: OptionTypes<RowOptions> = { ...STORED_OPTIONS, maxItem
 /** Options of `pushBulk`. */
 export interface PushBulkOptions extends CallOptions {
   /**
-   * Adds the job if and when this transaction commits: a client of `pg`, or a transaction of Drizzle, Kysely, Knex or
-   * postgres.js. It needs the storage in PostgreSQL, and the same database. If the queue is full, the job waits in a
-   * table. It can't be combined with `onDuplicate`, `timeoutMs` and `signal`.
+   * Adds the job if and when this transaction commits: a client of `pg`, or a transaction of Drizzle, Kysely, Prisma,
+   * Knex or postgres.js. It needs the storage in PostgreSQL, and the same database. If the queue is full, the job waits
+   * in a table. It can't be combined with `onDuplicate`, `timeoutMs` and `signal`.
    */
   readonly transaction?: object | undefined;
 }

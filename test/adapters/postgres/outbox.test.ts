@@ -67,7 +67,7 @@ const waitingIn = async <T>(queue: Queue<T>): Promise<T[]> =>
 /** Hides the declarations of the libraries from the compiler, which would take long to check them. */
 const load = (name: string) => import(name);
 
-/** Each returns the object that is no transaction, and a function that runs one. */
+/** Returns, for each library, its pool and a function that runs a transaction. */
 const LIBRARIES: Record<
   string,
   (store: Awaited<ReturnType<typeof start>>) => Promise<[object, (use: Use) => unknown]>
@@ -81,6 +81,13 @@ const LIBRARIES: Record<
     const { Kysely, PostgresDialect, CamelCasePlugin } = await load("kysely");
     const db = new Kysely({ dialect: new PostgresDialect({ pool }), plugins: [new CamelCasePlugin()] });
     return [db, (use) => db.transaction().execute(use)];
+  },
+  // Prisma itself needs over 100 packages, and generated code.
+  async "the methods of Prisma"({ pool, transact }) {
+    const wrap = (db: pg.Pool | pg.PoolClient) => ({
+      $executeRawUnsafe: (text: string, value: string) => db.query(text, [value]),
+    });
+    return [{ ...wrap(pool), $connect() {} }, (use) => transact((client) => use(wrap(client)))];
   },
   async Knex({ url }) {
     const db = (await load("knex")).default({ client: "pg", connection: url });
