@@ -97,8 +97,8 @@ const swapInMachine = (value: number | null): Promise<number> =>
 
 async function swapInKey(value: number | null): Promise<number> {
   for (;;) {
-    const before = (await client.get("own register"))?.value ?? null;
-    if (value === null || (await client.cas("own register", before, `${value}`)).swapped) return Number(before);
+    const { value: before = 0, revision = 0 } = (await client.get("own register")) ?? {};
+    if (value === null || (await client.cas("own register", { revision }, `${value}`)).swapped) return Number(before);
   }
 }
 
