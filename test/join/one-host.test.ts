@@ -139,7 +139,7 @@ test("a later join that adds a machine gets the node from a process that lacks i
   assert.equal([second.isLeader, without.status().role], [true, "follower"]);
 });
 
-test.slow("a process without the option `machine` gives way to one with it, and never runs on its data", async () => {
+test.slow("a process without the option `machine` defers to one with it, and never runs on its data", async () => {
   const dataDir = createFolder();
   const machine: StateMachine = {
     apply: (command) => command,

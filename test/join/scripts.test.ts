@@ -142,20 +142,23 @@ for (const [shape, hasDatabase] of [
     },
   );
 
-  test.slow(`${shape}: commands work while the program is stopped, give way to it, and create no cluster`, async () => {
-    const { start, startCommand, runCommand, hasCreated, folder } = await createProject(hasDatabase);
-    assert.match(await runCommand("client", "put", "a", "1"), /^[12] .*No program has stored data/);
-    assert.not(await hasCreated());
-    const [first, second] = [start(), start()];
-    await first.run("asProgram()");
-    await first.end();
-    assert.match(await runCommand("client", "put", "a", "1"), /^0 /);
-    await startCommand("ui").text(/is shown at/);
-    assert.match(await runCommand("backup", "--to", "backups"), /^0 /);
-    assert.is(fs.readdirSync(path.join(folder, "scripts", "backups")).length, 1);
-    await second.run("asProgram().then(lead)");
-    assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), "1");
-  });
+  test.slow(
+    `${shape}: commands work while the program is stopped, hand the node to it, and create no cluster`,
+    async () => {
+      const { start, startCommand, runCommand, hasCreated, folder } = await createProject(hasDatabase);
+      assert.match(await runCommand("client", "put", "a", "1"), /^[12] .*No program has stored data/);
+      assert.not(await hasCreated());
+      const [first, second] = [start(), start()];
+      await first.run("asProgram()");
+      await first.end();
+      assert.match(await runCommand("client", "put", "a", "1"), /^0 /);
+      await startCommand("ui").text(/is shown at/);
+      assert.match(await runCommand("backup", "--to", "backups"), /^0 /);
+      assert.is(fs.readdirSync(path.join(folder, "scripts", "backups")).length, 1);
+      await second.run("asProgram().then(lead)");
+      assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), "1");
+    },
+  );
 
   test.slow(`${shape}: backup saves a stopped program with machines, and client says to start it`, async () => {
     const { start, runCommand, folder } = await createProject(hasDatabase);
@@ -188,6 +191,17 @@ test.slow("processes in a subfolder, and those of cron, use the data of their pr
   for (const [i, started] of all.entries()) assert.is(await started.run("asProgram().then(count)"), i + 1);
   assert.is(await start(path.join(folder, "scripts")).run("asScript().then(count)"), 4);
   assert.equal(fs.readdirSync(path.join(folder, "scripts")), ["program.mjs"]);
+});
+
+test.slow("on one host, the lock of a killed script is free before its time to live ends", async () => {
+  const { start } = await createProject(false);
+  const [program, script] = [start(), start()];
+  await program.run("asProgram()");
+  assert.ok(
+    await script.run('asScript({ ttlMs: 3_600_000 }).then(() => client.lock("a")).then((lock) => lock.isHeld)'),
+  );
+  await script.kill("SIGKILL");
+  assert.ok(await program.run('client.lock("a").then((lock) => lock.isHeld)'));
 });
 
 test.skipIf(NO_SIGNALS).slow("a command releases the lock before Ctrl-Z pauses it", async () => {

@@ -1,6 +1,6 @@
 /**
- * Decides which process should run the node. A process gives way to one that has a machine that it lacks, and a command
- * gives way to any program: it hands the node over, and leaves the free lock to the others for a while.
+ * Decides which process should run the node. A process defers to one that has a machine that it lacks, and a command
+ * defers to any program: it hands the node over, and leaves the free lock to the others for a while.
  *
  * A process asks for the node only if it has all active machines. Its own machines then become active, too, so the
  * node never moves back. The messages are broadcasts of actors, which the tokens of users can't send.
@@ -46,7 +46,7 @@ export interface Comparison {
 
 interface CandidateOptions {
   readonly client: Client;
-  readonly takeover: Pick<Takeover, "node" | "failure" | "givesWay" | "handOver" | "retry">;
+  readonly takeover: Pick<Takeover, "node" | "failure" | "isDeferring" | "handOver" | "retry">;
   readonly environment: Pick<Environment, "clock" | "random">;
   onCompared(): void;
 }
@@ -65,7 +65,7 @@ export class Candidate {
 
   setProgram(program: Program): void {
     this.#program = program;
-    this.#options.takeover.givesWay = false;
+    this.#options.takeover.isDeferring = false;
     this.#restart();
   }
 
@@ -82,7 +82,7 @@ export class Candidate {
     if (client.leader === null) return;
     const { signal } = this.#round;
     const isCommand = this.#program.command !== undefined;
-    takeover.givesWay = isCommand;
+    takeover.isDeferring = isCommand;
     const channel = { kind: "broadcast", topic: isCommand ? COMMANDS : PROGRAMS } as const;
     const onMessage = (message: unknown): void => this.#receive(message, signal);
     this.#repeat(signal, async () => {
@@ -107,11 +107,14 @@ export class Candidate {
     const outdated = findOutdated(machines, active);
     const conflict = lacking && added ? conflictError(added.name, lacking.name) : null;
     const canRun = lacking === undefined && outdated === null;
-    if (!canRun) takeover.givesWay = true;
+    if (!canRun) takeover.isDeferring = true;
     else if (isMachineLacking(takeover.failure)) takeover.retry();
     this.comparison = { outdated, conflict };
     onCompared();
-    if (conflict !== null) return sleep(environment.clock, RECHECK_MS, signal).then(() => this.#announce(signal));
+    if (conflict !== null) {
+      await sleep(environment.clock, RECHECK_MS, signal);
+      return this.#repeat(signal, () => this.#announce(signal));
+    }
 
     const isHolder = takeover.node !== null;
     if (!isHolder && (command !== undefined || !canRun || takeover.failure !== null)) return;
@@ -132,7 +135,7 @@ export class Candidate {
     // The list of the active machines does not show the root machine, so the sender may lack it.
     if (own.includes(ROOT) && !names.includes(ROOT)) return;
     if (this.#program.command === undefined && names.every((name) => own.includes(name))) return;
-    takeover.givesWay = true;
+    takeover.isDeferring = true;
     if (!isHolder) void takeover.handOver();
   }
 }

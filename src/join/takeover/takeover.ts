@@ -60,8 +60,8 @@ export interface TakeoverOptions<Held extends HeldNodeLock> {
 
 /** The longest random delay after two processes have tried to lock at the same time. */
 const COLLISION_MS = 20;
-/** A process that gives way takes the lock only if that stays free for this time. */
-const GIVE_WAY_MS = 1_000;
+/** A process that defers takes the lock only if that stays free for this time. */
+const DEFER_MS = 1_000;
 /** A process that lacks a machine tries again if the lock stays free for this time: the machine may be removed. */
 const RETRY_MS = 30_000;
 /** A process that can't run the node looks for a holder at this interval. */
@@ -82,7 +82,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   holder: Holder | null = null;
   failure: ConclaveError | null = null;
   /** Another process may be a better holder, see `candidate.ts`. */
-  givesWay = false;
+  isDeferring = false;
   /** Resolves when this process has ended its present attempt to start the node, and reported a failure. */
   started: Promise<unknown> = Promise.resolve();
   readonly #options: TakeoverOptions<Held>;
@@ -187,7 +187,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     this.#freeSinceMs ??= clock.nowMs();
     const freeMs = clock.nowMs() - this.#freeSinceMs;
     if (freeMs >= RETRY_MS && isMachineLacking(this.failure)) this.retry();
-    const mustWait = this.givesWay && freeMs < GIVE_WAY_MS;
+    const mustWait = this.isDeferring && freeMs < DEFER_MS;
     if (start === null || this.failure !== null || mustWait || signal.aborted) return sleep(clock, SEARCH_MS, signal);
     const held = await lock.tryAcquire(signal);
     if (held === null) return sleep(clock, random.next() * COLLISION_MS, signal);
