@@ -18,6 +18,10 @@ const LATE_FUNCTIONS: Readonly<Record<string, Readonly<Record<string, string>>>>
   index: { connect: "client.ts", join: "join/join.ts", bootstrap: "join/bootstrap.ts", saveBackup: "backup.ts" },
 };
 
+/** `connect` of the main entry needs the code of `join` only to find the node of a program. */
+const CONNECT_SCRIPT = `if (args[0]?.dataDir !== undefined || args[0]?.storage !== undefined)
+  return (await import(${JSON.stringify(source("join/connect.ts"))})).connect(...args);`;
+
 const ENTRY = "\0entry:";
 
 /** The inputs for `lightEntries`, by their names in dist/. */
@@ -32,7 +36,8 @@ export const lightEntries: Plugin = {
     const entry = id.slice(ENTRY.length);
     const functions = Object.entries(LATE_FUNCTIONS[entry] ?? {}).map(([name, file]) => {
       const loaded = `await import(${JSON.stringify(source(file))})`;
-      return `export async function ${name}(...args) { return (${loaded}).${name}(...args); }`;
+      const first = entry === "index" && name === "connect" ? CONNECT_SCRIPT : "";
+      return `export async function ${name}(...args) { ${first} return (${loaded}).${name}(...args); }`;
     });
     return [`export * from ${JSON.stringify(source(`${entry}.ts`))};`, ...functions].join("\n");
   },
