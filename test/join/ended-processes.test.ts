@@ -1,7 +1,9 @@
 /** The node of one host sees that a process has ended. `short-lived.test.ts` simulates the same with many faults. */
 
+import { once } from "node:events";
 import * as fs from "node:fs";
 import * as path from "node:path";
+import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
 import { defineActor, join } from "../../src/index.ts";
 import { FolderProcesses, registerProcess } from "../../src/join/one-host/processes.ts";
@@ -72,6 +74,21 @@ test.skipIf(NO_SIGNALS).slow("a node that runs sees the end of a client", async 
   await (await startHolder(dataDir, "connect")).kill("SIGKILL");
   await Promise.all([node.client.lock("report"), node.client.queue("jobs").take()]);
   await eventually("only its own files", () => listFiles(path.join(dataDir, "one-host")).length <= 2);
+});
+
+test.slow("the lock of a worker thread is free when the thread is terminated", async () => {
+  const dataDir = createFolder();
+  await using node = await join({ oneHost: true, dataDir });
+  const code = `
+    import { parentPort, workerData } from "node:worker_threads";
+    import { connect } from "conclave";
+    await (await connect({ dataDir: workerData })).lock("report", { ttlMs: 3_600_000 });
+    parentPort.postMessage("holds");`;
+  fs.writeFileSync(path.join(dataDir, "thread.mjs"), fromSources(code));
+  const worker = new Worker(path.join(dataDir, "thread.mjs"), { workerData: dataDir });
+  await once(worker, "message");
+  await worker.terminate();
+  await node.client.lock("report");
 });
 
 test("deleted and incomplete files prove nothing, and go away when they are old", async () => {

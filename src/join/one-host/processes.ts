@@ -16,7 +16,7 @@ import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../plat
 import { retryWhileInUse } from "../../platform/runtime/folders.ts";
 import type { ProcessWatch } from "../../server/options.ts";
 
-const FILE = /^live\.([\w-]+)(?:\.socket)?$/;
+const FILE = /^live\.([\w-]+)(?:\.socket|\.new)?$/;
 /** Files that prove nothing are deleted at this age. Younger ones may belong to a process that is registering. */
 const MAX_AGE_MS = 60_000;
 /** A process without free file descriptors ends each wait at once. */
@@ -24,18 +24,35 @@ const RECHECK_MS = 20;
 
 const fileOf = (folder: string, id: string): string => path.join(folder, `live.${id}`);
 const socketOf = (id: string): string => `live.${id}.socket`;
+const newSocketOf = (id: string): string => `live.${id}.new`;
+const filesOf = (folder: string, id: string): string[] => [
+  fileOf(folder, id),
+  ...[socketOf(id), newSocketOf(id)].map((name) => path.join(folder, name)),
+];
 
-const remove = (file: string): Promise<void> => retryWhileInUse(() => fsp.rm(file, { force: true })).catch(() => {});
+/** A named pipe has no file. */
+const hasSocketFile = ({ socket }: Owner): boolean => socket !== null && process.platform !== "win32";
+
+async function removeFiles(folder: string, id: string): Promise<void> {
+  for (const file of filesOf(folder, id)) await retryWhileInUse(() => fsp.rm(file, { force: true })).catch(() => {});
+}
 
 /**
  * Registers this process, or worker thread. Returns the function that undoes this. Neither rejects: a process that may
  * not register, or finds the disk full, can still use the node.
  */
 export async function registerProcess(folder: string, id: string): Promise<() => Promise<void>> {
-  const claim = await claimOwnership(folder, socketOf(id)).catch(() => null);
+  const claim = await claimOwnership(folder, newSocketOf(id)).catch(() => null);
   if (claim === null) return async () => {};
-  await fsp.writeFile(fileOf(folder, id), JSON.stringify(claim.owner)).catch(() => {});
-  return () => remove(fileOf(folder, id)).then(() => claim.end().catch(() => {}));
+  await writeOwner(folder, id, claim.owner).catch(() => {});
+  return () => removeFiles(folder, id).then(() => claim.end().catch(() => {}));
+}
+
+/** A worker thread that ends deletes its socket, and with it the proof, unless the socket has got another name. */
+async function writeOwner(folder: string, id: string, owner: Owner): Promise<void> {
+  const isRenamed = hasSocketFile(owner);
+  if (isRenamed) await fsp.rename(path.join(folder, newSocketOf(id)), path.join(folder, socketOf(id)));
+  await fsp.writeFile(fileOf(folder, id), JSON.stringify(isRenamed ? { ...owner, socket: socketOf(id) } : owner));
 }
 
 export class FolderProcesses implements ProcessWatch {
@@ -69,7 +86,7 @@ export class FolderProcesses implements ProcessWatch {
 
   forget(id: string): void {
     this.ended.delete(id);
-    void this.#removeFiles(id);
+    void removeFiles(this.#folder, id);
   }
 
   close(): void {
@@ -96,7 +113,7 @@ export class FolderProcesses implements ProcessWatch {
     const state = owner === null ? "unknown" : await ownerState(this.#folder, owner).catch(() => "unknown");
     if (state === "running") return owner;
     // `ownerState` also calls an owner dead whose socket was deleted.
-    if (state === "dead" && (await this.#hasFiles(id, owner?.socket != null))) {
+    if (state === "dead" && owner !== null && (await this.#hasFiles(id, owner))) {
       this.ended.add(id);
       this.onEnd();
     } else await this.#removeIfOld(id);
@@ -112,25 +129,17 @@ export class FolderProcesses implements ProcessWatch {
     }
   }
 
-  async #hasFiles(id: string, hasSocket: boolean): Promise<boolean> {
+  async #hasFiles(id: string, owner: Owner): Promise<boolean> {
     const [file, socket] = await this.#statFiles(id);
-    return file != null && (socket != null || !hasSocket || process.platform === "win32"); // A pipe has no file.
+    return file != null && (socket != null || !hasSocketFile(owner));
   }
 
   async #removeIfOld(id: string): Promise<void> {
     const ages = (await this.#statFiles(id)).flatMap((stat) => (stat ? standardClock.timeMs() - stat.mtimeMs : []));
-    if (ages.some((ageMs) => Math.abs(ageMs) > MAX_AGE_MS)) await this.#removeFiles(id);
+    if (ages.some((ageMs) => Math.abs(ageMs) > MAX_AGE_MS)) await removeFiles(this.#folder, id);
   }
 
   #statFiles(id: string): Promise<({ readonly mtimeMs: number } | null)[]> {
-    return Promise.all(this.#filesOf(id).map((file) => fsp.lstat(file).catch(() => null)));
-  }
-
-  async #removeFiles(id: string): Promise<void> {
-    await Promise.all(this.#filesOf(id).map(remove));
-  }
-
-  #filesOf(id: string): string[] {
-    return [fileOf(this.#folder, id), path.join(this.#folder, socketOf(id))];
+    return Promise.all(filesOf(this.#folder, id).map((file) => fsp.lstat(file).catch(() => null)));
   }
 }
