@@ -29,7 +29,7 @@ async function startHolder(dataDir: string, start: "join" | "connect"): Promise<
   const code = `
     import { connect, defineActor, join } from "conclave";
     const cart = defineActor({ name: "cart", state: () => ({}), methods: { pid: () => process.pid } });
-    const options = { dataDir: ".", ttlMs: 3_600_000, actors: [cart] };
+    const options = { dataDir: process.cwd(), ttlMs: 3_600_000, actors: [cart] };
     const client = ${start === "join" ? "(await join({ ...options, thread: false })).client" : "await connect(options)"};
     const queue = client.queue("jobs", { visibilityTimeoutMs: 3_600_000 });
     await Promise.all([client.lock("report"), client.actor(cart, "ann").pid(), queue.push(1), queue.take()]);
