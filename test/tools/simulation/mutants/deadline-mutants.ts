@@ -34,7 +34,13 @@ export const DEADLINE_MUTANTS: readonly Mutant[] = [
     features: ["locks", "machines"],
     faultKinds: ["slow-client"],
     caughtBy: ["timer-safety"],
-    edits: [{ file: "machine/deadlines.ts", find: "    this.clear(kind, id);\n", replace: "" }],
+    edits: [
+      {
+        file: "machine/deadlines.ts",
+        find: "this.#remove(this.#byId(kind).get(id));\n    this.#add(",
+        replace: "this.#add(",
+      },
+    ],
   },
   {
     name: "snapshot-without-timers",
