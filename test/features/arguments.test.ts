@@ -75,6 +75,12 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   queues: {
     push: { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, ...jobOptions, deduplication },
     pushBulk: { queue: "q", jobs: [{ id: "b", data: bytes, delayMs: 0 }], maxItems: 10, maxBytes: 100 },
+    pushFromOutbox: {
+      queue: "q",
+      round: 0,
+      rows: [{ id: "o", data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, receipt: "r" }],
+    },
+    deleteReceipts: { receipts: ["r"] },
     take: {
       queue: "q",
       taker: "t",
