@@ -41,7 +41,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "client.ts": ["#environment"],
   "backup.ts": ["node:path"],
   "join/": ["node:*"],
-  "adapters/postgres/pool.ts": ["pg"],
+  "adapters/postgres/driver.ts": ["pg"],
   "adapters/": ["node:events", "valibot"],
   "tools/simulation/": ["valibot", "node:zlib"],
   "tools/cli/": ["chalk", "commander", "valibot", "node:*"],

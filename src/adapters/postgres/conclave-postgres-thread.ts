@@ -1,8 +1,8 @@
 /** The file of the thread of a node that keeps its data in PostgreSQL. */
 
 import { serveNode } from "../../join/thread/serve.ts";
+import { reopenDriver } from "./driver.ts";
 import { type HolderOptions, startHolder } from "./holder.ts";
-import { reopenDriver } from "./pool.ts";
 import { Tables } from "./tables.ts";
 
 serveNode<HolderOptions>(async (given, loopback, onTurn) => {

@@ -9,8 +9,8 @@ import { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import type { Driver, DriverClient, Row } from "./driver.ts";
 import { isConflict, isMissingTable, toDatabaseError } from "./errors.ts";
-import type { Driver, DriverClient, Row } from "./pool.ts";
 
 export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
 

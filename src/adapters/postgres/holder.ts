@@ -14,11 +14,11 @@ import type { NodeEvent } from "../../server/index.ts";
 import type { Connection } from "./connection.ts";
 import { offerDirectLinks } from "./direct.ts";
 import { TableDisk } from "./disk.ts";
+import type { DriverData } from "./driver.ts";
 import { Epoch } from "./epoch.ts";
 import { MessageTable } from "./messages.ts";
 import { Mover } from "./mover.ts";
 import { OutboxTable } from "./outbox.ts";
-import type { DriverData } from "./pool.ts";
 import { Relay } from "./relay.ts";
 import type { Fence, Tables } from "./tables.ts";
 

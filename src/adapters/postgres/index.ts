@@ -14,7 +14,7 @@
  * | `epoch.ts` | writes for the holder: one write at a time, each fenced, and each once |
  * | `tables.ts` | has the SQL of the files above |
  * | `mover.ts`, `outbox.ts`, `transaction.ts` | move the jobs that transactions of the program have inserted into their queues |
- * | `connection.ts`, `errors.ts`, `pool.ts` | run a statement until the database answers, and say why it does not |
+ * | `connection.ts`, `errors.ts`, `driver.ts` | run a statement until the database answers, and say why it does not |
  *
  * @example
  * ```ts
@@ -26,10 +26,10 @@
 
 import type { NodeStorage } from "../../join/storage.ts";
 import { checkOptions } from "../../platform/options.ts";
+import type { PostgresPool } from "./driver.ts";
 import { connectToPostgres, joinPostgres } from "./join.ts";
-import type { PostgresPool } from "./pool.ts";
 
-export type { PostgresPool } from "./pool.ts";
+export type { PostgresPool } from "./driver.ts";
 
 /** The options of `postgres`. */
 export interface PostgresOptions {

@@ -27,10 +27,10 @@ import { warn } from "../../platform/runtime/warning.ts";
 import { loadSecurityFiles } from "../../platform/security/create-security.ts";
 import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
+import { openDriver } from "./driver.ts";
 import { type HolderOptions, shapeOf } from "./holder.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
 import { OutboxTable } from "./outbox.ts";
-import { openDriver } from "./pool.ts";
 import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
 
 /** Attempts to connect cross a network here. */

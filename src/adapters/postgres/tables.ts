@@ -15,10 +15,10 @@ import type { Environment } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { redact } from "../../platform/security/redact.ts";
 import { Connection, SESSION_LOCK } from "./connection.ts";
+import type { Driver } from "./driver.ts";
 import { isMissingTable, standbyError } from "./errors.ts";
 import { createMessages } from "./messages.ts";
 import { checkOutbox, createOutbox } from "./outbox.ts";
-import type { Driver } from "./pool.ts";
 
 export const DEFAULT_SCHEMA = "conclave";
 /** The number of rows that `epochs` keeps. */

@@ -1,6 +1,6 @@
 /** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their texts. */
 
-import type { Row } from "../../../../src/adapters/postgres/pool.ts";
+import type { Row } from "../../../../src/adapters/postgres/driver.ts";
 import { MemoryDatabase } from "./database.ts";
 
 interface StoredRow {
