@@ -155,9 +155,12 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     {
       begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst address',
       before: `
-        import { createSecret } from "conclave";
+        import { connect, createSecret } from "conclave";
         Object.assign(process.env, { CONCLAVE_SECRET: createSecret(), POD_IP: "127.0.0.1" });`,
-      check: async (url) => assert.is((await fetch(`${url}/readyz`)).status, 200),
+      after: `
+        const other = await connect({ nodes: ["ws://127.0.0.1:7101"] });
+        await other.put("from", "outside", { timeoutMs: 60_000 });
+        await other.close();`,
     },
     {
       begin: 'import { connect } from "conclave";',
