@@ -8,6 +8,7 @@ import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Connection } from "./connection.ts";
 import { type Change, type Fence, type FileRow, fenceAfter, type Tables } from "./tables.ts";
 
 /** The holder writes at least this often, to show that it runs. */
@@ -107,6 +108,14 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /** See `Tables.read`. */
   read(file: number, start: number, end: number): Promise<Uint8Array> {
     return this.#orLose(this.#tables.read(this.#fence, file, start, end, this.lost));
+  }
+
+  /** Keeps another connection at the server that takes these writes, until the signal is aborted. Never rejects. */
+  async lead(connection: Connection, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      await sleep(this.#clock, MAX_SILENCE_MS, signal);
+      await this.#tables.follow(this.#fence, connection, signal).catch(() => {});
+    }
   }
 
   /** Never rejects. If the database does not learn of the release, the others take over a little later. */

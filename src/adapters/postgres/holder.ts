@@ -3,15 +3,14 @@
  * goes on while the program blocks its own thread.
  */
 
+import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
-import type { Environment } from "../../platform/runtime/environment.ts";
 import type { Loopback } from "../../platform/runtime/loopback.ts";
 import { encodeError, type SentError } from "../../platform/runtime/thread/bridge.ts";
 import type { NodeEvent } from "../../server/index.ts";
-import type { Connection } from "./connection.ts";
 import { offerDirectLinks } from "./direct.ts";
 import { TableDisk } from "./disk.ts";
 import type { DriverData } from "./driver.ts";
@@ -71,10 +70,12 @@ export async function startHolder(
       options.onEvent?.(event);
   };
   let node: EmbeddedNode | undefined;
-  let stopMover = async (): Promise<void> => {};
+  let forMover: Client | undefined;
+  const stopped = new AbortController();
   const close = async (): Promise<void> => {
     try {
-      await stopMover();
+      stopped.abort();
+      await forMover?.close();
       await node?.close();
     } finally {
       stopReporting();
@@ -92,23 +93,15 @@ export async function startHolder(
     };
     node = await startOnThisThread({ ...given, ...parts }, loopback, onTurn);
     await epoch.write({ type: "publish", url: relay.address });
-    stopMover = startMover(tables, forMessages, { ...environment, network: node.network, processName: undefined });
+    void epoch.lead(forMessages, stopped.signal);
+    const route = { network: node.network, explain: () => "", obstacle: null };
+    forMover = createClient(route, { ...environment, processName: undefined }, {});
+    const mover = new Mover(new OutboxTable(tables), forMover, environment.clock);
+    forMessages.listen(tables.schema, () => mover.wake());
+    void mover.run(stopped.signal);
     return { ...node, close };
   } catch (error) {
     await close();
     throw error;
   }
-}
-
-/** Returns a function that stops it. @param environment its network leads to the node */
-function startMover(tables: Tables, forNotifications: Connection, environment: Environment): () => Promise<void> {
-  const client = createClient({ network: environment.network, explain: () => "", obstacle: null }, environment, {});
-  const mover = new Mover(new OutboxTable(tables), client, environment.clock);
-  const stopped = new AbortController();
-  forNotifications.listen(tables.schema, () => mover.wake());
-  void mover.run(stopped.signal);
-  return () => {
-    stopped.abort();
-    return client.close();
-  };
 }

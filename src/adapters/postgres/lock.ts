@@ -58,6 +58,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #own: string | null = null;
   /** When this process has last seen a new write, by `clock.nowMs`. */
   #changedMs = Number.NEGATIVE_INFINITY;
+  /** Since when the present connection has shown a free lock, by `clock.nowMs`. */
+  #freeSinceMs: number | null = null;
   /** Ends the wait for the next look at the lock. */
   #wake = new AbortController();
   /** Why this process must not use the tables any more. */
@@ -89,15 +91,20 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     // After an outage, the sessions of all processes have ended.
     const hasEnded = hasSessionEnded && clock.nowMs() - failedMs > MAX_SILENCE_MS;
     const isSilent = silentMs > (hasEnded ? ENDED_SILENCE_MS : MAX_SILENCE_MS);
-    if (holder === null || holder === this.#own || isFenced || isSilent) return null;
-    const waitForChange = (given: AbortSignal): Promise<void> =>
-      sleep(
-        clock,
-        this.#isConnected && !hasEnded && silentMs < POLL_MS ? POLL_MS : SEARCH_MS,
-        given,
-        this.#wake.signal,
-      );
-    return { name: holder, url, waitForChange };
+    if (holder === null || holder === this.#own || isFenced || isSilent) return this.#handleFree();
+    this.#freeSinceMs = null;
+    const waitMs = (): number => (this.#isConnected && !hasEnded && silentMs < POLL_MS ? POLL_MS : SEARCH_MS);
+    return { name: holder, url, waitForChange: (given) => sleep(clock, waitMs(), given, this.#wake.signal) };
+  }
+
+  /** A lock that stays free may be that of an old primary. A process that never takes it would not notice that. */
+  async #handleFree(): Promise<null> {
+    const nowMs = this.#environment.clock.nowMs();
+    this.#freeSinceMs ??= nowMs;
+    if (nowMs - this.#freeSinceMs < MAX_SILENCE_MS) return null;
+    this.#freeSinceMs = nowMs;
+    await this.#tables.connection.close(); // The next statement connects again.
+    return null;
   }
 
   async tryAcquire(signal: AbortSignal): Promise<HeldDatabaseLock | null> {
@@ -110,6 +117,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const epoch = seen && (await Epoch.acquire(this.#tables, clock, seen, holder, signal));
     if (epoch === null) return null;
     this.#own = holder;
+    this.#freeSinceMs = null;
     // The node has published its address. The client of this process must not use it if writes are missing.
     const publish = async (): Promise<void> => void (await this.#look(epoch.lost));
     const { lost } = epoch;

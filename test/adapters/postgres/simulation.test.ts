@@ -6,7 +6,7 @@
 // Needs its own process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { type ClusterNode, createSecret, defineMachine, saveBackup } from "../../../src/index.ts";
+import { type ClusterNode, connect, createSecret, defineMachine, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { Prng } from "../../../src/tools/simulation/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
@@ -136,6 +136,29 @@ test("a process on a copy never reaches the original, although it has the same s
   for (const [{ client }] of all) await client.append("payments", " sandbox", LONG_TIMEOUT);
   assert.is((await all[0][0].client.get("payments"))?.value, "live sandbox sandbox");
   assert.is((await production.client.get("payments"))?.value, "live");
+});
+
+test("the replicas leave an old primary that still takes their messages", async (host) => {
+  const { database, start } = createCluster(host);
+  const all = [await start(), await start()];
+  const promoted = new MemoryDatabase();
+  promoted.copyFrom(database);
+  database.commitMs = 3_600_000; // It waits for its standby.
+  for (const [, replica] of all) replica.database = promoted;
+  await sleep(10_000);
+  for (const [i, [node]] of all.entries()) assert.is(await add(node), i + 1);
+});
+
+test("a script, which never writes to the lock, also leaves an old primary", async (host) => {
+  const { database, start } = createCluster(host);
+  const [, replica] = await start();
+  const script = await connect({ storage: replica.storage, environment: replica.environment });
+  await script.counter("calls").add();
+  replica.database = new MemoryDatabase();
+  replica.database.copyFrom(database);
+  database.commitMs = 3_600_000;
+  await sleep(10_000);
+  assert.is(await script.counter("calls").add(1, LONG_TIMEOUT), 2);
 });
 
 test("a new holder that is blocked before it tells its term does not count as a loss", async (host) => {

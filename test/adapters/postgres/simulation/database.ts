@@ -156,6 +156,7 @@ export class MemoryDatabase {
   async #read(text: string, [a, b, id, start, end]: unknown[]): Promise<Row[]> {
     const { cluster, epochs, files } = this.tables;
     if (text.includes("SELECT version")) return [{ version: 1 }];
+    if (text.includes("$1 <= writes")) return cluster.writes < Number(a) ? [] : [{}];
     if (text.includes("idle_ms")) {
       const later = epochs.filter(({ epoch }) => epoch > Number(a)).map(({ lastIndex }) => lastIndex);
       const idle_ms = Date.now() + this.clockOffsetMs - cluster.writtenMs;

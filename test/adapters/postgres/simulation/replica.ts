@@ -17,14 +17,17 @@ let lastSession = 0;
 
 export class Replica {
   readonly name: string;
+  readonly storage: StorageOptions["storage"];
+  readonly environment: Environment;
   readonly joined: Promise<ClusterNode>;
   /** Is called for each statement, with its kind if it writes. */
   getLoss: (kind: Kind | undefined) => Loss = () => null;
+  /** The server that its new connections reach. */
+  database: MemoryDatabase;
   isAlive = true;
   /** Its timers and connections that would keep a process running. */
   readonly open = new Set<object>();
   readonly #host: VirtualHost;
-  readonly #database: MemoryDatabase;
   readonly #sessions = new Set<number>();
   #frozenUntilMs = 0;
 
@@ -36,11 +39,11 @@ export class Replica {
     adapt = (environment: Environment) => environment,
   ) {
     this.#host = host;
-    this.#database = database;
+    this.database = database;
     this.name = name;
     const { setTimer } = this;
     const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimer(ms, resolve));
-    const query = async (text: string, values: unknown[], session: number) => {
+    const query = async (text: string, values: unknown[], { processID: session, database }: Client) => {
       const loss = this.getLoss(kindOf(text));
       if (loss === "silence") await new Promise(() => {});
       if (loss === "delay")
@@ -55,22 +58,25 @@ export class Replica {
     const sessions = this.#sessions;
     /** A session that can't reach the database gets no notifications, and can't say that it has ended. */
     const isReachable = (): boolean => this.isAlive && this.getLoss(undefined) !== "silence";
+    const getDatabase = (): MemoryDatabase => this.database;
     class Client extends EventEmitter {
       readonly processID = ++lastSession;
-      readonly query = (text: string, values: unknown[] = []) => query(text, values, this.processID);
+      readonly database = getDatabase();
+      readonly query = (text: string, values: unknown[] = []): Promise<object> => query(text, values, this);
 
       async connect(): Promise<void> {
         open.add(this);
         sessions.add(this.processID);
-        database.sessions.set(this.processID, (channel) => {
-          if (!database.hasPooler && isReachable()) void wait(1).then(() => this.emit("notification", { channel }));
+        this.database.sessions.set(this.processID, (channel) => {
+          if (!this.database.hasPooler && isReachable())
+            void wait(1).then(() => this.emit("notification", { channel }));
         });
       }
 
       async end(): Promise<void> {
         open.delete(this);
         this.removeAllListeners();
-        if (isReachable()) database.sessions.delete(this.processID);
+        if (isReachable()) this.database.sessions.delete(this.processID);
       }
     }
     const clock: Clock = { ...standardClock, setTimer, defer: (run) => void setTimer(0, run) };
@@ -79,9 +85,10 @@ export class Replica {
       connect: dial,
       listen: (given, accept) => listen(given, (socket) => clock.nowMs() >= this.#frozenUntilMs && accept(socket)),
     };
-    const environment = adapt({ ...realEnvironment, clock, network });
     const pool = { Client, options: {}, totalCount: 0 };
-    this.joined = join({ storage: postgres(pool), environment, ...options });
+    this.storage = postgres(pool);
+    this.environment = adapt({ ...realEnvironment, clock, network });
+    this.joined = join({ storage: this.storage, environment: this.environment, ...options });
   }
 
   readonly setTimer = (delayMs: number, fire: () => void): Timer => {
@@ -104,6 +111,6 @@ export class Replica {
     this.isAlive = false;
     this.getLoss = () => "silence";
     this.#host.network.breakOff(this.name);
-    for (const session of this.#sessions) this.#database.sessions.delete(session);
+    for (const session of this.#sessions) this.database.sessions.delete(session);
   }
 }
