@@ -48,6 +48,11 @@ await node.close();
 const threaded = await join({ id: "a", peers: { a: url }, dataDir: joinPath(dataDir, "thread"), thread: true });
 results.push((await threaded.client.increment("count")).value);
 await threaded.close();
+const shared = await join({ oneHost: true, dataDir, thread: true });
+const script = await connect({ dataDir });
+results.push(await script.counter("runs").add(3));
+await script.close();
+await shared.close();
 rmSync(dataDir, { recursive: true });
 
 const cluster = await testCluster({ machines: [counter] });
@@ -82,7 +87,7 @@ main();
 `;
 
 /** The `results` that SERVER prints. */
-export const SERVER_RESULTS = [5, ["ann", "bob"], "hello", true, 1, 2, false];
+export const SERVER_RESULTS = [5, ["ann", "bob"], "hello", true, 1, 3, 2, false];
 
 /** A TypeScript program with one deliberate error. It exports values whose types the compiler has to name. */
 export const TYPED_SERVER = `
