@@ -1,5 +1,6 @@
 /** Where the data directory of a program is. */
 
+import { realpath } from "node:fs/promises";
 import * as path from "node:path";
 import { exists } from "../platform/runtime/host.ts";
 import { readOptionalVariable } from "../platform/runtime/permissions.ts";
@@ -59,7 +60,8 @@ async function findProjects({ workingDirectory, home, script }: Origin): Promise
   const isTop = (folder: string): boolean => folder === path.dirname(folder) || folder === (home && path.resolve(home));
   let folder = workingDirectory;
   if (isTop(folder) && script) {
-    folder = path.resolve(folder, path.dirname(script).replace(STANDALONE, "").replace(NODE_MODULES, ""));
+    const file = await followLinks(path.resolve(folder, script));
+    folder = path.resolve(path.dirname(file).replace(STANDALONE, "").replace(NODE_MODULES, ""));
   }
   const projects: string[] = [];
   for (; !isTop(folder); folder = path.dirname(folder)) {
@@ -67,6 +69,10 @@ async function findProjects({ workingDirectory, home, script }: Origin): Promise
   }
   return projects;
 }
+
+/** A crontab may name a link to the script. Links within `node_modules` may lead out of the project. */
+const followLinks = async (file: string): Promise<string> =>
+  !NODE_MODULES.test(file) && (await exists(file)) ? realpath(file).catch(() => file) : file;
 
 async function findExisting(files: readonly string[]): Promise<string | undefined> {
   const found = await Promise.all(files.map(exists));

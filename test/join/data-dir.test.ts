@@ -5,10 +5,11 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { findSharedFolder } from "../../src/join/data-dir.ts";
+import { IS_WINDOWS } from "../support/platform.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("join: the data directory");
-const home = fs.mkdtempSync(path.join(os.tmpdir(), "conclave-"));
+const home = fs.realpathSync(fs.mkdtempSync(path.join(os.tmpdir(), "conclave-")));
 test.after(() => fs.rmSync(home, { recursive: true, force: true }));
 
 const FILES = [
@@ -49,6 +50,12 @@ test("a path that exists only from the working directory starts there", async ()
 test("a package of a workspace has data of its own, and learns of the data of the workspace", async () => {
   assert.equal(await find("data", "workspace/apps/web"), ["workspace/apps/web/data", "workspace/data"]);
   assert.equal(await find("../../data", "workspace/apps/web/scripts"), ["workspace/data"]);
+});
+
+test.skipIf(IS_WINDOWS ? "links need a right" : null)("a link to a script leads to its project", async () => {
+  fs.writeFileSync(path.join(home, "shop/nightly.js"), "");
+  fs.symlinkSync("shop/nightly.js", path.join(home, "nightly"));
+  assert.equal(await find("data", ".", "nightly"), ["shop/data"]);
 });
 
 test("a process that starts in the home folder or in the root uses the project of its script", async () => {
