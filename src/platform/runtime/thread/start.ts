@@ -1,7 +1,7 @@
 /** Starts a worker thread of this package. */
 
 import cluster from "node:cluster";
-import { access } from "node:fs/promises";
+import { stat } from "node:fs/promises";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
 import { isPermitted } from "../permissions.ts";
@@ -19,9 +19,9 @@ export async function checkThread(file: string): Promise<void> {
   if (IS_DENO && cluster.isWorker) throw new Error("on Deno, a thread fails in a worker of node:cluster");
   // A thread with other flags would escape that model, and one with the same flags may not flush directly.
   if (!IS_DENO && process.permission !== undefined) throw new Error("Node runs with its permission model");
-  if (!isPermitted({ name: "read", path: file })) throw new Error(`Deno may not read ${file}`);
+  if (!isPermitted({ name: "read", path: file })) throw new Error(`Deno needs --allow-read for ${file}`);
   // Without this, Deno would print an error.
-  await access(file).catch(() => Promise.reject(new Error(`${file} is missing, as in a bundle or in Jest`)));
+  await stat(file).catch(() => Promise.reject(new Error(`${file} is missing, as in a bundle or in Jest`)));
 }
 
 /** @throws Error as `checkThread` */
