@@ -24,8 +24,14 @@ const MAX_FAILING_MS = 5_000;
 
 /** The first key of the advisory lock by which a session shows that it exists. The second one is its id. */
 export const SESSION_LOCK = 0x636c6176;
-/** Returns a row if the server knows the session by the id that it has named. */
-const CLAIM_SESSION = `SELECT pg_try_advisory_lock(${SESSION_LOCK}, pg_backend_pid()) WHERE pg_backend_pid() = $1`;
+/**
+ * Returns a row if the server knows the session by the id that it has named. The session then gets its own timeouts:
+ * those of the program may be too short, and without one, abandoned statements would pile up behind a locked table.
+ */
+const CLAIM_SESSION = `
+  SELECT pg_try_advisory_lock(${SESSION_LOCK}, pg_backend_pid()),
+    set_config('statement_timeout', '0', false), set_config('lock_timeout', '2s', false)
+  WHERE pg_backend_pid() = $1`;
 
 export class Connection {
   readonly name: string;

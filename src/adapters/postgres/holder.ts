@@ -60,9 +60,9 @@ export async function startHolder(
   void options.untilClosing().then(() => closing.abort());
   const epoch = Epoch.resume(tables, environment.clock, await options.takeEpoch(), closing.signal);
   const stopReporting = onAbort(epoch.lost, () => options.onLost());
-  // Messages must not wait for the flush of a write.
-  const forMessages = tables.connectAgain();
-  const relay = new Relay(new MessageTable(forMessages, tables.schema), environment);
+  // Messages must not wait for the flush of a write, and neither of them for a lock that the program has on the outbox.
+  const [forMessages, forOutbox] = [tables.connectAgain(), tables.connectAgain()];
+  const relay = new Relay(new MessageTable(forMessages, tables.schema, environment.clock), environment);
   const port = direct && { network: environment.network, url: direct.url, id: environment.random.id() };
   const onEvent = (event: NodeEvent): void => {
     if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});
@@ -75,7 +75,7 @@ export async function startHolder(
   const close = async (): Promise<void> => {
     try {
       stopped.abort();
-      await forMover?.close();
+      await Promise.all([forMover?.close(), forOutbox.close()]);
       await node?.close();
     } finally {
       stopReporting();
@@ -93,11 +93,12 @@ export async function startHolder(
     };
     node = await startOnThisThread({ ...given, ...parts }, loopback, onTurn);
     await epoch.write({ type: "publish", url: relay.address });
-    void epoch.lead(forMessages, stopped.signal);
+    for (const connection of [forMessages, forOutbox]) void epoch.lead(connection, stopped.signal);
     const route = { network: node.network, explain: () => "", obstacle: null };
     forMover = createClient(route, { ...environment, processName: undefined }, {});
-    const mover = new Mover(new OutboxTable(tables), forMover, environment.clock);
-    forMessages.listen(tables.schema, () => mover.wake());
+    const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
+    const mover = new Mover(outbox, forMover, environment.clock);
+    forOutbox.listen(tables.schema, () => mover.wake());
     void mover.run(stopped.signal);
     return { ...node, close };
   } catch (error) {

@@ -71,7 +71,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     this.#tables = tables;
     this.#environment = environment;
     this.#name = name;
-    this.#relay = new Relay(new MessageTable(tables.connection, tables.schema), environment);
+    this.#relay = new Relay(new MessageTable(tables.connection, tables.schema, environment.clock), environment);
     this.network = this.#observe(preferDirectLinks(this.#relay, environment.network, environment.clock));
   }
 

@@ -1,5 +1,6 @@
 /** The table `messages`, which has the rows of `relay.ts` on their way. */
 
+import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
 import type { Connection } from "./connection.ts";
 
@@ -17,8 +18,14 @@ export interface OutgoingRow {
 export const createMessages = (s: string): string => `
   CREATE UNLOGGED TABLE ${s}.messages (receiver text NOT NULL, bytes bytea NOT NULL, sent_at timestamptz NOT NULL)
   WITH (autovacuum_vacuum_cost_delay = 0, vacuum_truncate = false, toast_tuple_target = 8160);
-  CREATE INDEX ON ${s}.messages (receiver);
+  CREATE INDEX ON ${s}.messages (receiver, sent_at);
   ALTER TABLE ${s}.messages ALTER bytes SET STORAGE EXTERNAL`;
+
+/**
+ * An exchange skips the rows that were sent this long before the last one. While a long transaction such as a dump keeps
+ * the deleted rows, it would otherwise visit more of them each time. A row whose commit takes longer counts as lost.
+ */
+const MAX_DELAY_MS = 5_000;
 
 /** The methods throw as `Connection.run` does. */
 export class MessageTable {
@@ -26,16 +33,23 @@ export class MessageTable {
   readonly #receive: string;
   readonly #exchange: string;
   readonly #deleteOld: string;
+  readonly #clock: Clock;
+  /** When the last exchange has begun. */
+  #lookedMs: number;
 
   /** @param s the quoted name of the schema */
-  constructor(connection: Connection, s: string) {
+  constructor(connection: Connection, s: string, clock: Clock) {
     this.connection = connection;
-    this.#receive = `DELETE FROM ${s}.messages WHERE receiver = $1 RETURNING encode(bytes, 'base64') AS bytes`;
+    this.#clock = clock;
+    this.#lookedMs = clock.nowMs();
+    this.#receive = `
+      DELETE FROM ${s}.messages WHERE receiver = $1 AND sent_at > now() - $2 * interval '1 ms'
+      RETURNING encode(bytes, 'base64') AS bytes`;
     // The driver sends a single value as it is, and the values in an array as hexadecimal digits.
     this.#exchange = `
       WITH sent AS (
-        INSERT INTO ${s}.messages SELECT receiver, substring($2::bytea FROM start + 1 FOR size), now()
-        FROM unnest($3::text[], $4::int[], $5::int[], $6::bool[]) AS given (receiver, start, size, is_urgent)
+        INSERT INTO ${s}.messages SELECT receiver, substring($3::bytea FROM start + 1 FOR size), clock_timestamp()
+        FROM unnest($4::text[], $5::int[], $6::int[], $7::bool[]) AS given (receiver, start, size, is_urgent)
         WHERE CASE WHEN is_urgent THEN pg_notify(receiver, '') IS NOT NULL ELSE true END
       ) ${this.#receive}`;
     this.#deleteOld = `DELETE FROM ${s}.messages WHERE abs(extract(epoch FROM now() - sent_at)) * 1000 > $1`;
@@ -53,9 +67,12 @@ export class MessageTable {
   ): Promise<Uint8Array[]> {
     return this.connection.run(signal, async (query, isRepeated) => {
       const rows = takeRows(isRepeated);
+      const nowMs = this.#clock.nowMs();
+      const values = [address, Math.ceil(nowMs - this.#lookedMs) + MAX_DELAY_MS];
       const received = await (rows.length === 0
-        ? query(this.#receive, [address])
-        : query(this.#exchange, [address, ...toColumns(rows)]));
+        ? query(this.#receive, values)
+        : query(this.#exchange, [...values, ...toColumns(rows)]));
+      this.#lookedMs = nowMs;
       return received.map(({ bytes }) => decodeBase64(String(bytes)));
     });
   }
@@ -65,7 +82,7 @@ export class MessageTable {
   }
 }
 
-/** Returns the values from $2 on. */
+/** Returns the values from $3 on. */
 function toColumns(rows: readonly OutgoingRow[]): unknown[] {
   const sizes = rows.map(({ bytes }) => bytes.byteLength);
   let end = 0;

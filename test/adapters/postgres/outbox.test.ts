@@ -264,4 +264,22 @@ slow("the statements of the guide add jobs, and a commit notifies the channel of
   assert.equal([(await mails.take()).data, (await mails.take()).id], [{ to: "ann@example.org" }, "reminder 7"]);
 });
 
+slow("other calls go on while the outbox is locked, and its readers do not pile up", async () => {
+  const { client, schema, sql, transact } = await start();
+  const findReaders = () =>
+    sql(`SELECT pid FROM pg_locks WHERE relation = 'conclave.outbox'::regclass AND NOT granted`);
+  await transact(async (transaction) => {
+    await transaction.query(`LOCK ${schema}.outbox`);
+    const readers = new Set<unknown>();
+    await eventually("the mover has tried twice", async () => {
+      for (const { pid } of await findReaders()) readers.add(pid);
+      return readers.size > 1;
+    });
+    assert.ok((await findReaders()).length <= 1);
+    await client.put("kept", "yes");
+  });
+  const pushed = await transact((transaction) => client.queue("mails").push("ann", { transaction }));
+  await eventually("the job is moved", async () => (await client.queue("mails").getJob(pushed)) !== null);
+});
+
 test.run();

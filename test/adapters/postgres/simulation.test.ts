@@ -73,8 +73,8 @@ test("while the database answers only reads, as with a full disk, calls wait, an
 });
 
 for (const [hasPooler, maxPerSecond] of [
-  [false, 8],
-  [true, 11],
+  [false, 9],
+  [true, 12],
 ] as const) {
   const way = hasPooler ? "through a pooler" : "with notifications";
   test(`three idle replicas run at most ${maxPerSecond} statements a second ${way}, and leave no rows`, async (host) => {

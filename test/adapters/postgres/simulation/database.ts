@@ -108,7 +108,9 @@ export class MemoryDatabase {
     if (text.includes("pg_try_advisory_lock")) return this.hasPooler ? [] : [{}];
     if (text.includes("messages WHERE receiver")) return this.#exchange(values);
     if (text.includes("now() - sent_at"))
-      this.messages = this.messages.filter(({ sentMs }) => Date.now() - sentMs <= Number(values[0]));
+      this.messages = this.messages.filter(
+        ({ sentMs }) => Math.abs(Date.now() + this.clockOffsetMs - sentMs) <= Number(values[0]),
+      );
     const kind = kindOf(text);
     if (kind === undefined) return this.#read(text, values);
     const written = this.#writing.then(() =>
@@ -118,17 +120,18 @@ export class MemoryDatabase {
     return written;
   }
 
-  #exchange([address, all, ...columns]: unknown[]): Row[] {
+  #exchange([address, ageMs, all, ...columns]: unknown[]): Row[] {
     const [receivers = [], starts = [], sizes = [], isUrgent = []] = columns as unknown[][];
-    const received = this.messages.filter(({ receiver }) => receiver === address);
-    this.messages = this.messages.filter(({ receiver }) => receiver !== address);
+    const nowMs = Date.now() + this.clockOffsetMs;
+    const received = this.messages.filter((row) => row.receiver === address && row.sentMs > nowMs - Number(ageMs));
+    this.messages = this.messages.filter((row) => !received.includes(row));
     for (const [i, receiver] of receivers.entries()) {
       const start = Number(starts[i]);
       if (this.isLost()) continue;
       this.messages.push({
         receiver,
         bytes: (all as Uint8Array).slice(start, start + Number(sizes[i])),
-        sentMs: Date.now(),
+        sentMs: nowMs,
       });
       if (isUrgent[i]) for (const notify of this.sessions.values()) notify(String(receiver));
     }
