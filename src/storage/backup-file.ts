@@ -3,9 +3,7 @@
  *
  *     header  a chunk (see `snapshot-format.ts`) with number 0, kind 5 and salt 0. Its content:
  *             8 bytes "CONCBACK", u32 format version, u32 length, name of the cluster, u32 length, id of the
- *             cluster, u53 time; in version 2 also u53 number of log entries
- *
- * Only a backup with log entries has version 2.
+ *             cluster, u53 time, and u53 number of log entries if it has any
  */
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -25,7 +23,7 @@ import {
   writeChunk,
 } from "./snapshot-format.ts";
 
-const FORMAT_VERSION = 2;
+const FORMAT_VERSION = 1;
 const MAGIC = new TextEncoder().encode("CONCBACK");
 /** The header can be read before the cluster is known. */
 const NO_SALT = 0;
@@ -47,8 +45,7 @@ export interface VerifiedBackup extends VerifiedSnapshot, BackupOrigin {}
 /** Returns the bytes before the snapshot in a backup. */
 export function encodeBackupHeader({ cluster, clusterId, savedAt, entries = 0 }: BackupOrigin): Uint8Array {
   const writer = new ByteWriter(128);
-  const version = entries === 0 ? 1 : FORMAT_VERSION;
-  const content = new ByteWriter(128).raw(MAGIC).u32(version).text(cluster).text(clusterId).u53(savedAt);
+  const content = new ByteWriter(128).raw(MAGIC).u32(FORMAT_VERSION).text(cluster).text(clusterId).u53(savedAt);
   if (entries > 0) content.u53(entries);
   writeChunk(writer, NO_SALT, { number: 0, kind: ChunkKind.backup, content: content.finish() });
   return writer.finish();
@@ -146,10 +143,9 @@ function decodeOrigin(path: string, content: Uint8Array): BackupOrigin {
     const reader = new ByteReader(content);
     const magic = reader.raw(MAGIC.length);
     if (MAGIC.some((byte, i) => magic[i] !== byte)) throw new RangeError("this is not a backup");
-    const version = reader.u32();
-    checkVersion(version, FORMAT_VERSION);
+    checkVersion(reader.u32(), FORMAT_VERSION);
     const origin = { cluster: reader.text(), clusterId: reader.text(), savedAt: reader.u53() };
-    const log = version === 1 ? {} : { entries: reader.u53() };
+    const log = reader.remaining === 0 ? {} : { entries: reader.u53() };
     reader.end();
     return { ...origin, ...log };
   } catch (error) {
