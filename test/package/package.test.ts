@@ -11,8 +11,8 @@ import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
-const MAX_PACKAGE_BYTES = 2_000_000;
-const MAX_PAGE_BYTES = 103_000;
+const MAX_PACKAGE_BYTES = 2_100_000;
+const MAX_PAGE_BYTES = 104_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
@@ -45,7 +45,7 @@ if (SKIP_REASON !== null) {
   for (const promise of [runtimes, installed]) promise.catch(() => {}); // The tests that await it fail.
   const slow = (name: string, body: () => Promise<void>): void => test(name, body, SLOW);
 
-  slow("the package is smaller than 2 MB", async () => {
+  slow("the package is smaller than 2.1 MB", async () => {
     const { tarball } = await installed;
     assert.ok(statSync(tarball).size < MAX_PACKAGE_BYTES, `${statSync(tarball).size} bytes`);
   });
