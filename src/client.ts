@@ -73,6 +73,9 @@ export type { MembershipChange, MemberView, NodeStatus } from "./transport/proto
  * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or no address is given; `SECRET_INVALID`
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
+  if (["dataDir", "storage"].some((name) => Object(options)[name] !== undefined)) {
+    throw invalidArgument('For `dataDir` or `storage`, use `connect` of "conclave", and not of "conclave/client".');
+  }
   checkOptions("connect", options, CONNECT_OPTIONS);
   if (options.secret !== undefined && options.accessToken !== undefined) {
     throw invalidArgument("connect has both `secret` and `accessToken`. Leave out one of them.");

@@ -7,8 +7,8 @@ import { checkOptions } from "../platform/options.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async-context.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import { connectToOneHost } from "./one-host/client.ts";
+import type { FollowOptions } from "./options.ts";
 import { checkStorage, type NodeStorage } from "./storage.ts";
-import type { FollowOptions } from "./takeover/client.ts";
 
 /** The options of `connect` for a script whose program calls `join` on one host, or with `storage`. */
 export interface ScriptOptions extends FollowOptions {

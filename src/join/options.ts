@@ -149,6 +149,13 @@ export interface JoinHooks
   readonly quotaBytes?: number | undefined;
 }
 
+/** The options of `connect` that have an effect if a folder or a database leads to the node. */
+export interface FollowOptions
+  extends Omit<ConnectOptions, "nodes" | "directories" | "cluster" | "accessToken" | "environment"> {
+  /** Clock, randomness and network. Default: those of the runtime. */
+  readonly environment?: Environment;
+}
+
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkJoinOptions(options: JoinOptions): void {
   checkOptions("join", options, JOIN_OPTIONS);

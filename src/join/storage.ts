@@ -4,9 +4,8 @@ import type { Client } from "../client.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { checkJoinOptions, type JoinOptions } from "./options.ts";
+import { checkJoinOptions, type FollowOptions, type JoinOptions } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
-import type { FollowOptions } from "./takeover/client.ts";
 import type { CommandOptions } from "./takeover/data.ts";
 
 /** A database for the log and the snapshots: the result of `postgres` in `conclave/postgres`. */

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join as joinPath } from "node:path";
-import { join, defineMachine } from "conclave";
+import { connect as connectScript, join, defineMachine } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, hasCode } from "conclave/client";
 import { simulate } from "conclave/simulation";
@@ -49,7 +49,7 @@ const threaded = await join({ id: "a", peers: { a: url }, dataDir: joinPath(data
 results.push((await threaded.client.increment("count")).value);
 await threaded.close();
 const shared = await join({ oneHost: true, dataDir, thread: true });
-const script = await connect({ dataDir });
+const script = await connectScript({ dataDir });
 results.push(await script.counter("runs").add(3));
 await script.close();
 await shared.close();

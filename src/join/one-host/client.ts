@@ -2,7 +2,8 @@
 
 import type { Client } from "../../features/client.ts";
 import { beforePause } from "../../platform/runtime/signals.ts";
-import { type FollowOptions, followNode } from "../takeover/client.ts";
+import type { FollowOptions } from "../options.ts";
+import { followNode } from "../takeover/client.ts";
 import { type CommandOptions, noDataError } from "../takeover/data.ts";
 import { Participant } from "../takeover/participant.ts";
 import { type HeldFolder, HostFolder } from "./folder.ts";

@@ -6,13 +6,6 @@ import type { Environment } from "../../platform/runtime/environment.ts";
 import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
 
-/** The options of `connect` that have an effect if a folder or a database leads to the node. */
-export interface FollowOptions
-  extends Omit<ConnectOptions, "nodes" | "directories" | "cluster" | "accessToken" | "environment"> {
-  /** Clock, randomness and network. Default: those of the runtime. */
-  readonly environment?: Environment;
-}
-
 /** An attempt to connect costs nothing while no process runs the node. */
 const MAX_REDIAL_MS = 20;
 
