@@ -111,10 +111,10 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   /** Keeps another connection at the server that takes these writes, until the signal is aborted. Never rejects. */
-  async lead(connection: Connection, signal: AbortSignal): Promise<void> {
+  async keepAtPrimary(connection: Connection, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await sleep(this.#clock, MAX_SILENCE_MS, signal);
-      await this.#tables.follow(this.#fence, connection, signal).catch(() => {});
+      await this.#tables.reachPrimary(this.#fence, connection, signal).catch(() => {});
     }
   }
 

@@ -1,6 +1,6 @@
 /**
- * The work of the holder on the thread of its node: the node, its writes and heartbeats, its links, and the outbox. So all that
- * goes on while the program blocks its own thread.
+ * The work of the holder on the thread of its node: the node, its writes and heartbeats, its links, and the outbox.
+ * This work continues while the program blocks its own thread.
  */
 
 import type { Client } from "../../features/client.ts";
@@ -93,7 +93,7 @@ export async function startHolder(
     };
     node = await startOnThisThread({ ...given, ...parts }, loopback, onTurn);
     await epoch.write({ type: "publish", url: relay.address });
-    for (const connection of [forMessages, forOutbox]) void epoch.lead(connection, stopped.signal);
+    for (const connection of [forMessages, forOutbox]) void epoch.keepAtPrimary(connection, stopped.signal);
     const route = { network: node.network, explain: () => "", obstacle: null };
     forMover = createClient(route, { ...environment, processName: undefined }, {});
     const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });

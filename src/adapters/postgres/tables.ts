@@ -214,7 +214,7 @@ export class Tables {
    * Replaces a connection until it leads to a server that has the writes of a fence. After a failover, the old primary
    * may still answer all statements that need no standby.
    */
-  follow(fence: Fence, connection: Connection, signal: AbortSignal): Promise<void> {
+  reachPrimary(fence: Fence, connection: Connection, signal: AbortSignal): Promise<void> {
     return connection.run(signal, async (query) => {
       const rows = await query(`SELECT FROM ${this.schema}.cluster WHERE $1 <= writes`, [fence.writes]);
       if (rows.length === 0) throw new Error("it lacks the last write");

@@ -1,4 +1,4 @@
-/** The part of the status that only a node has which the processes of a program take turns to run. */
+/** The part of the status that a node has only on one host, and with PostgreSQL. */
 
 import * as v from "valibot";
 
