@@ -1,8 +1,8 @@
-/** `npm run bench:compare`: measures puts and gets beside etcd, and locks and jobs beside Redis. */
+/** `npm run bench:compare`: measures puts, gets and locks beside etcd, and locks and jobs beside Redis. */
 
 import * as os from "node:os";
 import { Option } from "commander";
-import { startConclave } from "./compare/conclave.ts";
+import { startConclave, startOnOneHost } from "./compare/conclave.ts";
 import { startEtcd } from "./compare/etcd.ts";
 import { GETS, JOBS, LOCKS, PUTS, type Servers, type Work } from "./compare/works.ts";
 import { createComparison, type Measurement, measureSpeed, setupText } from "./comparison.ts";
@@ -12,29 +12,33 @@ import { DEFAULTS, LOG_ALWAYS, REDIS_CLIENTS, startServers } from "./redis/redis
 import { nextFolder, runProgram, serverVersion, withSystems } from "./systems.ts";
 
 const conclave = () => startConclave(nextFolder());
+const oneHost = () => startOnOneHost(nextFolder());
 const redis = (name: string, count: number, settings: readonly string[]) => () =>
   startServers(count, { name, folder: nextFolder(), settings });
 
 const WORKS = {
-  puts: against("etcd", PUTS, [conclave, startEtcd]),
-  gets: against("etcd", GETS, [conclave, startEtcd]),
-  locks: against("redis-server", LOCKS, [
+  puts: against(["etcd"], PUTS, [conclave, startEtcd]),
+  gets: against(["etcd"], GETS, [conclave, startEtcd]),
+  locks: against(["etcd", "redis-server"], LOCKS, [
     conclave,
+    startEtcd,
     redis("redlock, 3 Redis with fsync", 3, LOG_ALWAYS),
     redis("redlock, 1 Redis without fsync", 1, DEFAULTS),
   ]),
-  jobs: against("redis-server", JOBS, [
+  jobs: against(["redis-server"], JOBS, [
     conclave,
     redis("BullMQ, 1 Redis with fsync", 1, LOG_ALWAYS),
     redis("BullMQ, 1 Redis without fsync", 1, DEFAULTS),
   ]),
+  "one-host-locks": against(["redis-server"], LOCKS, [oneHost, redis("redlock, 1 Redis with fsync", 1, LOG_ALWAYS)]),
+  "one-host-jobs": against(["redis-server"], JOBS, [oneHost, redis("BullMQ, 1 Redis with fsync", 1, LOG_ALWAYS)]),
 };
 
 const CLIENTS = { etcd: [], "redis-server": [REDIS_CLIENTS] };
 
 const options = createComparison("npm run bench:compare --", { rounds: 5 })
   .description(
-    'Compares Conclave with etcd and Redis on this host, in about five minutes. It needs "etcd" and "redis-server" ' +
+    'Compares Conclave with etcd and Redis on this host, in about twelve minutes. It needs "etcd" and "redis-server" ' +
       "on the PATH. The data is in the temporary folder, which should be on a real disk: TMPDIR=DIR selects another one.",
   )
   .addOption(new Option("--only <work...>", "only these kinds of work").choices(Object.keys(WORKS)))
@@ -43,7 +47,7 @@ const options = createComparison("npm run bench:compare --", { rounds: 5 })
 
 /** Each kind of work gets new servers, so that it does not depend on those before it. */
 function against<S extends Servers>(
-  server: keyof typeof CLIENTS,
+  servers: readonly (keyof typeof CLIENTS)[],
   { loads, prepare }: Work<S>,
   starts: readonly (() => Promise<NoInfer<S>>)[],
 ) {
@@ -55,13 +59,13 @@ function against<S extends Servers>(
       for (const { finish } of prepared) await finish();
       return measurements;
     });
-  return { server, measure };
+  return { servers, measure };
 }
 
 await runProgram(async () => {
   if (options.save !== undefined) checkSave(options.save);
   const chosen = Object.entries(WORKS).filter(([work]) => options.only?.includes(work) ?? true);
-  const servers = [...new Set(chosen.map(([, { server }]) => server))];
+  const servers = [...new Set(chosen.flatMap(([, work]) => work.servers))];
   const setup = setupText(servers.flatMap((server) => [serverVersion(server), ...CLIENTS[server]]));
   await warnAboutMemoryDisk(os.tmpdir());
   const measurements: Measurement[] = [];

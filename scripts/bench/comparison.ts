@@ -16,6 +16,7 @@ export const createComparison = (typed: string, { rounds }: { readonly rounds: n
   createCommand(typed)
     .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), rounds)
     .option("--seconds <n>", "the duration of each measurement", duration({ canBeZero: false }), 1.5)
+    .option("--warm-up <n>", "the longest warm-up of each measurement, in seconds", duration({ canBeZero: false }), 25)
     .option("--save <file>", "also write the results of all rounds to a file, as JSON");
 
 export const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
@@ -48,34 +49,78 @@ export interface Round extends Figures {
 export interface Measurement extends Load {
   readonly work: string;
   readonly system: string;
+  /** The calls per second when the servers were new. */
+  readonly cold: number;
+  /** The seconds until the rate was steady. Null if it still rose at the end of the warm-up. */
+  readonly steady_s: number | null;
   readonly rounds: Round[];
 }
 
-/** The systems take turns, and in every other round their order is reversed: none profits from a quiet moment. */
+/**
+ * Measures the cold rates, warms all systems up, and then measures the rounds. In these the systems take turns, and in
+ * every other round their order is reversed: none profits from a quiet moment.
+ *
+ * @param loads in ascending order
+ */
 export async function measureSpeed(
   work: string,
   loads: readonly Load[],
   contenders: readonly Contender[],
-  { rounds, seconds }: { readonly rounds: number; readonly seconds: number },
+  { rounds, seconds, warmUp }: { readonly rounds: number; readonly seconds: number; readonly warmUp: number },
 ): Promise<Measurement[]> {
-  const all = loads.flatMap((load) => contenders.map((contender) => ({ contender, ...load, rounds: [] as Round[] })));
-  for (const { contender, ...load } of all.slice(-contenders.length)) {
-    onProgress(`warming up: ${work}, ${contender.name}`);
-    await measureRound(contender, load, FIRST_WARM_UP * seconds);
+  const stepSeconds = warmUp / MAX_STEPS;
+  const rows = loads.flatMap((load) =>
+    contenders.map((contender) => ({
+      title: `${work}, ${load.callers} callers, ${contender.name}`,
+      measure: (duration: number) => measureRound(contender, load, duration),
+      result: {
+        work,
+        system: contender.name,
+        ...load,
+        cold: 0,
+        steady_s: null as number | null,
+        rounds: [] as Round[],
+      },
+    })),
+  );
+  // Few callers come first here, because they hardly warm a system up. For the same reason, they come last below.
+  for (const { title, measure, result } of rows) {
+    onProgress(`cold: ${title}`);
+    result.cold = (await measure(stepSeconds)).ops;
+  }
+  for (const { title, measure, result } of [...rows].reverse()) {
+    onProgress(`warming up: ${title}`);
+    const steps = await stepsUntilSteady(async () => (await measure(stepSeconds)).ops);
+    result.steady_s = steps === null ? null : rounded(steps * stepSeconds);
   }
   for (let round = 1; round <= rounds; round++) {
-    for (const { contender, rounds: results, ...load } of round % 2 === 0 ? [...all].reverse() : all) {
-      onProgress(`round ${round} of ${rounds}: ${work}, ${load.callers} callers, ${contender.name}`);
-      await measureRound(contender, load, WARM_UP * seconds);
-      results.push(await measureRound(contender, load, seconds));
+    for (const { title, measure, result } of round % 2 === 0 ? [...rows].reverse() : rows) {
+      onProgress(`round ${round} of ${rounds}: ${title}`);
+      await measure(LEAD_IN * seconds);
+      result.rounds.push(await measure(seconds));
     }
   }
-  return all.map(({ contender, ...measured }) => ({ work, system: contender.name, ...measured }));
+  return rows.map(({ result }) => result);
 }
 
-/** Multiples of the duration: once under the last load, while V8 compiles the code, and then before each measurement. */
-const FIRST_WARM_UP = 3;
-const WARM_UP = 0.2;
+/** The share of a round for which a system runs before it, because it has been idle. */
+const LEAD_IN = 0.1;
+const MAX_STEPS = 25;
+/** A rate is steady when this many steps in a row have not exceeded its last high by `MIN_GAIN`. */
+const STEADY_STEPS = 5;
+const MIN_GAIN = 1.03;
+
+/** Measures a rate until it is steady. Returns the number of steps, or null if it still rises after `MAX_STEPS`. */
+export async function stepsUntilSteady(measureRate: () => Promise<number>): Promise<number | null> {
+  let high = { rate: 0, step: 0 };
+  for (let step = 1; step <= MAX_STEPS; step++) {
+    const rate = await measureRate();
+    if (rate > MIN_GAIN * high.rate) high = { rate, step };
+    if (step - high.step === STEADY_STEPS) return step;
+  }
+  return null;
+}
+
 /** A call that takes this long was lost. */
 export const TIMEOUT_MS = 60_000;
 

@@ -39,18 +39,25 @@ const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6
 /** The rate of the first system, which is Conclave, as a multiple of that of each other one, round by round. */
 export const ratiosOf = ({ measurements }: Comparison) =>
   measurements.flatMap((other) => {
-    const { work, callers, system, rounds } = other;
+    const { work, callers, system, cold, rounds } = other;
     const first = measurements.find((one) => one.work === work && one.callers === callers) ?? other;
     if (first === other) return [];
     const ratios = rounds.map(({ ops }, round) => (first.rounds[round]?.ops ?? 0) / ops);
     const range = [Math.min(...ratios), Math.max(...ratios)].map(short).join(" to ");
-    return [{ work, callers, system, ratio: short(median(ratios)), range }];
+    return [{ work, callers, system, ratio: short(median(ratios)), range, cold: short(first.cold / cold) }];
   });
 
 export const ratiosText = (comparison: Comparison): string =>
   markdown([
-    ["work", "callers", "against", "Conclave's rate", "range"],
-    ...ratiosOf(comparison).map((one) => [one.work, grouped(one.callers), one.system, `**${one.ratio} x**`, one.range]),
+    ["work", "callers", "against", "Conclave's rate", "range", "cold"],
+    ...ratiosOf(comparison).map(({ work, callers, system, ratio, range, cold }) => [
+      work,
+      grouped(callers),
+      system,
+      `**${ratio} x**`,
+      range,
+      `${cold} x`,
+    ]),
   ]);
 
 /** A process that uses this share of a core, or a host that uses this share of all, has no time left. */
@@ -70,13 +77,27 @@ export function detailsText({ setup, cores, seconds, measurements }: Comparison)
     measurement.work,
     grouped(measurement.callers),
     measurement.system,
+    grouped(measurement.cold),
+    measurement.steady_s === null ? "not steady" : short(measurement.steady_s),
     grouped(medianOf(measurement, "ops")),
     ...(["p50_ms", "p99_ms", "client_us", "servers_us"] as const)
       .map((name) => medianOf(measurement, name))
       .map((value) => (value === 0 ? "-" : short(value))),
     limitOf(measurement, cores),
   ]);
-  const header = ["work", "callers", "system", "per second", "p50 ms", "p99 ms", "client µs", "servers µs", "limit"];
+  const header = [
+    "work",
+    "callers",
+    "system",
+    "cold",
+    "warm-up s",
+    "per second",
+    "p50 ms",
+    "p99 ms",
+    "client µs",
+    "servers µs",
+    "limit",
+  ];
   const rounds = `Rounds of ${seconds} s: ${measurements[0]?.rounds.length}`;
   return `${setup}. ${rounds}.\n\n${markdown([header, ...rows])}`;
 }

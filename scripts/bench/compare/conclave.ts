@@ -1,4 +1,4 @@
-/** Conclave as users run it: three processes that call `join` with the default options and a secret. */
+/** Conclave as users run it: processes that call `join` with the default options. */
 
 import { fork } from "node:child_process";
 import { once } from "node:events";
@@ -9,35 +9,54 @@ import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { TIMEOUT_MS } from "../comparison.ts";
 import { failed } from "../failure.ts";
 import { clientOf } from "../redis/conclave.ts";
-import type { LocksAndJobs, Store } from "./works.ts";
+import type { LocksAndJobs, Servers, Store } from "./works.ts";
 
-/** @param folder is created, and removed by `stop` */
+/** Starts three nodes with a secret. @param folder is created, and removed by `stop` */
 export async function startConclave(folder: string): Promise<Store & LocksAndJobs> {
   const secret = createSecret();
   const peers = Object.fromEntries((await freePorts(3)).map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
-  const nodes = Object.keys(peers).map((id) => {
-    const args = [id, JSON.stringify(peers), path.join(folder, id)];
-    const env = { ...process.env, CONCLAVE_SECRET: secret };
+  const nodes = Object.keys(peers).map((id) => ({ id, peers, dataDir: path.join(folder, id) }));
+  const servers = await startProcesses(folder, nodes, { CONCLAVE_SECRET: secret });
+  return withClients(servers, () => connect({ nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS }));
+}
+
+/** Starts the node of one host. Like a Redis, it is in another process than the callers. */
+export async function startOnOneHost(folder: string): Promise<LocksAndJobs> {
+  const servers = await startProcesses(folder, [{ oneHost: true, dataDir: folder }]);
+  return withClients(servers, () => connect({ dataDir: folder, timeoutMs: TIMEOUT_MS }));
+}
+
+/** @param joinOptions has the options of each process */
+async function startProcesses(folder: string, joinOptions: readonly object[], variables = {}): Promise<Servers> {
+  const env = { ...process.env, ...variables };
+  const nodes = joinOptions.map((options) => {
+    const args = [JSON.stringify(options)];
     const child = fork(path.join(import.meta.dirname, "node-process.ts"), args, { env, execArgv: [] });
     const ended = once(child, "exit");
-    const early = ended.then(() => Promise.reject(failed(`The node ${id} has ended before it was ready.`)));
+    const early = ended.then(() => Promise.reject(failed("A node has ended before it was ready.")));
     return { child, ended, ready: Promise.race([once(child, "message"), early]) };
   });
   await Promise.all(nodes.map(({ ready }) => ready));
-  const connectClient = async (): Promise<Client> => {
-    const client = await connect({ nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS });
-    await client.get("ready"); // Otherwise all clients would make their handshakes at once.
-    return client;
-  };
   return {
     name: "Conclave",
     pids: nodes.map(({ child }) => Number(child.pid)),
-    connectToStore: connectClient,
-    connect: async () => clientOf(await connectClient(), await connectClient()),
     async stop() {
       for (const { child } of nodes) child.kill("SIGKILL");
       await Promise.all(nodes.map(({ ended }) => ended));
       await rm(folder, { recursive: true, force: true });
     },
+  };
+}
+
+function withClients(servers: Servers, createClient: () => Promise<Client>): Store & LocksAndJobs {
+  const connectClient = async (): Promise<Client> => {
+    const client = await createClient();
+    await client.get("ready"); // Otherwise all clients would make their handshakes at once.
+    return client;
+  };
+  return {
+    ...servers,
+    connectToStore: connectClient,
+    connect: async () => clientOf(await connectClient(), await connectClient()),
   };
 }

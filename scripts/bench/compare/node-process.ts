@@ -1,11 +1,10 @@
 /**
- * A program that joins a cluster with the default options, until its parent disconnects:
- * `node node-process.ts ID PEERS DATA_DIR`. The secret is in its environment.
+ * A program that calls `join` with the options in its argument, and runs until its parent disconnects:
+ * `node node-process.ts JSON`. The secret is in its environment.
  */
 
 import { join } from "../../../src/index.ts";
 
 process.once("disconnect", () => process.exit(1));
-const [id = "", peers = "", dataDir = ""] = process.argv.slice(2);
-await join({ id, peers: JSON.parse(peers), dataDir });
+await join(JSON.parse(process.argv[2] ?? ""));
 process.send?.("ready");

@@ -5,7 +5,7 @@ import { wrongAnswer } from "../failure.ts";
 import { sleep } from "../leader-changes.ts";
 import { keyOf, Ledger, type StoredValue } from "../ledger.ts";
 import { runCallers } from "../load/callers.ts";
-import type { System } from "../redis/system.ts";
+import type { System, SystemClient } from "../redis/system.ts";
 
 /** The running servers of one system. */
 export interface Servers extends Pick<System, "name" | "stop"> {
@@ -21,6 +21,10 @@ export interface StoreClient {
 
 export interface Store extends Servers {
   connectToStore(): Promise<StoreClient>;
+}
+
+export interface LockService extends Servers {
+  connect(): Promise<Pick<SystemClient, "withLock" | "close">>;
 }
 
 export type LocksAndJobs = Servers & Pick<System, "connect">;
@@ -102,7 +106,7 @@ export const GETS: Work<Store> = {
 const HOLD_MS = 50;
 
 /** Each caller acquires and releases a lock of its own. */
-export const LOCKS: Work<LocksAndJobs> = {
+export const LOCKS: Work<LockService> = {
   loads: ONE_PROGRAM,
   async prepare(system) {
     const client = await system.connect();

@@ -6,6 +6,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
+import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
 import { type Comparison, detailsText, ratiosOf, ratiosText } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
@@ -19,15 +20,15 @@ const TABLES = { ratios: ratiosText, details: detailsText };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
 const PUBLISHED = /^(<!-- (ratios|details) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
-/** A ratio in a sentence, such as `2.2<!-- puts 64 -->`. It is against etcd, or Redis with fsync. */
-const QUOTED = /[\d.,]+(<!-- (\w+) (\d+) -->)/g;
+/** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
+const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
 
 const readResults = (name: string): Comparison =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
-function quote(_: string, comment: string, work: string, callers: string): string {
+function quote(_: string, comment: string, work: string, callers: string, system: string): string {
   const found = ratiosOf(readResults("compare.json")).find(
-    (one) => one.work === work && one.callers === Number(callers),
+    (one) => one.work === work && one.callers === Number(callers) && one.system.includes(system),
   );
   assert.ok(found, `${comment} was not measured`);
   return `${found.ratio}${comment}`;
@@ -51,7 +52,7 @@ test("the tables and ratios in the guides show the published results", () => {
 function comparisonOf(systems: Readonly<Record<string, readonly [number[], number, number]>>): Comparison {
   const measurements = Object.entries(systems).map(([system, [rates, client_us, servers_us]]) => {
     const rounds = rates.map((ops) => ({ ops, p50_ms: 1, p99_ms: 2, client_us, servers_us }));
-    return { work: "puts", callers: 1_000, clients: 10, system, rounds };
+    return { work: "puts", callers: 1_000, clients: 10, system, cold: (rates[0] ?? 0) / 2, steady_s: null, rounds };
   });
   return { setup: "a host", cores: 2, seconds: 2, measurements };
 }
@@ -64,7 +65,18 @@ const cellsOf = (text: string): string[][] =>
 
 test("a ratio is the median of the ratios of all rounds, also if Conclave is slower", () => {
   const comparison = comparisonOf({ Conclave: [[100, 200, 900], 1, 1], other: [[300, 100, 1_800], 1, 1] });
-  assert.equal(cellsOf(ratiosText(comparison)), [["puts", "1,000", "other", "**0.5 x**", "0.33 to 2"]]);
+  assert.equal(cellsOf(ratiosText(comparison)), [["puts", "1,000", "other", "**0.5 x**", "0.33 to 2", "0.33 x"]]);
+});
+
+test("a warm-up lasts until the rate has stopped rising, also if it rises slowly or pauses, and has a bound", async () => {
+  const stepsFor = (rateAt: (step: number) => number) => {
+    let step = 0;
+    return stepsUntilSteady(async () => rateAt(++step));
+  };
+  assert.is(await stepsFor(() => 100), 6);
+  assert.is(await stepsFor((step) => (step < 5 ? 100 : 200)), 10);
+  assert.is(await stepsFor((step) => 100 + 2 * Math.min(step, 11)), 16);
+  assert.is(await stepsFor((step) => 100 * step), null);
 });
 
 test("the details say whether the client, or the host, had no CPU time left", () => {
@@ -145,11 +157,11 @@ if (missing === undefined) {
       const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-compare-test-"));
       try {
         const file = path.join(folder, "results.json");
-        const args = [...script, "--rounds", "1", "--seconds", "0.1", "--save", file];
+        const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "0.5", "--save", file];
         const env = { ...process.env, TMPDIR: folder };
         const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 280_000 });
         assert.is(status, 0, stderr);
-        assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 14, stdout);
+        assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 20, stdout);
         assert.ok(stdout.includes(ratiosText(JSON.parse(readFileSync(file, "utf8")))));
         assert.equal(readdirSync(folder), ["results.json"]);
       } finally {
