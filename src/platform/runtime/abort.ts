@@ -65,6 +65,41 @@ function link(controller: AbortController, signal: AbortSignal): void {
     );
 }
 
+const CHECK = Symbol("check");
+const BOUND = Symbol("bound listeners");
+
+type ListenerArguments = Parameters<AbortSignal["addEventListener"]>;
+
+interface ExposedSignal extends AbortSignal {
+  [CHECK]: () => void;
+  [BOUND]?: WeakMap<object, ListenerArguments[1]>;
+}
+
+/**
+ * The prototype of exposed signals: with properties of its own, a signal takes five times as long. It is not a subclass,
+ * because some packages recognize a signal by the name of its constructor.
+ */
+const EXPOSED: ThisType<ExposedSignal> = {
+  __proto__: AbortSignal.prototype,
+  get aborted(): boolean {
+    this[CHECK]();
+    return super.aborted;
+  },
+  throwIfAborted(): void {
+    if (this.aborted) throw this.reason;
+  },
+  addEventListener(...[type, listener, options]: ListenerArguments): void {
+    this[BOUND] ??= new WeakMap();
+    const bound = this[BOUND];
+    if (typeof listener === "function" && !bound.has(listener)) bound.set(listener, bindContext(listener.bind(this)));
+    super.addEventListener(type, bound.get(listener) ?? listener, options);
+  },
+  removeEventListener(...[type, listener, options]: ListenerArguments): void {
+    super.removeEventListener(type, this[BOUND]?.get(listener) ?? listener, options);
+    this[BOUND]?.delete(listener);
+  },
+};
+
 /**
  * Returns the signal of a lock, job or method for the program. Each listener runs in the context in which it was added,
  * also if another request ends the lock.
@@ -72,36 +107,12 @@ function link(controller: AbortController, signal: AbortSignal): void {
  * @param check runs before each read of the signal's state, and may abort it
  */
 export function exposeSignal(controller: AbortController, check: () => void): AbortSignal {
-  const { signal } = controller;
-  bindListeners(controller);
-  const read = (): boolean => {
-    check();
-    return Reflect.get(AbortSignal.prototype, "aborted", signal) === true;
-  };
-  Object.defineProperty(signal, "aborted", { get: read });
-  Object.defineProperty(signal, "throwIfAborted", {
-    value: () => {
-      if (read()) throw signal.reason;
-    },
-  });
-  return signal;
-}
-
-function bindListeners(controller: AbortController): void {
-  const { signal, abort } = controller;
-  const { addEventListener, removeEventListener } = signal;
-  type Arguments = Parameters<AbortSignal["addEventListener"]>;
-  const bound = new WeakMap<object, Arguments[1]>();
-  signal.addEventListener = (...[type, listener, options]: Arguments) => {
-    if (typeof listener === "function" && !bound.has(listener)) bound.set(listener, bindContext(listener.bind(signal)));
-    addEventListener.call(signal, type, bound.get(listener) ?? listener, options);
-  };
-  signal.removeEventListener = (...[type, listener, options]: Arguments) => {
-    removeEventListener.call(signal, type, bound.get(listener) ?? listener, options);
-    bound.delete(listener);
-  };
+  const { abort } = controller;
+  const signal: ExposedSignal = Object.setPrototypeOf(controller.signal, EXPOSED);
+  signal[CHECK] = check;
   // For the listeners of derived signals, as from `AbortSignal.any`.
   controller.abort = (reason) => withoutContext(() => abort.call(controller, reason));
+  return signal;
 }
 
 /** Resolves after a delay, or as soon as one of the signals is aborted. Never rejects. */

@@ -13,8 +13,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "platform/runtime/abort.ts",
-        find: "  const read = (): boolean => {\n    check();",
-        replace: "  const read = (): boolean => {",
+        find: "this[CHECK]();",
+        replace: "",
       },
     ],
   },
