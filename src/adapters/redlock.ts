@@ -322,7 +322,7 @@ export class Redlock extends EventEmitter {
         ended.signal.throwIfAborted();
         if (restarted.signal.aborted) continue;
         await this.extend(lock, duration, { ...settings, retryCount: 0 }).catch(({ cause }) => {
-          if (cause instanceof LostError) expiring.abort(cause);
+          if (cause instanceof LostError) expiring.abort(() => cause);
         });
       }
     };

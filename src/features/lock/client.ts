@@ -244,7 +244,7 @@ export class Locks {
       ),
     );
     if (result === null) void lease.release();
-    else if (tracing.lock.hasSubscribers) traceUntilAborted(tracing.lock, { phase: "hold", name: key }, lease.signal);
+    else traceUntilAborted(tracing.lock, { phase: "hold", name: key }, lease);
     return result && { ...result, lease };
   }
 

@@ -1,11 +1,10 @@
 /** The jobs of a worker that end in the same turn share one command for their acknowledgements, and one event message. */
 
-import type { CallOptions } from "../../client/options.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { runSoon } from "../../platform/runtime/clock.ts";
 import { MAX_TAKE_COUNT } from "./arguments.ts";
 import { type EventMessage, eventTopic } from "./events.ts";
-import type { QueueClientOptions } from "./job.ts";
+import type { Job, QueueClientOptions } from "./job.ts";
 import type { Ack } from "./records.ts";
 
 /** A job with a larger result and progress is sent alone. */
@@ -13,7 +12,7 @@ const MAX_SHARED_BYTES = 2 * 1024;
 
 interface OpenAck {
   readonly ack: Ack;
-  readonly options: CallOptions;
+  readonly job: Job<unknown>;
   resolve(isDone: boolean | Promise<boolean>): void;
 }
 
@@ -40,10 +39,10 @@ export class Completions {
     this.#queue = queue;
   }
 
-  /** Like the command `ack`. */
-  ack(ack: Ack, options: CallOptions): Promise<boolean> {
+  /** Like the command `ack`, with the signal of the job. */
+  ack(ack: Ack, job: Job<unknown>): Promise<boolean> {
     const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
-    return new Promise((resolve) => this.#addAck({ ack, options, resolve }, bytes));
+    return new Promise((resolve) => this.#addAck({ ack, job, resolve }, bytes));
   }
 
   /** Like `TakenJob.publish`. */
@@ -59,7 +58,7 @@ export class Completions {
   }
 
   #ackEach(all: readonly OpenAck[]): void {
-    for (const { ack, options, resolve } of all) resolve(this.#client.machine().ack(ack, options));
+    for (const { ack, job, resolve } of all) resolve(this.#client.machine().ack(ack, { signal: job.signal }));
   }
 
   #ackAll(all: readonly OpenAck[]): void {

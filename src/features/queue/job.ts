@@ -9,7 +9,8 @@ import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
@@ -121,6 +122,8 @@ export interface QueueClientOptions {
 const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 /** With a reason of this length, a job that has failed an attempt takes less memory than an active one. */
 const BRIEF_REASON_LENGTH = 80;
+/** `keep` extends a job when this part of `visibilityTimeoutMs` is left. */
+const EXTENSION_AT_REMAINING = 2 / 3;
 
 export class TakenJob<T> implements Job<T> {
   readonly id: string;
@@ -142,6 +145,7 @@ export class TakenJob<T> implements Job<T> {
   readonly #isLimited: boolean;
   readonly #visibilityTimeoutMs: number;
   readonly #expiringSignal: ExpiringSignal;
+  #extensionTimer: Timer | null = null;
   #progress: ProgressSender | null = null;
 
   constructor(
@@ -165,18 +169,23 @@ export class TakenJob<T> implements Job<T> {
     this.#isLimited = isLimited;
     this.#visibilityTimeoutMs = visibilityTimeoutMs;
     const { clock } = client.environment;
-    this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibilityTimeoutMs), () =>
-      this.#lostError(),
-    );
     const { holders } = client.openJobs;
     holders.add(this);
-    this.signal.addEventListener("abort", () => holders.delete(this), { once: true });
+    this.#expiringSignal = new ExpiringSignal(
+      clock,
+      requestedMs + safeTtlMs(visibilityTimeoutMs),
+      this.#lostError,
+      () => {
+        holders.delete(this);
+        this.#extensionTimer?.cancel();
+      },
+    );
     this.#trace = { queue: taker.queue, id, attempt, ...(traceparent !== undefined && { traceparent }) };
   }
 
   /** Call it in the context of the caller of `take`. One request to the cluster serves many callers. */
   startTrace(): this {
-    traceUntilAborted(tracing.job, this.#trace, this.signal);
+    traceUntilAborted(tracing.job, this.#trace, this);
     return this;
   }
 
@@ -190,6 +199,11 @@ export class TakenJob<T> implements Job<T> {
     return this.#expiringSignal.signal;
   }
 
+  /** Like `signal.aborted`, and does not create the signal. */
+  get hasEnded(): boolean {
+    return this.#expiringSignal.hasExpired;
+  }
+
   /** The time until the signal is aborted, unless the job is extended. */
   get remainingMs(): number {
     return this.#expiringSignal.remainingMs;
@@ -198,17 +212,17 @@ export class TakenJob<T> implements Job<T> {
   async ack(given: AckOptions = {}): Promise<void> {
     checkOptions("job.ack", given, ACK_OPTIONS);
     const { result, ...options } = given;
-    await this.complete(result === undefined ? {} : { result: encodeData("result", result) }, options);
+    const outcome = result === undefined ? {} : { result: encodeData("result", result) };
+    await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options));
   }
 
   /** Like `ack`, with the result encoded. */
   async complete(
     outcome: Pick<Outcome, "result" | "resultError">,
-    options: CallOptions,
-    sender: { ack(ack: Ack, options: CallOptions): Promise<boolean> } = this.#client.machine(),
+    send: (ack: Ack) => Promise<boolean>,
   ): Promise<void> {
-    const isDone = await this.#end((report) => sender.ack({ ...report, ...outcome }, options));
-    this.#expiringSignal.abort(isDone ? this.#releasedError() : this.#lostError());
+    const isDone = await this.#end((report) => send(Object.assign(report, outcome)));
+    this.#expiringSignal.abort(isDone ? this.#releasedError : this.#lostError);
     if (!isDone) throw this.#lostError();
   }
 
@@ -237,7 +251,7 @@ export class TakenJob<T> implements Job<T> {
 
   /** Like `nack`. Returns the new state of the job; null if this client no longer had it. */
   async fail({ delayMs, reason, stack, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
-    this.#expiringSignal.abort(this.#releasedError());
+    this.#expiringSignal.abort(this.#releasedError);
     const failure = { delayMs: toDuration(delayMs), reason: reason && toReason(reason), isUnrecoverable };
     return this.#end((report, isBrief) => {
       const brief = isBrief && reason !== undefined && { reason: toReason(reason.slice(0, BRIEF_REASON_LENGTH)) };
@@ -262,7 +276,7 @@ export class TakenJob<T> implements Job<T> {
     checkOptions("job.moveToDelayed", given, MOVE_TO_DELAYED_OPTIONS);
     const { delayMs, ...options } = given;
     if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.moveToDelayed must not be NaN.");
-    this.#expiringSignal.abort(this.#releasedError());
+    this.#expiringSignal.abort(this.#releasedError);
     const delay = { delayMs: toDuration(delayMs) };
     const isMoved = await this.#end((report) => this.#client.machine().moveToDelayed({ ...report, ...delay }, options));
     if (!isMoved) throw this.#lostError();
@@ -271,12 +285,28 @@ export class TakenJob<T> implements Job<T> {
   async extend(options: CallOptions = {}): Promise<void> {
     checkOptions("job.extend", options, CALL_OPTIONS);
     const { environment } = this.#client;
-    if (this.#expiringSignal.hasExpired) throw this.#lostError();
+    if (this.hasEnded) throw this.#lostError();
     const requestedMs = environment.clock.nowMs();
     const isTaken = await this.#client.machine().extend(this.#takenJob, options);
     if (isTaken) this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibilityTimeoutMs));
-    else this.#expiringSignal.abort(this.#lostError());
-    if (this.#expiringSignal.hasExpired) throw this.#lostError();
+    else this.#expiringSignal.abort(this.#lostError);
+    if (this.hasEnded) throw this.#lostError();
+  }
+
+  /** Extends the job until it is acknowledged, returned or lost. */
+  keep(): void {
+    if (this.hasEnded) return;
+    const { environment } = this.#client;
+    const timeoutMs = this.#visibilityTimeoutMs;
+    // The time of a job counts from the last request, so a late answer shortens this delay.
+    const delayMs = Math.max(0, this.remainingMs - timeoutMs * EXTENSION_AT_REMAINING);
+    this.#extensionTimer = environment.clock.setTimer(delayMs, () => {
+      const { signal } = this;
+      retryUntilAvailable(environment, () => this.extend({ signal, timeoutMs }), signal).then(
+        () => this.keep(),
+        () => {}, // The job has ended, or is lost. Its signal says which.
+      );
+    });
   }
 
   /** Returns the job, unless it has ended. The attempt does not count. */
@@ -286,36 +316,34 @@ export class TakenJob<T> implements Job<T> {
 
   /** Returns a job that the program has not seen. The attempt does not count, even if its time has passed. */
   releaseUnstarted(): Promise<void> {
-    this.#expiringSignal.abort(this.#releasedError());
+    this.#expiringSignal.abort(this.#releasedError);
     return this.#client.openJobs.leave(this.#taker);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    if (!this.#expiringSignal.hasExpired) await this.nack();
+    if (!this.hasEnded) await this.nack();
   }
 
   get #takenJob() {
-    return { ...this.#taker, id: this.id, serial: this.#serial, token: this.fencingToken };
+    const { queue, taker } = this.#taker;
+    return { queue, taker, id: this.id, serial: this.#serial, token: this.fencingToken };
   }
 
   /** Sends the command that ends the attempt, with the last progress. If the quota has no room, sends a brief one. */
   async #end<R>(send: (report: Report, isBrief: boolean) => Promise<R>): Promise<R> {
     const progress = this.#progress?.flush();
     try {
-      return await translateRejections(send({ ...this.#takenJob, ...(progress && { progress }) }, false));
+      return await translateRejections(send(progress ? { ...this.#takenJob, progress } : this.#takenJob, false));
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       return translateRejections(send(this.#takenJob, true));
     }
   }
 
-  #releasedError(): Error {
-    return released(`Job "${this.id}"`) as Error;
-  }
+  readonly #releasedError = (): Error => released(`Job "${this.id}"`) as Error;
 
-  #lostError(): ConclaveError {
-    return new ConclaveError("LOST", `Job "${this.id}" was not acknowledged in time. Another client may have it.`);
-  }
+  readonly #lostError = (): ConclaveError =>
+    new ConclaveError("LOST", `Job "${this.id}" was not acknowledged in time. Another client may have it.`);
 }
 
 /** Each queue has its own limit for each kind, so that the producers of one queue can't hide the failures of another. */

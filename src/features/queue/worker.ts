@@ -4,8 +4,7 @@
 
 import { hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { bindCallbacks, bindContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
@@ -56,8 +55,6 @@ export interface QueueWorker {
 }
 
 const MAX_CONCURRENCY = 1_000;
-/** A running job is extended when this part of `visibilityTimeoutMs` is left. */
-const EXTENSION_AT_REMAINING = 2 / 3;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
@@ -150,7 +147,7 @@ export class FunctionWorker<T> implements QueueWorker {
       if (typeof this.#run !== "function") await this.#run.ready(signal);
       const job = await this.#source.take(signal);
       this.#running.add(job);
-      void this.#extendUntilEnded(job);
+      job.keep();
       return job;
     } catch (error) {
       if (signal.aborted || hasCode(error, "CLOSED")) return null;
@@ -167,7 +164,7 @@ export class FunctionWorker<T> implements QueueWorker {
     let threadStack: string | undefined;
     try {
       for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
-      if (job.signal.aborted) await this.#returnUnstarted(job);
+      if (job.hasEnded) await this.#returnUnstarted(job);
       else {
         const run = this.#run;
         const returned = typeof run === "function" ? encodeResult(await run(job)) : await run.run(job);
@@ -175,12 +172,12 @@ export class FunctionWorker<T> implements QueueWorker {
           threadStack = returned.stack;
           throw toError(returned);
         }
-        const completed = hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);
+        const completed = job.hasEnded && hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);
         next = this.#take(); // In the same turn as the acknowledgement, so that they share a commit.
         await completed;
       }
     } catch (error) {
-      if (!job.signal.aborted) await this.#fail(job, error, threadStack ?? formatStack(error));
+      if (!job.hasEnded) await this.#fail(job, error, threadStack ?? formatStack(error));
       else if (this.#options.onError === undefined) this.#warnOfAbort(job, error);
       void this.#report(error, job);
     }
@@ -190,18 +187,23 @@ export class FunctionWorker<T> implements QueueWorker {
 
   /** Completes a job also if its result can't be stored: it must not run again because of that. */
   async #complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
-    const { id, attempt, signal } = job;
-    const { completions } = this.#source;
+    const { id, attempt } = job;
+    const { environment, completions } = this.#source;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
-    const ack = (): Promise<void> =>
-      job.complete(outcome, { signal }, completions).catch((error: unknown) => {
-        if (outcome.result === undefined || !hasCode(error, "TOO_LARGE")) throw error;
-        outcome = { resultError: toReason(messageOf(error)) };
-        return ack();
-      });
-    await retryUntilAvailable(this.#source.environment, ack, signal).catch((error: unknown) => {
-      throw hasCode(error, "ABORTED") ? signal.reason : error; // After its time, others get the job.
-    });
+    for (const backoff = new Backoff(environment); ; ) {
+      try {
+        await job.complete(outcome, (ack) => completions.ack(ack, job));
+        break;
+      } catch (error) {
+        if (outcome.result !== undefined && hasCode(error, "TOO_LARGE")) {
+          outcome = { resultError: toReason(messageOf(error)) };
+          continue;
+        }
+        if (!isRetryable(error)) throw hasCode(error, "ABORTED") ? job.signal.reason : error;
+        await backoff.wait(error, job.signal);
+        job.signal.throwIfAborted(); // After its time, others get the job.
+      }
+    }
     const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
     completions.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
@@ -256,25 +258,5 @@ export class FunctionWorker<T> implements QueueWorker {
 
   #warn(kind: string, text: string, detail = ""): void {
     warnOfQueue(this.#source.environment, kind, this.#source.queue, text, detail);
-  }
-
-  /** Keeps a job until it is acknowledged or returned. */
-  async #extendUntilEnded(job: TakenJob<T>): Promise<void> {
-    const { environment, visibilityTimeoutMs } = this.#source;
-    const { signal } = job;
-    try {
-      for (;;) {
-        // The time of a job counts from the last request, so a late answer shortens this wait.
-        await sleep(
-          environment.clock,
-          Math.max(0, job.remainingMs - visibilityTimeoutMs * EXTENSION_AT_REMAINING),
-          signal,
-        );
-        signal.throwIfAborted();
-        await retryUntilAvailable(environment, () => job.extend({ signal, timeoutMs: visibilityTimeoutMs }), signal);
-      }
-    } catch {
-      // The job has ended, or is lost. Its signal says which.
-    }
   }
 }

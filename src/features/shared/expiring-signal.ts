@@ -10,26 +10,43 @@ import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 export class ExpiringSignal {
   readonly #clock: Pick<Clock, "nowMs" | "setTimer">;
   readonly #expiryError: () => Error;
-  readonly #controller = new AbortController();
+  readonly #onEnd: (() => void) | undefined;
+  #controller: AbortController | null = null;
+  #createReason: (() => Error) | null = null;
   #expiresAtMs: number;
   #timer: Timer | null = null;
   #hasEnded = false;
 
-  /** @param expiryError creates the reason of the signal when it expires */
-  constructor(clock: Pick<Clock, "nowMs" | "setTimer">, expiresAtMs: number, expiryError: () => Error) {
+  /**
+   * @param expiryError creates the reason of the signal when it expires
+   * @param onEnd is called before the listeners of the signal
+   */
+  constructor(
+    clock: Pick<Clock, "nowMs" | "setTimer">,
+    expiresAtMs: number,
+    expiryError: () => Error,
+    onEnd?: () => void,
+  ) {
     this.#clock = clock;
     this.#expiryError = expiryError;
     this.#expiresAtMs = expiresAtMs;
-    exposeSignal(this.#controller, () => this.#check());
+    this.#onEnd = onEnd;
     this.#setTimer();
   }
 
+  /** Created on first use, because most functions of workers never read it. */
   get signal(): AbortSignal {
+    if (this.#controller === null) {
+      this.#controller = new AbortController();
+      if (this.#createReason !== null) this.#controller.abort(this.#createReason());
+      exposeSignal(this.#controller, () => this.#check());
+    }
     return this.#controller.signal;
   }
 
   get hasExpired(): boolean {
-    return this.signal.aborted;
+    this.#check();
+    return this.#createReason !== null;
   }
 
   get remainingMs(): number {
@@ -52,10 +69,12 @@ export class ExpiringSignal {
   }
 
   /** Aborts the signal before it expires. */
-  abort(reason: Error): void {
+  abort(createReason: () => Error): void {
     if (this.#hasEnded) return;
     this.stop(); // First, because some runtimes read `signal.aborted` while they abort it.
-    this.#controller.abort(reason);
+    this.#createReason = createReason;
+    this.#onEnd?.();
+    this.#controller?.abort(createReason());
   }
 
   /** Prevents the expiry. The signal stays as it is. */
@@ -65,7 +84,7 @@ export class ExpiringSignal {
   }
 
   #check(): void {
-    if (!this.#hasEnded && this.remainingMs <= 0) this.abort(this.#expiryError());
+    if (!this.#hasEnded && this.remainingMs <= 0) this.abort(this.#expiryError);
   }
 
   #setTimer(): void {
