@@ -231,6 +231,12 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    * @internal
    */
   readonly sharesLeaves?: boolean;
+  /**
+   * The state is an instance of `Tables`, which commands change without a draft. Each name in it has a share of the quota.
+   *
+   * @internal
+   */
+  readonly hasTables?: boolean;
 }
 
 /** @internal See `MachineOptions.shareOf`. */
@@ -402,6 +408,8 @@ export interface AnyMachine {
   shareOf?(state: never, key: string): StateShare;
   /** @internal */
   readonly sharesLeaves?: boolean;
+  /** @internal */
+  readonly hasTables?: boolean;
 }
 
 export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
@@ -422,6 +430,7 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   partOf: "function?",
   shareOf: "function?",
   sharesLeaves: "boolean?",
+  hasTables: "boolean?",
 };
 
 type CommandFunctions<State, Change> = Readonly<Record<string, CommandFunction<State, Change>>>;

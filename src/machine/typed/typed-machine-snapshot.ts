@@ -11,13 +11,14 @@ import { CustomStateReader, splitSnapshot } from "./custom-snapshot.ts";
 import type { AnyMachine } from "./definition.ts";
 import { PlainStateReader } from "./plain-snapshot.ts";
 import { checkSynchronous, PlainState } from "./plain-state.ts";
+import { Tables } from "./tables.ts";
 import { definitionOf } from "./versions.ts";
 
 export interface TypedMachineState {
   /** The definition of the active version. */
   readonly definition: AnyMachine;
   /** The state that commands change. */
-  readonly userState: PlainState<unknown>;
+  readonly userState: PlainState<unknown> | Tables;
   readonly changes: ChangeFeed<Emitted>;
   /** The last number used for a token or an id. Each number is used only once. */
   serial: number;
@@ -44,11 +45,14 @@ export const initialState = (definition: AnyMachine): TypedMachineState => ({
   serial: 0,
 });
 
-function initialUserState({ name, state }: AnyMachine): PlainState<unknown> {
+const toUserState = (root: unknown): TypedMachineState["userState"] =>
+  root instanceof Tables ? root : new PlainState(root);
+
+function initialUserState({ name, state }: AnyMachine): TypedMachineState["userState"] {
   try {
     const initial = state();
     checkSynchronous(initial, "the function that creates a state");
-    return new PlainState(initial);
+    return toUserState(initial);
   } catch (cause) {
     throw new ConclaveError("MACHINE_FAILED", `"${name}" can't create its state: ${messageOf(cause)}`, { cause });
   }
@@ -84,10 +88,16 @@ function userStatePieces({ definition: { name, snapshot }, userState }: TypedMac
   }
 }
 
-type UserStateReader = PlainStateReader | CustomStateReader;
+interface UserStateReader {
+  add(piece: Uint8Array): void;
+  /** Returns the root of the state. */
+  finish(): unknown;
+}
 
-const userStateReader = ({ name, snapshot }: AnyMachine): UserStateReader =>
-  snapshot === undefined ? new PlainStateReader() : new CustomStateReader(name, snapshot);
+function userStateReader({ name, snapshot, state, hasTables }: AnyMachine): UserStateReader {
+  if (hasTables === true) return (state() as Tables).load();
+  return snapshot === undefined ? new PlainStateReader() : new CustomStateReader(name, snapshot);
+}
 
 function* taggedPieces(
   head: Uint8Array,
@@ -141,6 +151,6 @@ export class TypedMachineStateReader {
     if (this.#state === null) throw new RangeError("the machine's snapshot is missing");
     const { changes, userState } = this.#state;
     if (changes.lastRevision !== this.#lastRevision) throw new RangeError("changes of the machine are missing");
-    return { ...this.#state, userState: new PlainState(userState.finish()) };
+    return { ...this.#state, userState: toUserState(userState.finish()) };
   }
 }

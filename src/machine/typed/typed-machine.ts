@@ -30,6 +30,7 @@ import { type AnyMachine, Rejection } from "./definition.ts";
 import { type LogPoint, runDeterministic, START_OF_LOG } from "./determinism.ts";
 import { plainCopy, WITH_DRAFTS } from "./draft.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
+import { Tables } from "./tables.ts";
 import {
   initialState,
   newFeed,
@@ -112,6 +113,7 @@ export class TypedMachine implements StateMachine {
     const { definition, userState } = this.#state;
     const initial = this.#runUserCode(() => initialState(definition)).userState;
     if (userState.bytes !== initial.bytes) return false; // A large state is never encoded.
+    if (userState instanceof Tables) return true;
     const [own, expected] = [encodeValue(userState.root), encodeValue(initial.root)];
     return own.length === expected.length && own.every((byte, i) => byte === expected[i]);
   }
@@ -321,7 +323,7 @@ export class TypedMachine implements StateMachine {
     const { isTrusted = false } = this.#options;
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision, isTrusted);
     const key = keyOf(definition, args) ?? "";
-    let bytesBefore: number | null = null;
+    let measure: () => Growths = () => NO_GROWTH;
     const admit = (growth: number): void => {
       if (effects.skipsQuota) return;
       context.quota.admit(growth, userState.bytes, {
@@ -338,8 +340,8 @@ export class TypedMachine implements StateMachine {
       (draft) =>
         encodeRejection(() => {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never), context);
-          // Only the draft has changed so far. Measuring takes a tenth of the time of a command.
-          if (effects.account !== null || context.quota.hasCharges) bytesBefore = this.#bytesOf(key);
+          // Measuring takes a tenth of the time of a command.
+          if (effects.account !== null || context.quota.hasCharges) measure = this.#startMeasuring(key);
           const encoded = this.#encodeResult(value);
           outcome?.add(value);
           return encoded;
@@ -352,8 +354,7 @@ export class TypedMachine implements StateMachine {
       },
     );
     effects.end();
-    const growth = bytesBefore === null ? 0 : this.#bytesOf(key) - bytesBefore;
-    context.quota.record(definition.name, key, effects.account, growth);
+    for (const [name, growth] of measure()) context.quota.record(definition.name, name, effects.account, growth);
     for (const charge of effects.charges) context.quota.record(definition.name, ...charge);
     this.#state.serial = effects.serial;
     for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });
@@ -369,6 +370,17 @@ export class TypedMachine implements StateMachine {
     return result;
   }
 
+  /** Call it before the changes of a command are committed, and the function that it returns afterwards. */
+  #startMeasuring(key: string): () => Growths {
+    const { userState } = this.#state;
+    if (userState instanceof Tables) {
+      const growths = userState.growthByName();
+      return () => growths;
+    }
+    const bytesBefore = this.#bytesOf(key);
+    return () => [[key, this.#bytesOf(key) - bytesBefore]];
+  }
+
   /** Returns the size of the part that belongs to a key; that of the whole state if the machine has no parts. */
   #bytesOf(key: string): number {
     const { definition, userState } = this.#state;
@@ -377,6 +389,7 @@ export class TypedMachine implements StateMachine {
 
   #shareOf(key: string): Share | null {
     const { definition, userState } = this.#state;
+    if (userState instanceof Tables) return userState.largestShare();
     if (key === "" || definition.partOf === undefined) return null;
     const share = definition.shareOf?.(userState.root as never, key);
     if (share === undefined) return { name: key, bytes: this.#bytesOf(key) };
@@ -411,6 +424,10 @@ export class TypedMachine implements StateMachine {
     return changes.read({ key: topic, fromRevision, limit });
   }
 }
+
+/** By how many bytes a command has changed the parts of the state, with their keys. */
+type Growths = Iterable<readonly [key: string, growth: number]>;
+const NO_GROWTH: Growths = [];
 
 const MAX_NAME_SHOWN = 100;
 const AS_ANSWER = { contentOf: WITH_DRAFTS.contentOf, maxBytes: MAX_ANSWER_BYTES, isTrusted: false };

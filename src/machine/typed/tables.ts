@@ -1,0 +1,278 @@
+/**
+ * The state of a built-in machine that runs without drafts: tables of rows that never change. A command replaces rows
+ * in place, and a journal restores them if it is rejected. So a command pays for the rows that it writes, and for no
+ * proxy, copy or walk over its values.
+ *
+ * Only rows are replicated. Lists, counters and other indexes follow from them in `onChange`, so they are also right
+ * after a rejection and after a snapshot.
+ */
+
+import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
+import { readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { packPieces } from "../pieces.ts";
+import type { Share } from "../quota.ts";
+import { sizeOfText } from "../size.ts";
+
+/** A plain value without Maps and Sets. Neither it nor any part of it may change once it is in a table. */
+export interface Row {
+  readonly id: string;
+}
+
+/** Writes or reads the rows of one name, in their order. Equal rows must give equal bytes, also after they were read. */
+export interface RowFormat<R> {
+  write(writer: ByteWriter, row: R): void;
+  read(reader: ByteReader): R;
+}
+
+export interface TableOptions<R> {
+  /** Returns the memory of a row, with its places in the table and in indexes. See `size.ts`. */
+  sizeOf(row: R): number;
+  /** The rows count neither for the share of their name, nor for an account. The machine has to bound them. */
+  readonly isUncharged?: boolean;
+  /**
+   * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
+   *
+   * @returns the growth of memory that rows have in common, if there is any
+   */
+  // biome-ignore lint/suspicious/noConfusingVoidType: most tables have no such memory
+  onChange?(name: string, before: R | undefined, after: R | undefined): number | void;
+  /** Returns a more compact format than that of plain values. */
+  newFormat?(name: string): RowFormat<R>;
+}
+
+/** The rows of one name. A row that the running command has deleted is undefined, so that it can return to its place. */
+interface Part<R> {
+  readonly name: string;
+  readonly rows: Map<string, R | undefined>;
+  count: number;
+  bytes: number;
+}
+
+interface Change<R extends Row = Row> {
+  readonly table: Table<R>;
+  readonly part: Part<R>;
+  readonly id: string;
+  readonly before: R | undefined;
+  readonly after: R | undefined;
+  readonly growth: number;
+}
+
+/** A `Part` with its Map, without the rows and the name. */
+const PART_BYTES = 280;
+
+/** Rows by a name, such as that of a queue, and by their id. */
+export class Table<R extends Row> {
+  readonly options: TableOptions<R>;
+  readonly #parts = new Map<string, Part<R>>();
+  readonly #journal: Change<R>[];
+
+  /** Use `Tables.addTable`. */
+  constructor(options: TableOptions<R>, journal: Change<R>[]) {
+    this.options = options;
+    this.#journal = journal;
+  }
+
+  get(name: string, id: string): R | undefined {
+    return this.#parts.get(name)?.rows.get(id);
+  }
+
+  /** Adds or replaces a row. */
+  put(name: string, row: R): void {
+    this.#journal.push(this.write(name, row.id, row));
+  }
+
+  /** Returns false if there is no such row. */
+  delete(name: string, id: string): boolean {
+    if (this.get(name, id) === undefined) return false;
+    this.#journal.push(this.write(name, id, undefined));
+    return true;
+  }
+
+  countOf(name: string): number {
+    return this.#parts.get(name)?.count ?? 0;
+  }
+
+  bytesOf(name: string): number {
+    return this.#parts.get(name)?.bytes ?? 0;
+  }
+
+  /** Yields the rows of a name, in the order in which their ids were added. */
+  *rowsOf(name: string): Generator<R> {
+    for (const row of this.#parts.get(name)?.rows.values() ?? []) if (row !== undefined) yield row;
+  }
+
+  /** Yields the names that have rows. */
+  *names(): Generator<string> {
+    for (const { name, count } of this.#parts.values()) if (count > 0) yield name;
+  }
+
+  /** For `Tables`: changes a row without the journal. */
+  write(name: string, id: string, after: R | undefined): Change<R> {
+    let part = this.#parts.get(name);
+    if (part === undefined) {
+      part = { name, rows: new Map(), count: 0, bytes: 0 };
+      this.#parts.set(name, part);
+    }
+    const { sizeOf, onChange } = this.options;
+    const before = part.rows.get(id);
+    part.rows.set(id, after);
+    const added = Number(after !== undefined) - Number(before !== undefined);
+    let growth = (after === undefined ? 0 : sizeOf(after)) - (before === undefined ? 0 : sizeOf(before));
+    if (part.count === 0 || part.count + added === 0) growth += added * (PART_BYTES + sizeOfText(name));
+    growth += onChange?.(part.name, before, after) ?? 0;
+    part.count += added;
+    part.bytes += growth;
+    return { table: this, part, id, before, after, growth };
+  }
+
+  /** For `Tables`: frees the place of a row that stays deleted at the end of a command. */
+  free({ part, id }: Change<R>): void {
+    if (part.count === 0) this.#parts.delete(part.name);
+    else if (part.rows.get(id) === undefined) part.rows.delete(id);
+  }
+
+  /** For `Tables`: copies the references to all rows. That takes about 10 ms for a million. */
+  copyParts(): (readonly [name: string, rows: readonly R[]])[] {
+    return Array.from(this.#parts.values(), ({ name, rows }) => [name, Array.from(rows.values()) as R[]]);
+  }
+}
+
+const plainFormat = <R>(): RowFormat<R> => {
+  const writing = { keyNumbers: new Map<string, number>(), isTrusted: true };
+  const reading = { keys: [], onDetached() {} };
+  return {
+    write: (writer, row) => writeValue(writer, row, writing),
+    read: (reader) => readValue(reader, reading) as R,
+  };
+};
+
+/** Precedes each item of a snapshot: a row, the table and the name of the rows that follow, or the number of all rows. */
+const Item = { row: 0, part: 1, end: 2 } as const;
+
+/** The base class of a state that consists of tables. See `MachineOptions.hasTables`. */
+export class Tables {
+  readonly #tables: Table<Row>[] = [];
+  /** The changes of the running command. */
+  readonly #journal: Change[] = [];
+  #bytes = 0;
+
+  addTable<R extends Row>(options: TableOptions<R>): Table<R> {
+    const table = new Table(options, this.#journal as unknown as Change<R>[]);
+    this.#tables.push(table as unknown as Table<Row>);
+    return table;
+  }
+
+  /** The state that commands and queries get. */
+  get root(): this {
+    return this;
+  }
+
+  /** The size of all rows before the running command. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** The number of rows that the running command has written so far. A long task stops at some number, and continues later. */
+  get writes(): number {
+    return this.#journal.length;
+  }
+
+  /**
+   * Runs a command. If it throws, nothing has changed.
+   *
+   * @param options `admit` receives the growth of `bytes` after the command, and may throw
+   */
+  change<T>(run: (state: this) => T, { admit }: { readonly admit?: (growth: number) => void } = {}): T {
+    const journal = this.#journal;
+    try {
+      const result = run(this);
+      let growth = 0;
+      for (const change of journal) growth += change.growth;
+      admit?.(growth);
+      this.#bytes += growth;
+      for (const change of journal) if (change.after === undefined) change.table.free(change);
+      return result;
+    } catch (error) {
+      for (const { table, part, id, before } of journal.toReversed()) table.write(part.name, id, before);
+      for (const change of journal) change.table.free(change);
+      throw error;
+    } finally {
+      journal.length = 0;
+    }
+  }
+
+  read<T>(run: (state: this) => T): T {
+    return run(this);
+  }
+
+  /** Returns by how much the running command has changed the size of each name that it has written. */
+  growthByName(): Map<string, number> {
+    const growths = new Map<string, number>();
+    for (const { table, part, growth } of this.#journal) {
+      if (table.options.isUncharged !== true) growths.set(part.name, (growths.get(part.name) ?? 0) + growth);
+    }
+    return growths;
+  }
+
+  /** Returns the largest name that the running command has written and not made smaller, with its size before. */
+  largestShare(): Share | null {
+    let largest: Share | null = null;
+    for (const [name, growth] of this.growthByName()) {
+      let bytes = -growth;
+      for (const table of this.#tables) if (table.options.isUncharged !== true) bytes += table.bytesOf(name);
+      if (growth >= 0 && bytes > (largest?.bytes ?? -1)) largest = { name, bytes };
+    }
+    return largest;
+  }
+
+  /** Returns the present rows in pieces. Later commands do not affect them. Equal states give equal pieces. */
+  snapshot(): Iterable<Uint8Array> {
+    const copies = this.#tables.map((table) => ({ options: table.options, parts: table.copyParts() }));
+    function* items(): Generator<(piece: ByteWriter) => void> {
+      let count = 0;
+      for (const [number, { options, parts }] of copies.entries()) {
+        const plain = plainFormat<Row>();
+        for (const [name, rows] of parts) {
+          yield (piece) => piece.u8(Item.part).u8(number).shortText(name);
+          const format = options.newFormat?.(name) ?? plain;
+          for (const row of rows) yield (piece) => format.write(piece.u8(Item.row), row);
+          count += rows.length;
+        }
+      }
+      yield (piece) => piece.u8(Item.end).count(count);
+    }
+    return packPieces(new Uint8Array(0), items(), (piece, write) => write(piece));
+  }
+
+  /** Fills an empty state with the pieces of a snapshot. Both methods throw a RangeError or TypeError if those are invalid. */
+  load(): { add(piece: Uint8Array): void; finish(): Tables } {
+    const plainFormats = this.#tables.map(() => plainFormat<Row>());
+    let addRow: ((reader: ByteReader) => void) | null = null;
+    let [count, isComplete] = [0, false];
+    const beginPart = (number: number, name: string): void => {
+      const table = this.#tables[number];
+      const format = table?.options.newFormat?.(name) ?? plainFormats[number];
+      if (table === undefined || format === undefined) throw new RangeError(`there is no table ${number}`);
+      addRow = (reader) => {
+        const row = format.read(reader);
+        this.#bytes += table.write(name, row.id, row).growth;
+        count++;
+      };
+    };
+    return {
+      add(piece) {
+        for (const reader = new ByteReader(piece); reader.remaining > 0; ) {
+          const item = isComplete ? null : reader.u8();
+          if (item === Item.row && addRow !== null) addRow(reader);
+          else if (item === Item.part) beginPart(reader.u8(), reader.shortText());
+          else if (item === Item.end && reader.count() === count) isComplete = true;
+          else throw new RangeError("rows of a state are missing or invalid");
+        }
+      },
+      finish: () => {
+        if (!isComplete) throw new RangeError("the last pieces of a state are missing");
+        return this;
+      },
+    };
+  }
+}
