@@ -1,5 +1,6 @@
 /** Runs one machine without a cluster, with a clock that the test advances. */
 
+import { Readable } from "node:stream";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
 import { UNLIMITED } from "../../src/machine/quota.ts";
@@ -31,6 +32,11 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     this.#definition = machine;
     this.#machines = new Machines(new KeyValueMachine(), [machine], { checkDeterminism: true });
     this.activate(version);
+  }
+
+  /** Replaces the state of the machine by that of its own snapshot. */
+  async restart(): Promise<void> {
+    await this.#machines.restore(Readable.from([...this.#machines.snapshot()]));
   }
 
   /** Changes to a newer version of the machine. */

@@ -4,9 +4,11 @@
  * goes to the next owner in the queue.
  */
 
+import { sizeOf } from "../../machine/size.ts";
 import { type CommandContext, defineChanges, defineMachine } from "../../machine/typed/definition.ts";
 import { stateCopy } from "../../machine/typed/draft.ts";
-import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { type Table, type TableOptions, Tables } from "../../machine/typed/tables.ts";
+import { encodeValue, readValue, writeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_SUFFIX_LENGTH } from "../../platform/limits.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
 import { MAX_TTL_MS } from "../../transport/protocol/leases.ts";
@@ -46,17 +48,28 @@ export interface OwnerDescription {
   readonly startedAt: number;
 }
 
-interface LockState {
-  /** The most holders at the same time. */
+interface OwnerRow extends OwnerDescription {
+  /** See `LockOwner.owner`. */
+  readonly id: string;
+  /** The most holders at the same time. It is the same for all owners of a lock. */
   readonly permits: number;
-  readonly holders: Map<string, OwnerDescription & Holder>;
-  /** The owners in the queue, in the order of their requests. */
-  readonly waiting: Map<string, OwnerDescription>;
 }
 
-interface State {
-  /** Locks with at least one holder. */
-  readonly locks: Map<string, LockState>;
+/** An `OwnerRow` with its place in a table, without its texts and its value. */
+const OWNER_BYTES = 240;
+
+const ownerTable = <R extends OwnerRow>(): TableOptions<R> => ({
+  sizeOf: ({ id, value, process, caller }) =>
+    OWNER_BYTES + sizeOf(id) + sizeOf(value) + sizeOf(process) + sizeOf(caller),
+  // The default format has no Maps and Sets, which a value can contain.
+  newFormat: () => ({ write: (writer, row) => writeValue(writer, row), read: (reader) => readValue(reader) as R }),
+});
+
+/** The owners by the name of their lock. A lock exists while it has a holder. */
+class State extends Tables {
+  readonly holders = this.addTable(ownerTable<OwnerRow & Holder>());
+  /** In the order of their requests. */
+  readonly waiting = this.addTable(ownerTable());
 }
 
 type Context = CommandContext<LockChange>;
@@ -70,7 +83,7 @@ export interface LockOwner {
   readonly owner: string;
 }
 
-export interface LockRequest extends LockOwner, Requester, Pick<Holder, "value">, Pick<LockState, "permits"> {
+export interface LockRequest extends LockOwner, Requester, Pick<Holder, "value">, Pick<OwnerRow, "permits"> {
   /** If false, the owner does not enter the queue. */
   readonly wait: boolean;
 }
@@ -111,7 +124,8 @@ const ofLock =
 export const locks = defineMachine({
   name: "locks",
   version: 1,
-  state: (): State => ({ locks: new Map() }),
+  state: () => new State(),
+  hasTables: true,
   key: "name",
   timerCommands: ["leave"],
   access: {
@@ -125,7 +139,6 @@ export const locks = defineMachine({
     list: { verb: ["read", "write"], touches: "prefix" },
     owners: { verb: "manage", touches: "prefix" },
   },
-  partOf: ({ locks }, name) => locks.get(name),
   changes: defineChanges<LockChange>({ maxCount: 65_536 }),
   args: {
     acquire: args({ ...OWNER, permits: integer(1, MAX_PERMITS), value: VALUE, wait: BOOLEAN, process: PROCESS }),
@@ -158,7 +171,7 @@ export const locks = defineMachine({
 
     /** Restarts the time of `acquireFor`. False if the owner does not hold the lock. */
     extend(state, lock: TimedLock, context): boolean {
-      const isHeld = state.locks.get(lock.name)?.holders.has(lock.owner) === true;
+      const isHeld = state.holders.get(lock.name, lock.owner) !== undefined;
       if (isHeld) releaseLater(lock, context);
       return isHeld;
     },
@@ -175,10 +188,9 @@ export const locks = defineMachine({
 
     /** Changes the value for observers. False if the owner does not hold the lock. */
     update(state, { name, owner, value }: LockOwner & Pick<Holder, "value">, context): boolean {
-      const lock = state.locks.get(name);
-      const holder = lock?.holders.get(owner);
-      if (lock === undefined || holder === undefined) return false;
-      lock.holders.set(owner, { ...holder, value });
+      const holder = state.holders.get(name, owner);
+      if (holder === undefined) return false;
+      state.holders.put(name, { ...holder, value });
       context.emit({ type: "updated", name, token: holder.token, value }, name);
       return true;
     },
@@ -186,25 +198,30 @@ export const locks = defineMachine({
   queries: {
     /** The first holders and the length of the queue. Changes after `revision` follow this state. */
     inspect(state, { name }: Pick<LockOwner, "name">, { revision }) {
-      const lock = state.locks.get(name);
-      return { holders: firstHolders(lock), waiting: lock?.waiting.size ?? 0, revision };
+      return { holders: firstHolders(state, name), waiting: state.waiting.countOf(name), revision };
     },
 
     /** The locks whose names start with `name`, with their first holders. */
     list: (state, { name: prefix, ...request }: Pick<LockOwner, "name"> & PageRequest) =>
-      pageOf(state.locks, prefix, request, (name, lock) => {
-        const { permits, holders, waiting } = lock;
-        return { name, permits, held: holders.size, holders: firstHolders(lock), waiting: waiting.size };
-      }),
+      pageOf(summariesOf(state), prefix, request, (name, summary) => ({
+        ...summary,
+        holders: firstHolders(state, name),
+      })),
 
     /** The same for operators: with the first `count` holders and waiting owners, and their processes. */
     owners: (state, { name: prefix, count, ...request }: Pick<LockOwner, "name"> & PageRequest & { count: number }) =>
-      pageOf(state.locks, prefix, request, (name, { permits, holders, waiting }) => {
+      pageOf(summariesOf(state), prefix, request, (name, summary) => {
         // The values are left out, except that of a leader: many of them would not fit into an answer.
-        const owners = [...firstOf(holders, count), ...firstOf(waiting, count)].map(
-          (owner, i): OwnerDescription => ({ ...owner, value: i === 0 ? owner.value : null }),
+        const owners = [...firstOf(state.holders, name, count), ...firstOf(state.waiting, name, count)].map(
+          ({ token, value, process, caller, startedAt }, i): OwnerDescription => ({
+            token,
+            value: i === 0 ? value : null,
+            process,
+            caller,
+            startedAt,
+          }),
         );
-        return { name, permits, held: holders.size, waiting: waiting.size, owners };
+        return { ...summary, owners };
       }),
   },
 });
@@ -220,65 +237,73 @@ function isStorable(value: unknown): boolean {
   }
 }
 
-function firstOf<Owner>(owners: ReadonlyMap<string, Owner> | undefined, count: number): Owner[] {
-  const first: Owner[] = [];
-  for (const owner of owners?.values() ?? []) if (first.push(owner) === count) break;
+function firstOf<R extends OwnerRow>(owners: Table<R>, name: string, count: number): R[] {
+  const first: R[] = [];
+  for (const owner of owners.rowsOf(name)) if (first.push(owner) === count) break;
   return first;
 }
 
 /** Users who share a lock may read this, so it does not say who the holders are. */
-const firstHolders = (lock: LockState | undefined): Holder[] =>
-  firstOf(lock?.holders, MAX_HOLDERS_SHOWN).map(({ token, value }) => ({ token, value }));
+const firstHolders = ({ holders }: State, name: string): Holder[] =>
+  firstOf(holders, name, MAX_HOLDERS_SHOWN).map(({ token, value }) => ({ token, value }));
+
+/** Returns 0 if the lock has no holder. */
+const permitsOf = ({ holders }: State, name: string): number =>
+  holders.countOf(name) === 0 ? 0 : (firstOf(holders, name, 1)[0]?.permits ?? 0);
+
+const summariesOf = (state: State) => ({
+  keys: () => state.holders.names(),
+  get: (name: string) => ({
+    name,
+    permits: permitsOf(state, name),
+    held: state.holders.countOf(name),
+    waiting: state.waiting.countOf(name),
+  }),
+});
 
 /** Returns the token of the owner; null if it does not hold the lock. */
 function acquire(state: State, request: LockRequest, context: Context): number | null {
-  const { name, owner, permits, value, wait, process = null } = request;
+  const { holders, waiting } = state;
+  const { name, owner: id, permits, value, wait, process = null } = request;
   // Otherwise the requests of all others would be invalid, instead of waiting.
   if (permits > 1 && /:(lock|election)$/.test(name)) throw invalid("Only a semaphore can have several permits.");
   context.useReserve();
-  const lock = state.locks.get(name) ?? newLock(state, name, permits);
-  if (lock.permits !== permits) {
-    throw invalid(`Other clients use this semaphore with ${lock.permits} permits, not with ${permits}.`);
+  const usedPermits = permitsOf(state, name) || permits;
+  if (usedPermits !== permits) {
+    throw invalid(`Other clients use this semaphore with ${usedPermits} permits, not with ${permits}.`);
   }
-  const held = lock.holders.get(owner);
+  const held = holders.get(name, id);
   if (held !== undefined) return held.token;
-  const described = { token: null, value, process, caller: context.caller, startedAt: context.loggedAt };
-  if (lock.holders.size < permits) return grant(lock, { name, owner }, described, context);
-  if (!wait || lock.waiting.has(owner)) return null;
-  if (lock.waiting.size >= MAX_WAITING) {
+  const row = { id, permits, token: null, value, process, caller: context.caller, startedAt: context.loggedAt };
+  if (holders.countOf(name) < permits) return grant(state, name, row, context);
+  if (!wait || waiting.get(name, id) !== undefined) return null;
+  if (waiting.countOf(name) >= MAX_WAITING) {
     throw full("clients that wait for one lock", { waiting: MAX_WAITING, retryAfterMs: FULL_RETRY_MS });
   }
-  lock.waiting.set(owner, described);
+  waiting.put(name, row);
   return null;
 }
 
-/** Removes an owner, and grants the lock to the next owners in the queue. False if it did neither hold it nor wait. */
+/** Removes an owner, and grants its permit to the next owner in the queue. False if it did neither hold it nor wait. */
 function leave(state: State, { name, owner }: LockOwner, context: Context): boolean {
-  const lock = state.locks.get(name);
-  const held = lock?.holders.get(owner);
-  if (lock === undefined || !(lock.holders.delete(owner) || lock.waiting.delete(owner))) return false;
-  if (held !== undefined) context.emit({ type: "released", name, token: held.token }, name);
-  for (const [next, described] of lock.waiting) {
-    if (lock.holders.size >= lock.permits) break;
-    lock.waiting.delete(next);
-    const token = grant(lock, { name, owner: next }, described, context);
+  const { holders, waiting } = state;
+  const held = holders.get(name, owner);
+  if (held === undefined) return waiting.delete(name, owner);
+  holders.delete(name, owner);
+  context.emit({ type: "released", name, token: held.token }, name);
+  for (const next of firstOf(waiting, name, 1)) {
+    waiting.delete(name, next.id);
+    const token = grant(state, name, next, context);
     // On a topic of its own, so that the other waiting clients do not receive it.
-    context.emit({ type: "admitted", token }, joinNames(name, next));
+    context.emit({ type: "admitted", token }, joinNames(name, next.id));
   }
-  if (lock.holders.size === 0) state.locks.delete(name);
   return true;
 }
 
-function newLock(state: State, name: string, permits: number): LockState {
-  const lock: LockState = { permits, holders: new Map(), waiting: new Map() };
-  state.locks.set(name, lock);
-  return lock;
-}
-
-function grant(lock: LockState, { name, owner }: LockOwner, described: OwnerDescription, context: Context): number {
-  const { value, process, caller } = described;
+function grant({ holders }: State, name: string, row: OwnerRow, context: Context): number {
+  const { id, permits, value, process, caller } = row;
   const token = context.fencingToken();
-  lock.holders.set(owner, { token, value, process, caller, startedAt: context.loggedAt });
+  holders.put(name, { id, permits, token, value, process, caller, startedAt: context.loggedAt });
   context.emit({ type: "granted", name, token, value }, name);
   return token;
 }

@@ -25,6 +25,17 @@ test("the end of a holder's lease notifies the next waiter that is left, and non
   assert.equal([...topicOf("dead"), ...topicOf("second")], []);
 });
 
+test("a snapshot keeps the order of the queue, and values with Maps and Sets", async () => {
+  const machine = new TestMachine(locks);
+  const mapOf = (owner: string) => new Map([[owner, new Set([1])]]);
+  for (const owner of ["c", "b", "a"]) {
+    machine.command("acquire", { name: "a", owner, value: mapOf(owner), permits: 1, wait: true }, owner);
+  }
+  await machine.restart();
+  machine.endLease("c");
+  assert.equal(machine.query("inspect", { name: "a" }).holders, [{ token: 2, value: mapOf("b") }]);
+});
+
 test("a request that does not wait for a lock that is held attaches nothing", () => {
   const machine = new TestMachine(locks);
   acquire(machine, "holder");

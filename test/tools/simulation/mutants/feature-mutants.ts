@@ -12,8 +12,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/lock/machine.ts",
-        find: "for (const [next, described] of lock.waiting) {",
-        replace: "for (const [next, described] of [...lock.waiting].reverse()) {",
+        find: "of firstOf(waiting, name, 1)",
+        replace: "of [...waiting.rowsOf(name)].slice(-1)",
       },
     ],
   },

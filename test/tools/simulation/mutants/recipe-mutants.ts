@@ -27,8 +27,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/lock/machine.ts",
-        find: "if (lock.holders.size >= lock.permits) break;",
-        replace: "if (lock.holders.size > lock.permits) break;",
+        find: "of firstOf(waiting, name, 1)",
+        replace: "of firstOf(waiting, name, 2)",
       },
     ],
   },
