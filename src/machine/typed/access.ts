@@ -20,7 +20,8 @@ export function scopesOfCall(newest: AnyMachine, active: number, target: Target)
     if (type !== "changes" && !Object.hasOwn(type === "command" ? commands : queries, name)) continue;
     const declared = type === "changes" ? type : name;
     const rule = Object.hasOwn(access, declared) ? access[declared] : undefined;
-    scopes.push(rule === undefined ? undeclaredScope(target) : scopeOf(at.name, rule, keys[0] ?? ""));
+    if (rule === undefined) scopes.push(undeclaredScope(target));
+    else for (const key of keys.length > 0 ? keys : [""]) scopes.push(scopeOf(at.name, rule, key));
   }
   return scopes.length > 0 ? scopes : [undeclaredScope(target)];
 }

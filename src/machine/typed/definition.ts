@@ -186,6 +186,12 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
   /** The name of the argument that `access` refers to, such as `"room"`. */
   readonly key?: string;
   /**
+   * The name of an argument with further keys, for commands that touch several. `access` applies to each.
+   *
+   * @internal
+   */
+  readonly otherKeys?: string;
+  /**
    * Opens commands and queries to secrets that are limited to some names. `{ say: "write" }` declares that `say` requires
    * the verb `write`, and touches nothing but the data of its `key`. `changes` declares the same for the changes whose
    * topic is that name. Every other call requires `write` or `read` for the whole machine.
@@ -396,6 +402,8 @@ export interface AnyMachine {
   readonly changes?: Changes<unknown> | undefined;
   readonly args?: Schemas;
   readonly key?: string;
+  /** @internal */
+  readonly otherKeys?: string;
   readonly access?: Readonly<Record<string, AccessRule | undefined>> | undefined;
   readonly snapshot?: SnapshotFormat<unknown> | undefined;
   readonly upgrade?: Upgrade<unknown>;
@@ -422,6 +430,7 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   changes: { maxCount: "number", maxBytes: "number", change: "unknown?" },
   args: "object?",
   key: "string?",
+  otherKeys: "string?",
   access: "object?",
   snapshot: { save: "function", load: "function" },
   upgrade: { from: "object", state: "function", removed: "string[]?" },

@@ -44,35 +44,42 @@ export interface Callee {
   readonly name: string;
   /** See `MachineOptions.key`. */
   readonly key?: string;
+  /** @internal See `MachineOptions.otherKeys`. */
+  readonly otherKeys?: string;
 }
 
 /** @throws TypeError if the arguments can't be encoded */
 export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
-  const { name: machine, key: field } = callee;
+  const { name: machine } = callee;
   const writer = new ByteWriter(128);
-  const start = (name: string, key: string): ByteWriter =>
-    writeTarget(writer, { type: call.type, machine, name, keys: [key] });
+  const start = (name: string, keys: readonly string[]): ByteWriter =>
+    writeTarget(writer, { type: call.type, machine, name, keys });
   switch (call.type) {
     case "interface":
-      return start("", "").finish();
+      return start("", [""]).finish();
     case "changes": {
       const { topic, fromRevision, limit } = call;
-      start("", topic ?? "").u8(topic === null ? 0 : 1);
+      start("", [topic ?? ""]).u8(topic === null ? 0 : 1);
       return writer.u53(fromRevision).u32(limit).finish();
     }
     default: {
-      const { key, rest } = withoutKey(call.args, field);
-      writeValue(start(call.name, key), rest);
+      const { keys, rest } = withoutKeys(call.args, callee);
+      writeValue(start(call.name, keys), rest);
       return writer.finish();
     }
   }
 }
 
-/** Takes the key out of the arguments: it is sent in the target, and only there. "" if the arguments have no key. */
-function withoutKey(args: unknown, field: string | undefined): { readonly key: string; readonly rest: unknown } {
-  if (field === undefined || !isObject(args) || !isPlainObject(args)) return { key: "", rest: args };
+/** Takes the keys out of the arguments: they are sent in the target, and only there. "" if the arguments have no key. */
+function withoutKeys(args: unknown, { key: field, otherKeys }: Callee): Pick<Target, "keys"> & { rest: unknown } {
+  if (field === undefined || !isObject(args) || !isPlainObject(args)) return { keys: [""], rest: args };
   const { [field]: key, ...rest } = args;
-  return typeof key === "string" && key !== "" ? { key, rest } : { key: "", rest: args };
+  const hasKey = typeof key === "string" && key !== "";
+  if (otherKeys === undefined || !Object.hasOwn(args, otherKeys)) {
+    return hasKey ? { keys: [key], rest } : { keys: [""], rest: args };
+  }
+  const { [otherKeys]: others = [], ...remaining } = hasKey ? rest : args;
+  return { keys: [hasKey ? key : "", ...(others as string[])], rest: remaining };
 }
 
 /**
@@ -81,7 +88,7 @@ function withoutKey(args: unknown, field: string | undefined): { readonly key: s
  */
 export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">, isFromUser = false): MachineCall {
   const reader = new ByteReader(bytes);
-  const call = readCall(reader, readTarget(reader), callee.key, isFromUser);
+  const call = readCall(reader, readTarget(reader), callee, isFromUser);
   reader.end();
   return call;
 }
@@ -89,15 +96,19 @@ export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">, isFr
 function readCall(
   reader: ByteReader,
   { type, name, keys }: Target,
-  field: string | undefined,
+  callee: Omit<Callee, "name">,
   isFromUser: boolean,
 ): MachineCall {
   const [key] = keys;
-  if (key === undefined || keys.length > 1) throw new RangeError(`a call of a machine has one key, not ${keys.length}`);
+  if (key === undefined || (keys.length > 1 && (callee.otherKeys === undefined || type !== "command"))) {
+    throw new RangeError(`a call of a machine has one key, not ${keys.length}`);
+  }
   switch (type) {
     case "command":
-    case "query":
-      return { type, name, args: withKey(readUntrusted(reader, isFromUser), field, key) };
+    case "query": {
+      const args = withKey(readUntrusted(reader, isFromUser), callee.key, key);
+      return { type, name, args: withOtherKeys(args, callee.otherKeys, keys) };
+    }
     case "changes": {
       const topic = reader.u8() === 1 ? key : null;
       if (topic === null && key !== "") throw new RangeError(`changes of every topic have no key "${key}"`);
@@ -117,6 +128,14 @@ function withKey(args: unknown, field: string | undefined, key: string): unknown
     throw new RangeError(`the key "${key}" does not fit the machine: does the caller have another definition of it?`);
   }
   setProperty(args, field, key);
+  return args;
+}
+
+/** Like `withKey`, for the keys after the first. */
+function withOtherKeys(args: unknown, field: string | undefined, keys: readonly string[]): unknown {
+  if (field === undefined || !isObject(args) || !isPlainObject(args)) return args;
+  if (Object.hasOwn(args, field)) throw new RangeError(`"${field}" must be sent as keys`);
+  if (keys.length > 1) setProperty(args, field, keys.slice(1));
   return args;
 }
 

@@ -31,8 +31,8 @@ export interface Target {
   readonly keys: readonly string[];
 }
 
-/** More than the longest transaction has. */
-const MAX_KEYS = 512;
+/** More than the longest transaction has. The largest flow of jobs can have this many queues and groups. */
+const MAX_KEYS = 2_000;
 
 /** Without keys, a call concerns everything. */
 const EVERYTHING = [""] as const;
