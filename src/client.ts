@@ -37,20 +37,22 @@ export type { ActorProcess, ActorsStatus, SetAsideCall } from "./features/actors
 export * from "./features/base-exports.ts";
 export type { Client } from "./features/client.ts";
 export type { AccessTokenOptions, ConnectOptions } from "./features/options.ts";
+export type { ChildResult } from "./features/queue/child-results.ts";
 export type { QueueEvent } from "./features/queue/events.ts";
 export type { Job } from "./features/queue/job.ts";
 export type {
   BulkJob,
+  ChildJob,
   JobOptions,
   PushBulkOptions,
   PushOptions,
   QueueOptions,
   ScheduleOptions,
 } from "./features/queue/options.ts";
-export type { JobCounts, QueueStatus } from "./features/queue/queries.ts";
+export type { GroupInfo, JobCounts, QueueStatus } from "./features/queue/queries.ts";
 export type { Queue, Schedule } from "./features/queue/queue.ts";
-export type { JobInfo, ListedJob } from "./features/queue/reader.ts";
-export type { JobState } from "./features/queue/records.ts";
+export type { FlowNode, JobInfo, ListedJob } from "./features/queue/reader.ts";
+export type { JobLimits, JobState, QueueLimits, WaitingFor } from "./features/queue/records.ts";
 export { UnrecoverableError } from "./features/queue/unrecoverable.ts";
 export type { QueueWorker, WorkOptions } from "./features/queue/worker.ts";
 export type { TraceContexts } from "./platform/runtime/tracing.ts";

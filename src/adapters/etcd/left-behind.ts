@@ -35,12 +35,13 @@ async function findQueues(client: Client): Promise<string[]> {
     return { entries: items.map((queue) => ({ ...queue, key: queue.name })), more, revision: 0 };
   });
   const lines: string[] = [];
-  for (const { name, counts, isPaused } of entries) {
-    const jobs = counts.waiting + counts.delayed + counts.active;
+  for (const { name, counts, isPaused, limits } of entries) {
+    const jobs = counts.waiting + counts.delayed + counts["waiting-children"] + counts.active;
     const parts = [
       ...(jobs > 0 ? [counted(jobs, "job")] : []),
       ...(counts.failed > 0 ? [counted(counts.failed, "failed job")] : []),
       ...(await machine.schedules({ queue: name })).map(({ id }) => `the schedule ${quote(id)}`),
+      ...(Object.keys(limits).length > 0 ? ["its limits"] : []),
       ...(isPaused ? ["it is paused"] : []),
     ];
     if (parts.length > 0) lines.push(`queue ${quote(name)}: ${parts.join(", ")}`);

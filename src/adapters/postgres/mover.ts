@@ -5,16 +5,18 @@ import type { Client } from "../../features/client.ts";
 import { decodeData } from "../../features/queue/data.ts";
 import { queues } from "../../features/queue/machine.ts";
 import { ROW_OPTIONS, type RowOptions } from "../../features/queue/options.ts";
+import type { Descendant } from "../../features/queue/producers.ts";
 import { checkForOutbox, toNewJob } from "../../features/queue/push.ts";
 import type { OutboxJob } from "../../features/queue/receipts.ts";
 import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/records.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
-import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { isRetryable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { OutboxRow, OutboxTable } from "./outbox.ts";
 
@@ -157,7 +159,13 @@ function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }:
   const isShort = typeof stored === "string" && stored.length <= MAX_TEXT_LENGTH;
   const data = isShort || stored instanceof Uint8Array ? stored : encodeValue(stored ?? undefined);
   decodeData("data", data);
-  const job = toNewJob(owner, id, data, { ...options, delayMs: delayMs - Math.max(0, ageMs) }, {});
+  const descendants = options.descendants && (decodeUntrusted(decodeBase64(options.descendants)) as Descendant[]);
+  // The delay of a parent starts when its children have completed.
+  const leftMs = descendants ? delayMs : delayMs - Math.max(0, ageMs);
+  const job = {
+    ...toNewJob(owner, id, data, { ...options, delayMs: leftMs }, {}),
+    ...(descendants && { descendants }),
+  };
   checkForOutbox({ queue, maxItems, maxBytes }, job);
   return { ...job, receipt, maxItems, maxBytes };
 }

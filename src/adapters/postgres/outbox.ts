@@ -2,10 +2,10 @@
 
 import { closedError } from "../../client/errors.ts";
 import type { Outbox } from "../../features/queue/job.ts";
-import type { NewJob, QueueLimits } from "../../features/queue/producers.ts";
+import type { NewJob, PushTarget } from "../../features/queue/producers.ts";
 import { MAX_DATA_BYTES } from "../../features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
-import { decodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import { linkAbort } from "../../platform/runtime/abort.ts";
@@ -45,9 +45,10 @@ export class OutboxTable implements Outbox {
     this.#connection = connection;
   }
 
-  async add(transaction: unknown, { queue, ...limits }: QueueLimits, jobs: readonly NewJob[]): Promise<void> {
+  async add(transaction: unknown, { queue, ...limits }: PushTarget, jobs: readonly NewJob[]): Promise<void> {
     const execute = executeIn(transaction);
-    const rows = jobs.map(({ id, data, ...options }) => {
+    const rows = jobs.map(({ id, data, descendants, ...others }) => {
+      const options = { ...others, descendants: descendants && encodeBase64(encodeValue(descendants)) };
       const json = typeof data === "string" ? data : decodeValue(data);
       const columns = typeof json === "object" ? { encoded: encodeBase64(data as Uint8Array) } : { data: json };
       return { queue: queue.toWellFormed(), id, ...columns, options: JSON.stringify({ ...options, ...limits }) };
@@ -166,7 +167,9 @@ export const createOutbox = (s: string): string => `
     receipt uuid PRIMARY KEY DEFAULT ${RANDOM}::uuid,
     bytes int GENERATED ALWAYS AS (
       octet_length(id) + octet_length(options::text) + coalesce(octet_length(encoded), octet_length(data::text), 0)
-    ) STORED CONSTRAINT job_is_at_most_1_mib CHECK (bytes <= ${MAX_DATA_BYTES + 16_384})
+    ) STORED CONSTRAINT job_is_at_most_1_mib CHECK (
+      coalesce(octet_length(encoded), octet_length(data::text), 0) <= ${MAX_DATA_BYTES + 16_384} AND bytes <= ${3 * MAX_DATA_BYTES}
+    )
   );
   CREATE INDEX ON ${s}.outbox (queue, position) WHERE ${IS_OPEN};
   CREATE INDEX ON ${s}.outbox (id);

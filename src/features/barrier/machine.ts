@@ -89,7 +89,7 @@ export const barriers = defineMachine({
       context.useReserve();
       leave(state, { name, owner }, context);
       const token = state.departed.tokens.get(joinNames(name, owner));
-      if (token === undefined && departures < state.departed.order.first) {
+      if (token === undefined && departures < state.departed.first) {
         throw new Rejection("LOST", undefined, `The cluster no longer knows whether this client has passed "${name}".`);
       }
       return token === undefined || token === LEFT ? null : token;
@@ -102,7 +102,7 @@ export const barriers = defineMachine({
     /** The number of clients that wait at a barrier, and of those that have passed or left any. */
     inspect: (state, { name }: Pick<Party, "name">) => ({
       waiting: state.barriers.get(name)?.waiting.size ?? 0,
-      departures: state.departed.order.next,
+      departures: state.departed.first + state.departed.order.size,
     }),
   },
 });

@@ -67,9 +67,9 @@ const ownerTable = <R extends OwnerRow>(): TableOptions<R> => ({
 
 /** The owners by the name of their lock. A lock exists while it has a holder. */
 class State extends Tables {
-  readonly holders = this.addTable(ownerTable<OwnerRow & Holder>());
+  readonly holders = this.addTable<OwnerRow & Holder>(ownerTable());
   /** In the order of their requests. */
-  readonly waiting = this.addTable(ownerTable());
+  readonly waiting = this.addTable<OwnerRow>(ownerTable());
 }
 
 type Context = CommandContext<LockChange>;

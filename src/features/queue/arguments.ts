@@ -21,8 +21,16 @@ import {
 } from "../shared/arguments.ts";
 import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
-import { MAX_PRIORITY } from "./priorities.ts";
-import { JOB_STATES, type JobData, jobIdOf, type KeepJobs, MAX_TEXT_LENGTH, SCHEDULED } from "./records.ts";
+import {
+  JOB_STATES,
+  type JobData,
+  jobIdOf,
+  type KeepJobs,
+  MAX_FLOW_SIZE,
+  MAX_PRIORITY,
+  MAX_TEXT_LENGTH,
+  SCHEDULED,
+} from "./records.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const MAX_REASON_LENGTH = 1_000;
@@ -32,6 +40,8 @@ export const MAX_BULK_SIZE = 500;
 export const MAX_TAKE_COUNT = 100;
 /** A mover deletes the receipts of one batch before it sends the next, so only many failed movers could reach this. */
 export const MAX_RECEIPTS = 5_000;
+/** A year. */
+const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;
 const MAX_ITEMS = 10_000_000;
 const MAX_BYTES = 4 * 1024 * 1024 * 1024;
 /** The id of a job that a schedule has added is longer than that of the schedule. */
@@ -50,13 +60,17 @@ const DATA = matching<JobData>(
   `a Uint8Array, or a string with at most ${MAX_TEXT_LENGTH} characters`,
 );
 const REASON = v.optional(text(MAX_REASON_LENGTH));
-/** An object without properties, such as a Date, would pass as one without limits. */
-const KEEP = v.pipe(
-  matching<KeepJobs>((value) => isObject(value) && isPlainObject(value), "an object"),
-  fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }),
-);
+/** For fields that are all optional. An object without properties, such as a Date, would pass as one without limits. */
+const plain = <T>(schema: v.GenericSchema<T>): v.GenericSchema<T> =>
+  v.pipe(
+    matching<T>((value) => isObject(value) && isPlainObject(value), "an object"),
+    schema,
+  );
+const KEEP = plain<KeepJobs>(fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }));
 const JOB_OPTIONS = {
   name: v.optional(text(MAX_NAME_LENGTH)),
+  group: v.optional(NAME),
+  ordered: v.optional(BOOLEAN),
   priority: v.optional(PRIORITY),
   attempts: v.optional(POSITIVE),
   backoff: v.optional(
@@ -66,13 +80,19 @@ const JOB_OPTIONS = {
   removeOnFail: v.optional(KEEP),
   owner: v.optional(NAME),
 };
-const NEW_JOB = {
+const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
+const SENT_JOB = {
   id: matching<string>(
     (id) => isName(id) && !id.startsWith(SCHEDULED),
     `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
   ),
   data: DATA,
   delayMs: DURATION,
+  ...JOB_OPTIONS,
+};
+const DESCENDANT = { ...SENT_JOB, ...BOUNDS, queue: NAME, parent: integer(-1, MAX_FLOW_SIZE), isOptional: BOOLEAN };
+const NEW_JOB = {
+  ...SENT_JOB,
   deduplication: v.optional(
     fields({
       id: NAME,
@@ -81,24 +101,37 @@ const NEW_JOB = {
       replace: v.exactOptional(BOOLEAN),
     }),
   ),
-  ...JOB_OPTIONS,
+  descendants: v.optional(list(fields(DESCENDANT), MAX_FLOW_SIZE - 1)),
 };
-const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
-const LIMITS = { queue: NAME, ...BOUNDS };
+const TARGET = {
+  queue: NAME,
+  ...BOUNDS,
+  otherKeys: v.optional(list(text(2 * MAX_NAME_LENGTH + 1), 2 * MAX_FLOW_SIZE)),
+};
+const LIMITS = {
+  concurrency: v.nullish(COUNT),
+  rateLimit: v.nullish(fields({ max: POSITIVE, durationMs: integer(1, MAX_RATE_DURATION_MS) })),
+};
 const RECEIPT = text(36);
 const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
-const JOB_REQUEST = args({ ...JOB, serial: v.optional(COUNT), isBrief: v.optional(BOOLEAN) });
+const JOB_REQUEST = args({
+  ...JOB,
+  serial: v.optional(COUNT),
+  isBrief: v.optional(BOOLEAN),
+  isForFlow: v.optional(BOOLEAN),
+});
 const TAKER = { queue: NAME, taker: NAME };
 const TAKEN_JOB = { ...JOB, ...TAKER, serial: v.optional(COUNT), token: COUNT };
 const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES) };
 const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const { queue: _, ...ACK_OF_QUEUE } = ACK;
 const SCHEDULE = { queue: NAME, id: NAME };
-const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.isSafeInteger, "an integer") });
+const CURSOR = fields({ group: PREFIX, rank: COUNT, position: matching<number>(Number.isSafeInteger, "an integer") });
+const SELECTION = { queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), group: v.optional(NAME) };
 
 export const QUEUE_ARGS = {
-  push: args({ ...LIMITS, ...NEW_JOB }),
-  pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
+  push: args({ ...TARGET, ...NEW_JOB }),
+  pushBulk: args({ ...TARGET, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
   pushFromOutbox: args({
     queue: NAME,
     round: COUNT,
@@ -131,7 +164,10 @@ export const QUEUE_ARGS = {
   retry: args(JOB),
   changeDelay: args({ ...JOB, delayMs: DURATION }),
   remove: args(JOB),
+  drain: args({ ...SELECTION, lastSerial: v.nullable(COUNT) }),
   setPaused: args({ queue: NAME, isPaused: BOOLEAN }),
+  setLimits: args({ queue: NAME, limits: plain(fields({ ...LIMITS, group: v.optional(plain(fields(LIMITS))) })) }),
+  setGroupLimits: args({ queue: NAME, group: NAME, limits: plain(fields(LIMITS)) }),
   schedule: args({
     ...SCHEDULE,
     cron: v.optional(NAME),
@@ -147,13 +183,14 @@ export const QUEUE_ARGS = {
   status: args({ queue: NAME }),
   counts: args({ queue: NAME }),
   list: args({ queue: PREFIX, ...PAGE }),
+  limits: args({ queue: NAME }),
+  groups: args({ queue: NAME, ...PAGE }),
+  children: args({ ...JOB, serial: COUNT, first: COUNT }),
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
   anyJob: JOB_REQUEST,
   jobs: args({
-    queue: NAME,
-    state: oneOf(JOB_STATES),
-    cursor: v.nullable(CURSOR),
+    ...SELECTION,
     limit: PAGE.limit,
     name: v.optional(text(MAX_JOB_ID_LENGTH)),
     isBrief: v.optional(BOOLEAN),

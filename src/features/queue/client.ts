@@ -19,17 +19,26 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
 import { translateRejections } from "../shared/rejections.ts";
+import { withTimeout } from "../shared/waiting.ts";
 import { Completions } from "./completions.ts";
 import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
 import { type Job, type QueueClientOptions, type TakenJob, warnOfQueue } from "./job.ts";
+import type { Cursor } from "./job-list.ts";
 import type { queues } from "./machine.ts";
+import type { Drained } from "./manage.ts";
 import {
   type BulkJob,
+  DRAIN_OPTIONS,
+  type DrainOptions,
+  GET_GROUPS_OPTIONS,
   GET_JOBS_OPTIONS,
+  type GetGroupsOptions,
   type GetJobsOptions,
+  JOB_LIMITS,
   type PushBulkOptions,
   type PushOptions,
+  QUEUE_LIMITS,
   QUEUE_OPTIONS,
   type QueueOptions,
   SCHEDULE_OPTIONS,
@@ -39,20 +48,21 @@ import {
   toSentOptions,
 } from "./options.ts";
 import { callOptionsOf, Pusher } from "./push.ts";
-import type { JobCounts, QueueStatus } from "./queries.ts";
+import type { GroupInfo, JobCounts, QueueStatus } from "./queries.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { type JobInfo, JobReader, type ListedJob } from "./reader.ts";
-import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS } from "./records.ts";
-import type { Repetition } from "./state.ts";
+import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./reader.ts";
+import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, type JobLimits, type QueueLimits, type Repetition } from "./records.ts";
 import { takeJob } from "./taker.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
 const RETURNED_MS = 1_000;
+/** Parents come first, so that they are removed, and do not fail because a child is. */
+const DRAINED_STATES = ["waiting-children", "delayed", "waiting", "failed", "completed"] as const;
 
 /** The queue that `client.queue` returns. */
 export class WorkQueue<T> implements Queue<T> {
+  readonly name: string;
   readonly #client: QueueClientOptions;
-  readonly #name: string;
   readonly #options: Required<Omit<QueueOptions, "maxItems" | "maxBytes">>;
   readonly #pusher: Pusher;
   readonly #reader: JobReader<T>;
@@ -67,9 +77,9 @@ export class WorkQueue<T> implements Queue<T> {
     } = options;
     const { defaultJobOptions = {} } = options;
     this.#client = client;
-    this.#name = name;
+    this.name = name;
     this.#options = { visibilityTimeoutMs, maxAttempts, defaultJobOptions };
-    this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions);
+    this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
     this.#reader = new JobReader(client, name);
   }
 
@@ -84,7 +94,7 @@ export class WorkQueue<T> implements Queue<T> {
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
     checkOptions("queue.take", options, SIGNAL_OPTIONS);
     const { visibilityTimeoutMs, maxAttempts } = this.#options;
-    const request = { queue: this.#name, visibilityTimeoutMs, maxAttempts };
+    const request = { queue: this.name, visibilityTimeoutMs, maxAttempts };
     for (;;) {
       const job = await takeJob<T>(this.#client, request, options.signal);
       if (job.schedule === undefined && job.dataProblem === null) return job.startTrace();
@@ -94,7 +104,7 @@ export class WorkQueue<T> implements Queue<T> {
         continue; // `takeJob` rejects if the call was aborted.
       }
       if (problem === null) return job.startTrace();
-      warnOfQueue(this.#client.environment, "job-invalid", this.#name, `Job "${job.id}" can't start. ${problem}`);
+      warnOfQueue(this.#client.environment, "job-invalid", this.name, `Job "${job.id}" can't start. ${problem}`);
       // Another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
     }
@@ -112,8 +122,8 @@ export class WorkQueue<T> implements Queue<T> {
     const { environment } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
-    const completions = new Completions(this.#client, this.#name);
-    return new FunctionWorker({ environment, queue: this.#name, visibilityTimeoutMs, completions, take }, run, options);
+    const completions = new Completions(this.#client, this.name);
+    return new FunctionWorker({ environment, queue: this.name, visibilityTimeoutMs, completions, take }, run, options);
   }
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
@@ -126,9 +136,19 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#reader.getJobs(options);
   }
 
+  async getFlow(id: string | number, options: ReadOptions = {}): Promise<FlowNode | null> {
+    checkOptions("queue.getFlow", options, READ_OPTIONS);
+    return this.#reader.getFlow(toId(id), options);
+  }
+
+  async getGroups(options: GetGroupsOptions = {}): Promise<GroupInfo[]> {
+    checkOptions("queue.getGroups", options, GET_GROUPS_OPTIONS);
+    return this.#reader.getGroups(options);
+  }
+
   async getJobCounts(options: ReadOptions = {}): Promise<JobCounts> {
     checkOptions("queue.getJobCounts", options, READ_OPTIONS);
-    return this.#machine.counts({ queue: this.#name }, options);
+    return this.#machine.counts({ queue: this.name }, options);
   }
 
   watchJob(id: string | number, options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<JobInfo<T>> {
@@ -136,9 +156,10 @@ export class WorkQueue<T> implements Queue<T> {
     return closableIterator(options.signal, (ended) => this.#reader.watchJob(toId(id), ended));
   }
 
-  async result<R>(id: string | number, options: { readonly signal?: AbortSignal } = {}): Promise<R> {
-    checkOptions("queue.result", options, SIGNAL_OPTIONS);
-    return this.#reader.result(toId(id), options.signal);
+  async result<R>(id: string | number, options: CallOptions = {}): Promise<R> {
+    checkOptions("queue.result", options, CALL_OPTIONS);
+    const wait = (signal: AbortSignal | undefined): Promise<R> => this.#reader.result(toId(id), signal);
+    return withTimeout(this.#client.environment.clock, options, `the result of job "${id}"`, wait);
   }
 
   async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
@@ -150,7 +171,7 @@ export class WorkQueue<T> implements Queue<T> {
         if (event !== null && !isClosed && !isAborted(options.signal)) callListener(onEvent, event);
       }
     };
-    const subscription = await this.#client.subscribe(eventTopic(this.#name), onMessage, options);
+    const subscription = await this.#client.subscribe(eventTopic(this.name), onMessage, options);
     const close = (): Promise<void> => {
       isClosed = true;
       return subscription.close();
@@ -164,7 +185,7 @@ export class WorkQueue<T> implements Queue<T> {
     const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
     const job = { data: encodeJobData(data), ...jobOptions };
-    const schedule = { queue: this.#name, id, ...repetition, missed: options.missed ?? "last", ...job };
+    const schedule = { queue: this.name, id, ...repetition, missed: options.missed ?? "last", ...job };
     for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
       const timeMs: number = next(afterMs);
       afterMs = await translateRejections(this.#machine.schedule({ ...schedule, timeMs }, callOptionsOf(options)));
@@ -173,22 +194,22 @@ export class WorkQueue<T> implements Queue<T> {
 
   async unschedule(id: string, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.unschedule", options, CALL_OPTIONS);
-    return this.#machine.unschedule({ queue: this.#name, id }, options);
+    return this.#machine.unschedule({ queue: this.name, id }, options);
   }
 
   async schedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
     checkOptions("queue.schedules", options, READ_OPTIONS);
-    return this.#machine.schedules({ queue: this.#name }, options);
+    return this.#machine.schedules({ queue: this.name }, options);
   }
 
   async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.retry", options, CALL_OPTIONS);
-    return this.#machine.retry({ queue: this.#name, id: toId(id) }, options);
+    return translateRejections(this.#machine.retry({ queue: this.name, id: toId(id) }, options));
   }
 
   async changeDelay(id: string | number, delayMs: number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.changeDelay", options, CALL_OPTIONS);
-    return this.#machine.changeDelay({ queue: this.#name, id: toId(id), delayMs: toDuration(delayMs) }, options);
+    return this.#machine.changeDelay({ queue: this.name, id: toId(id), delayMs: toDuration(delayMs) }, options);
   }
 
   async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
@@ -198,22 +219,61 @@ export class WorkQueue<T> implements Queue<T> {
 
   async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.remove", options, CALL_OPTIONS);
-    return this.#machine.remove({ queue: this.#name, id: toId(id) }, options);
+    return this.#machine.remove({ queue: this.name, id: toId(id) }, options);
+  }
+
+  async drain(given: DrainOptions = {}): Promise<number> {
+    checkOptions("queue.drain", given, DRAIN_OPTIONS);
+    const { group, states = DRAINED_STATES.slice(0, 3), ...options } = given;
+    if (!states.every((state) => DRAINED_STATES.includes(state))) {
+      throw invalidArgument(`The \`states\` of queue.drain must be among ${DRAINED_STATES.join(", ")}.`);
+    }
+    const selection = { queue: this.name, group: group === undefined ? undefined : toId(group) };
+    let [total, lastSerial]: [number, number | null] = [0, null];
+    // A job can move to a place that a pass has left behind.
+    for (let totalBefore = -1; total > totalBefore; ) {
+      totalBefore = total;
+      for (const state of DRAINED_STATES.filter((one) => states.includes(one))) {
+        let cursor: Cursor | null = null;
+        do {
+          const step: Drained = await this.#machine.drain({ ...selection, state, cursor, lastSerial }, options);
+          [total, lastSerial, cursor] = [total + step.removed, step.lastSerial, step.next];
+        } while (cursor !== null);
+      }
+    }
+    return total;
+  }
+
+  async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
+    checkOptions("queue.setLimits", limits, QUEUE_LIMITS);
+    checkOptions("queue.setLimits", options, CALL_OPTIONS);
+    return this.#machine.setLimits({ queue: this.name, limits }, options);
+  }
+
+  async setGroupLimits(group: string | number, limits: JobLimits, options: CallOptions = {}): Promise<void> {
+    checkOptions("queue.setGroupLimits", limits, JOB_LIMITS);
+    checkOptions("queue.setGroupLimits", options, CALL_OPTIONS);
+    return this.#machine.setGroupLimits({ queue: this.name, group: toId(group), limits }, options);
+  }
+
+  async getLimits(options: ReadOptions = {}): Promise<QueueLimits> {
+    checkOptions("queue.getLimits", options, READ_OPTIONS);
+    return this.#machine.limits({ queue: this.name }, options);
   }
 
   async pause(options: CallOptions = {}): Promise<void> {
     checkOptions("queue.pause", options, CALL_OPTIONS);
-    return translateRejections(this.#machine.setPaused({ queue: this.#name, isPaused: true }, options));
+    return translateRejections(this.#machine.setPaused({ queue: this.name, isPaused: true }, options));
   }
 
   async resume(options: CallOptions = {}): Promise<void> {
     checkOptions("queue.resume", options, CALL_OPTIONS);
-    return translateRejections(this.#machine.setPaused({ queue: this.#name, isPaused: false }, options));
+    return translateRejections(this.#machine.setPaused({ queue: this.name, isPaused: false }, options));
   }
 
   async status(options: ReadOptions = {}): Promise<QueueStatus> {
     checkOptions("queue.status", options, READ_OPTIONS);
-    return this.#machine.status({ queue: this.#name }, options);
+    return this.#machine.status({ queue: this.name }, options);
   }
 
   /**
@@ -224,7 +284,7 @@ export class WorkQueue<T> implements Queue<T> {
     if (job.schedule === undefined) return null;
     const { id, lastMs, afterMs } = job.schedule;
     try {
-      const request = { queue: this.#name, id, lastMs, nextMs: (await parseRepetition(job.schedule))(afterMs) };
+      const request = { queue: this.name, id, lastMs, nextMs: (await parseRepetition(job.schedule))(afterMs) };
       const ask = () => this.#machine.continueSchedule(request, { signal: job.signal });
       if (!(await retryUntilAvailable(this.#client.environment, ask, job.signal))) await job.release();
       return null;

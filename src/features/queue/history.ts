@@ -6,253 +6,247 @@
  * - `removed`: the outcomes of jobs that have left those soon after they finished. They answer clients that wait for the
  *   result, and acknowledgements that are repeated.
  *
- * All lists together take at most `historyBytes`. Beyond that, only lists with more than an equal share lose jobs, so a
- * busy queue does not empty the history of another.
+ * All lists together take at most `historyBytes`. Beyond that, the largest list loses jobs, so a busy queue does not
+ * empty the history of another.
  */
 
-import { shallowSizeOf, sizeOfText } from "../../machine/size.ts";
+import { sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import { joinNames, nameOf } from "../shared/checks.ts";
-import { append, firstOf, newOrderedSet, type OrderedSet, remove } from "../shared/ordered-set.ts";
-import type { FinishedJob, KeepJobs, OfSerial, Policy } from "./records.ts";
+import type { Row, Table, Tables } from "../../machine/typed/tables.ts";
+import { emptyTree } from "../../platform/runtime/tree.ts";
+import { joinNames } from "../shared/checks.ts";
+import { dropOutcomes } from "./children.ts";
+import { JobList, ORDERS } from "./job-list.ts";
+import { newJobFormat, sizeOfFinished } from "./job-rows.ts";
+import type { ChildOutcome, FinishedJob, OfSerial } from "./records.ts";
 
 type Context = CommandContext<never>;
 export type ListKind = FinishedJob["state"] | "removed";
 
-interface Limits {
+interface Retention {
   readonly count: number;
   readonly ageMs: number;
 }
 
-interface List {
-  /** The keys of its jobs, the oldest first. */
-  readonly order: OrderedSet;
-  /** The limits of the job that has finished last, of those that may set them. */
-  count: number;
-  ageMs: number;
+/** Exists while a list has jobs. Its retention is that of the job that has finished last, of those that may set it. */
+interface ListRow extends Retention {
+  readonly id: ListKind;
   /** The account that has added all of its jobs, if there is one. */
-  account: string | null;
+  readonly account: string | null;
   /** The elapsed time at which its timer fires; infinite if none is set. */
-  dueMs: number;
-  bytes: number;
-  /** Its position in `turns`. */
-  turn: number;
+  readonly dueMs: number;
 }
 
-export interface History {
-  /** By queue and id; and by serial too, if a later job has the id. */
-  readonly jobs: Map<string, FinishedJob>;
-  /** The lists that have jobs, by queue and kind. */
-  readonly lists: Map<string, List>;
-  /** The keys of `lists`, in the order in which they lose jobs if memory is short. */
-  readonly turns: OrderedSet;
+/** The index of a list that has jobs. */
+interface List {
+  readonly key: string;
+  readonly queue: string;
+  readonly jobs: JobList<FinishedJob>;
   bytes: number;
 }
 
 const NO_LIMIT = Number.POSITIVE_INFINITY;
 const DAY_MS = 24 * 60 * 60 * 1_000;
-const DEFAULTS: Readonly<Record<ListKind, Limits>> = {
+const DEFAULTS: Readonly<Record<ListKind, Retention>> = {
   completed: { count: 10_000, ageMs: DAY_MS },
   failed: { count: 10_000, ageMs: 14 * DAY_MS },
   removed: { count: 10_000, ageMs: 60_000 },
 };
-/** Bounds the work of a command. A timer continues it. */
+/** Bounds the rows that one step of a command deletes. A timer continues it. */
 const MAX_STEPS = 200;
 /** The jobs of a list expire together, at most this often. */
 const EXPIRY_INTERVAL_MS = 1_000;
-/** The memory of a job without its texts and data, of its options, and of a list with its timer. */
-const JOB_BYTES = 450;
-const OPTIONS_BYTES = 100;
-const LIST_BYTES = 1_200;
+/** The least memory of a job; that of the row and the index of a list; and that of its timer and its parts of tables. */
+const MIN_JOB_BYTES = 500;
+const LIST_BYTES = 600;
+const LIST_EXTRA_BYTES = 1_100;
 
-export const newHistory = (): History => ({ jobs: new Map(), lists: new Map(), turns: newOrderedSet(), bytes: 0 });
+export class History {
+  readonly #jobs: Table<FinishedJob>;
+  readonly #rows: Table<ListRow>;
+  readonly #childOutcomes: Table<ChildOutcome & Row>;
+  /** By queue and kind. */
+  readonly #lists = new Map<string, List>();
+  readonly #bySize = emptyTree<List, undefined>((a, b) => a.bytes - b.bytes || (a.key < b.key ? -1 : +(a.key > b.key)));
+  #bytes = 0;
 
-/** Returns the keys in `jobs` of the completed or failed jobs of a queue, the oldest first. */
-export const orderOf = ({ lists }: History, queue: string, kind: ListKind): OrderedSet | undefined =>
-  lists.get(joinNames(queue, kind))?.order;
-
-/** Yields the names of the queues that have completed or failed jobs, each once. */
-export function* queuesOf({ lists }: History): Generator<string> {
-  for (const key of lists.keys()) {
-    const queue = nameOf(key);
-    const kind = lists.has(joinNames(queue, "completed")) ? "completed" : "failed";
-    if (key === joinNames(queue, kind)) yield queue;
+  constructor(tables: Tables & { readonly childOutcomes: Table<ChildOutcome & Row> }) {
+    const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): void => {
+      if (before !== undefined) this.#index(queue, before, -1);
+      if (after !== undefined) this.#index(queue, after, 1);
+    };
+    this.#jobs = tables.addTable({ sizeOf: sizeOfFinished, newFormat: newJobFormat, isUncharged: true, onChange });
+    this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isUncharged: true });
+    this.#childOutcomes = tables.childOutcomes;
   }
-}
 
-/** Returns a finished job, also one that was removed. */
-export function findFinished({ jobs }: History, { queue, id, serial }: OfSerial): FinishedJob | undefined {
-  const key = joinNames(queue, id);
-  const latest = jobs.get(key);
-  return serial === undefined || latest?.serial === serial ? latest : jobs.get(joinNames(key, `${serial}`));
-}
-
-/** Adds a job that has just finished, and applies its limits to its list. */
-export function remember(
-  history: History,
-  queue: string,
-  id: string,
-  job: FinishedJob,
-  policy: Policy,
-  context: Context,
-): void {
-  const { state: kind } = job;
-  const own = kind === "completed" ? policy.removeOnComplete : policy.removeOnFail;
-  if (own?.count === 0) keepOutcome(history, joinNames(queue, id), job, context);
-  else {
-    setLimits(add(history, joinNames(queue, id), job), job, own);
-    trim(history, queue, kind, context);
+  /** Returns the jobs of a list, the newest first; undefined if it has none. */
+  listOf(queue: string, kind: ListKind): JobList<FinishedJob> | undefined {
+    return this.#lists.get(joinNames(queue, kind))?.jobs;
   }
-  // Enough steps to remove as many bytes as were added, also from small jobs.
-  makeRoom(history, context, MAX_STEPS + (2 * sizeOfJob(id, job)) / JOB_BYTES);
-}
 
-/** A limited secret can only lower the defaults, and only while the list has no jobs of others. */
-function setLimits(list: List, { state: kind, options }: FinishedJob, own: KeepJobs | undefined): void {
-  const account = options?.account ?? null;
-  if (list.order.at.size === 1) list.account = account;
-  else if (list.account !== null && list.account !== account) Object.assign(list, DEFAULTS[kind], { account: null });
-  if (list.account !== account) return;
-  // A job without limits of its own does not shorten a history that others have asked for.
-  const { count = NO_LIMIT, ageMs = NO_LIMIT } = own ?? atLeastDefaults(list, kind);
-  list.count = account === null ? count : Math.min(count, DEFAULTS[kind].count);
-  list.ageMs = account === null ? ageMs : Math.min(ageMs, DEFAULTS[kind].ageMs);
-}
+  /** Yields the names of the queues that have completed or failed jobs. */
+  *queues(): Generator<string> {
+    for (const queue of this.#rows.names()) {
+      if (this.#rows.get(queue, "completed") ?? this.#rows.get(queue, "failed")) yield queue;
+    }
+  }
 
-/** Removes the finished job with an id, because another job takes that. */
-export function freeId(history: History, queue: string, id: string, context: Context): void {
-  const key = joinNames(queue, id);
-  const job = forget(history, key, context);
-  if (job !== undefined && isRecent(job, context)) keepOutcome(history, joinNames(key, `${job.serial}`), job, context);
-}
+  /** Returns a finished job, also one that was removed. */
+  find({ queue, id, serial }: OfSerial): FinishedJob | undefined {
+    const latest = this.#jobs.get(queue, id);
+    if (serial === undefined || latest?.serial === serial) return latest;
+    return this.#jobs.get(queue, joinNames(id, `${serial}`));
+  }
 
-/** Deletes a finished job with its outcome, and returns it. */
-export function forget(history: History, key: string, context: Context): FinishedJob | undefined {
-  const job = history.jobs.get(key);
-  if (job === undefined) return undefined;
-  history.jobs.delete(key);
-  const listKey = listKeyOf(key, job);
-  const list = history.lists.get(listKey) as List;
-  remove(list.order, job.position);
-  grow(history, list, -sizeOfJob(key, job));
-  if (list.order.at.size > 0) return job;
-  history.bytes -= list.bytes;
-  history.lists.delete(listKey);
-  remove(history.turns, list.turn);
-  context.clearTimer(timerOf(listKey));
-  return job;
-}
+  /** Adds a job that has just finished, and applies its retention to its list. */
+  add(queue: string, job: FinishedJob, context: Context): void {
+    const { removeOnComplete, removeOnFail } = job.options;
+    const own = job.state === "completed" ? removeOnComplete : removeOnFail;
+    if (own?.count === 0) this.#keepOutcome(queue, job, context);
+    else {
+      this.#jobs.put(queue, job);
+      this.#trim(
+        queue,
+        retentionAfter(this.#rowOf(queue, job.state), job, own, this.listOf(queue, job.state)),
+        context,
+      );
+    }
+    this.makeRoomFor(job, context);
+  }
 
-/** The timer of a list has fired. */
-export function expire(history: History, queue: string, kind: ListKind, context: Context): void {
-  const list = history.lists.get(joinNames(queue, kind));
-  if (list !== undefined) list.dueMs = NO_LIMIT;
-  trim(history, queue, kind, context);
-}
+  /** Replaces a job that is kept, in its place. If it has grown, call `makeRoomFor`. */
+  replace(queue: string, job: FinishedJob): void {
+    this.#jobs.put(queue, job);
+  }
 
-/** Removes the oldest jobs of the largest lists, until the history fits into the memory that the quota leaves for it. */
-export function makeRoom(history: History, context: Context, maxSteps = MAX_STEPS): void {
-  if (history.bytes === 0) return;
-  const { historyBytes } = context;
-  for (let steps = 0; history.bytes > historyBytes; steps++) {
-    if (steps >= maxSteps) {
-      context.setTimer("history", 0, "historyFull");
+  /** Removes the finished job with an id, because another job takes that. @param key of the children of the other job */
+  freeId(queue: string, id: string, key: number | undefined, context: Context): void {
+    const found = this.#jobs.get(queue, id);
+    if (found === undefined) return;
+    // A parent that is retried takes the outcomes of its children along.
+    const job = found.children?.key === key ? { ...found, children: undefined } : found;
+    this.delete(queue, job, context);
+    if (isRecent(job, context)) this.#keepOutcome(queue, { ...job, id: joinNames(id, `${job.serial}`) }, context);
+  }
+
+  /** Deletes a finished job with its outcome. */
+  delete(queue: string, job: FinishedJob, context: Context): void {
+    const kind = kindOf(job);
+    this.#jobs.delete(queue, job.id);
+    if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
+    if (this.listOf(queue, kind) !== undefined) return;
+    this.#rows.delete(queue, kind);
+    context.clearTimer(timerOf(queue, kind));
+  }
+
+  /** The timer of a list has fired. */
+  expire(queue: string, kind: ListKind, context: Context): void {
+    const row = this.#rows.get(queue, kind);
+    if (row !== undefined) this.#trim(queue, { ...row, dueMs: NO_LIMIT }, context);
+  }
+
+  /** Removes the oldest jobs of the largest lists, until the history fits into the memory that the quota leaves for it. */
+  makeRoom(context: Context, maxSteps = MAX_STEPS): void {
+    if (this.#bytes === 0) return;
+    const { historyBytes } = context;
+    for (let steps = 0; this.#bytes > historyBytes; ) {
+      if (steps >= maxSteps) {
+        context.setTimer("history", 0, "historyFull");
+        return;
+      }
+      const { queue, jobs } = this.#bySize.maxKey() as List;
+      steps += this.#remove(queue, jobs.last as FinishedJob, context);
+    }
+  }
+
+  /** Takes enough steps to remove as many bytes as a job has added, also from small jobs. */
+  makeRoomFor(job: FinishedJob, context: Context): void {
+    this.makeRoom(context, MAX_STEPS + (2 * sizeOfFinished(job)) / MIN_JOB_BYTES);
+  }
+
+  /** Stores the row of a list, removes the jobs that exceed its retention, and sets its timer for the next one. */
+  #trim(queue: string, row: ListRow, context: Context): void {
+    const { id: kind, count, ageMs } = row;
+    const jobs = this.listOf(queue, kind) as JobList<FinishedJob>;
+    const nowMs = context.elapsedMs;
+    if (row !== this.#rows.get(queue, kind)) this.#rows.put(queue, row);
+    for (let steps = 0, oldest = jobs.last; oldest !== undefined; oldest = jobs.last) {
+      const leftMs = jobs.size > count ? 0 : ageMs - (nowMs - oldest.sinceMs);
+      if (leftMs <= 0 && steps < MAX_STEPS) {
+        steps += this.#remove(queue, oldest, context);
+        continue;
+      }
+      const delayMs = leftMs <= 0 ? 0 : Math.max(leftMs, EXPIRY_INTERVAL_MS);
+      if (nowMs + delayMs >= row.dueMs) return;
+      this.#rows.put(queue, { ...row, dueMs: nowMs + delayMs });
+      context.setTimer(timerOf(queue, kind), delayMs, "historyExpired", { queue, kind });
       return;
     }
-    const listKey = firstOf(history.turns) as string;
-    const list = history.lists.get(listKey) as List;
-    if (list.bytes * history.lists.size > historyBytes) removeOldest(history, list, context);
+  }
+
+  /** Returns the number of rows that it may have deleted. */
+  #remove(queue: string, job: FinishedJob, context: Context): number {
+    this.delete(queue, job, context);
+    if (job.data !== undefined && isRecent(job, context)) this.#keepOutcome(queue, job, context);
+    return 1 + (job.children?.jobs.length ?? 0);
+  }
+
+  #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
+    if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
+    const [position, sinceMs] = [context.fencingToken(), context.elapsedMs];
+    this.#jobs.put(queue, { ...job, data: undefined, children: undefined, position, sinceMs });
+    this.#trim(queue, this.#rowOf(queue, "removed"), context);
+  }
+
+  #rowOf(queue: string, kind: ListKind): ListRow {
+    return this.#rows.get(queue, kind) ?? { id: kind, ...DEFAULTS[kind], account: null, dueMs: NO_LIMIT };
+  }
+
+  #index(queue: string, job: FinishedJob, sign: 1 | -1): void {
+    const key = joinNames(queue, kindOf(job));
+    let list = this.#lists.get(key);
+    if (list === undefined) {
+      const bytes = LIST_BYTES + LIST_EXTRA_BYTES + 4 * sizeOfText(key);
+      list = { key, queue, jobs: new JobList(ORDERS.newestFirst), bytes };
+      this.#lists.set(key, list);
+    } else {
+      this.#bySize.delete(list);
+      this.#bytes -= list.bytes;
+    }
+    list.jobs.update(job, sign);
+    list.bytes += sign * sizeOfFinished(job);
+    if (list.jobs.size === 0) this.#lists.delete(key);
     else {
-      remove(history.turns, list.turn);
-      list.turn = append(history.turns, listKey);
+      this.#bySize.set(list, undefined);
+      this.#bytes += list.bytes;
     }
   }
 }
 
-/** Removes the jobs of a list that exceed its limits, and sets its timer for the next one. */
-function trim(history: History, queue: string, kind: ListKind, context: Context): void {
-  const listKey = joinNames(queue, kind);
-  const list = history.lists.get(listKey);
-  const nowMs = context.elapsedMs;
-  for (let steps = 0; list !== undefined && list.order.at.size > 0; steps++) {
-    const { sinceMs } = history.jobs.get(firstOf(list.order) as string) as FinishedJob;
-    const { count, ageMs } = list;
-    const leftMs = list.order.at.size > count ? 0 : ageMs - (nowMs - sinceMs);
-    if (leftMs <= 0 && steps < MAX_STEPS) {
-      removeOldest(history, list, context);
-      continue;
-    }
-    const delayMs = leftMs <= 0 ? 0 : Math.max(leftMs, EXPIRY_INTERVAL_MS);
-    if (nowMs + delayMs >= list.dueMs) return;
-    list.dueMs = nowMs + delayMs;
-    context.setTimer(timerOf(listKey), delayMs, "historyExpired", { queue, kind });
-    return;
-  }
+/**
+ * Returns the row of a list after a job was added to it. A limited secret can only lower the defaults, and only while
+ * the list has no jobs of others.
+ */
+function retentionAfter(
+  before: ListRow,
+  { state: kind, options }: FinishedJob,
+  own: Partial<Retention> | undefined,
+  jobs: JobList<FinishedJob> | undefined,
+): ListRow {
+  const [account, defaults] = [options.account ?? null, DEFAULTS[kind]];
+  let row = before;
+  if (jobs?.size === 1) row = { ...row, account };
+  else if (row.account !== null && row.account !== account) row = { ...row, ...defaults, account: null };
+  if (row.account !== account) return row;
+  // A job without a retention of its own does not shorten a history that others have asked for.
+  const wanted = own ?? { count: Math.max(row.count, defaults.count), ageMs: Math.max(row.ageMs, defaults.ageMs) };
+  const count = Math.min(wanted.count ?? NO_LIMIT, account === null ? NO_LIMIT : defaults.count);
+  const ageMs = Math.min(wanted.ageMs ?? NO_LIMIT, account === null ? NO_LIMIT : defaults.ageMs);
+  return count === row.count && ageMs === row.ageMs ? row : { ...row, count, ageMs };
 }
-
-function removeOldest(history: History, list: List, context: Context): void {
-  const key = firstOf(list.order) as string;
-  const job = forget(history, key, context);
-  if (job?.data !== undefined && isRecent(job, context)) keepOutcome(history, key, job, context);
-}
-
-function keepOutcome(history: History, key: string, job: FinishedJob, context: Context): void {
-  job.data = undefined;
-  job.sinceMs = context.elapsedMs;
-  add(history, key, job);
-  trim(history, nameOf(key), "removed", context);
-}
-
-function add(history: History, key: string, job: FinishedJob): List {
-  const listKey = listKeyOf(key, job);
-  let list = history.lists.get(listKey);
-  if (list === undefined) {
-    const turn = append(history.turns, listKey);
-    list = { order: newOrderedSet(), ...DEFAULTS[kindOf(job)], account: null, dueMs: NO_LIMIT, bytes: 0, turn };
-    history.lists.set(listKey, list);
-    grow(history, list, LIST_BYTES + 4 * sizeOfText(listKey));
-  }
-  job.position = append(list.order, key);
-  history.jobs.set(key, job);
-  grow(history, list, sizeOfJob(key, job));
-  return list;
-}
-
-function grow(history: History, list: List, bytes: number): void {
-  list.bytes += bytes;
-  history.bytes += bytes;
-}
-
-const atLeastDefaults = ({ count, ageMs }: Limits, kind: ListKind): Limits => ({
-  count: Math.max(count, DEFAULTS[kind].count),
-  ageMs: Math.max(ageMs, DEFAULTS[kind].ageMs),
-});
 
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < DEFAULTS.removed.ageMs;
 const kindOf = ({ data, state }: FinishedJob): ListKind => (data === undefined ? "removed" : state);
-const listKeyOf = (key: string, job: FinishedJob): string => joinNames(nameOf(key), kindOf(job));
-const timerOf = (listKey: string): string => `history ${listKey}`;
-
-function sizeOfJob(key: string, { data, result, progress, reason, stack, resultError, options }: FinishedJob): number {
-  const { name, owner, policy, account, schedule, deduplicationId, traceparent } = options ?? {};
-  let bytes = JOB_BYTES + 2 * sizeOfText(key) + (options === undefined ? 0 : OPTIONS_BYTES);
-  for (const part of [
-    data,
-    result,
-    progress,
-    reason,
-    stack,
-    resultError,
-    name,
-    owner,
-    policy,
-    account,
-    schedule,
-    deduplicationId,
-    traceparent,
-  ]) {
-    bytes += shallowSizeOf(part);
-  }
-  return bytes;
-}
+const timerOf = (queue: string, kind: ListKind): string => `history ${joinNames(queue, kind)}`;

@@ -6,127 +6,136 @@
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
+import type { Row, Table } from "../../machine/typed/tables.ts";
+import { emptyTree } from "../../platform/runtime/tree.ts";
 import { joinNames } from "../shared/checks.ts";
-import { append, newOrderedSet, type OrderedSet, remove, shift } from "../shared/ordered-set.ts";
 
 /** An answer that is only late still counts. It costs the requests of the takers that were notified in its place. */
 export const MAX_ANSWER_MS = 200;
 /** The takers that are notified in place of a late one. So n dead clients delay a job by log n timeouts. */
 const REPLACEMENTS = 2;
 
-interface IdleTaker {
+export interface IdleTaker extends Row {
   readonly client: string;
   /** The number of jobs for which it waits. */
   readonly count: number;
-  /** The position among the takers of its client, until it is notified. */
-  position: number | "notified" | "late";
+  /** Orders the takers of its client. */
+  readonly position: number;
+  readonly state: "waiting" | "notified" | "late";
 }
 
-interface IdleClient {
+export interface IdleClient extends Row {
   /** The number of its takers. */
-  size: number;
-  /** Those that have not been notified. */
-  readonly takers: OrderedSet;
-  /** The position in `turns`; null while all its takers are notified, or it is passed over. */
-  position: number | null;
+  readonly size: number;
+  /** The client with the lowest turn is notified next. Null while none of its takers is waiting, or it is passed over. */
+  readonly turn: number | null;
 }
 
-export interface IdleTakers {
-  readonly takers: Map<string, IdleTaker>;
-  readonly clients: Map<string, IdleClient>;
-  readonly turns: OrderedSet;
-  /** The takers that were notified, and are not late yet. */
-  notified: number;
-  /** The number of jobs for which these wait. */
-  notifiedJobs: number;
-}
+type Context = Pick<
+  CommandContext<{ readonly type: "available" }>,
+  "emit" | "setTimer" | "clearTimer" | "fencingToken"
+>;
+type Place = Pick<IdleTaker, "client" | "position">;
 
-interface IdleQueue {
-  readonly name: string;
-  readonly idle: IdleTakers;
-  readonly waiting: { readonly size: number };
-  readonly isPaused: boolean;
-}
+const comparePlaces = (a: Place, b: Place): number =>
+  a.client === b.client ? a.position - b.position : a.client < b.client ? -1 : 1;
 
-type Context = Pick<CommandContext<{ readonly type: "available" }>, "emit" | "setTimer" | "clearTimer">;
+/** The idle takers of one queue. */
+export class IdleTakers {
+  /** The number of jobs for which the notified takers wait. */
+  notifiedJobs = 0;
+  #notified = 0;
+  readonly #queue: string;
+  readonly #takers: Table<IdleTaker>;
+  readonly #clients: Table<IdleClient>;
+  readonly #waiting = emptyTree<Place, undefined>(comparePlaces);
+  readonly #turns = emptyTree<number, IdleClient>();
 
-const timerOf = (queue: IdleQueue, taker: string): string => `taker ${joinNames(queue.name, taker)}`;
-
-export const newIdleTakers = (): IdleTakers => ({
-  takers: new Map(),
-  clients: new Map(),
-  turns: newOrderedSet(),
-  notified: 0,
-  notifiedJobs: 0,
-});
-
-/** Adds a taker that is not idle. */
-export function addIdle({ takers, clients, turns }: IdleTakers, taker: string, id: string, count: number): void {
-  if (!clients.has(id)) clients.set(id, { size: 0, takers: newOrderedSet(), position: null });
-  const client = clients.get(id) as IdleClient;
-  client.size++;
-  client.position ??= append(turns, id);
-  takers.set(taker, { client: id, count, position: append(client.takers, taker) });
-}
-
-/** Removes a taker whose client was heard. Returns false if it is not idle. The caller has to call `notifyTakers`. */
-export function removeIdle(queue: IdleQueue, taker: string, context: Context): boolean {
-  const { idle } = queue;
-  const found = idle.takers.get(taker);
-  if (found === undefined) return false;
-  idle.takers.delete(taker);
-  if (found.position === "notified") {
-    countNotified(idle, found, -1);
-    context.clearTimer(timerOf(queue, taker));
+  constructor(queue: string, takers: Table<IdleTaker>, clients: Table<IdleClient>) {
+    this.#queue = queue;
+    this.#takers = takers;
+    this.#clients = clients;
   }
-  const client = idle.clients.get(found.client) as IdleClient;
-  if (typeof found.position === "number") remove(client.takers, found.position);
-  if (client.takers.at.size > 0) client.position ??= append(idle.turns, found.client);
-  else endTurns(idle, client);
-  if (--client.size === 0) idle.clients.delete(found.client);
-  return true;
-}
 
-/** Returns the most jobs that a taker gets. If it was notified, it leaves the other notified ones their shares. */
-export const shareOf = ({ idle, waiting }: IdleQueue, taker: string): number =>
-  idle.takers.get(taker)?.position === "notified" ? Math.ceil(waiting.size / idle.notified) : waiting.size;
-
-/** Notifies takers until there is one for each waiting job, and at least `minCount` if any job waits. */
-export function notifyTakers(queue: IdleQueue, context: Context, minCount = 0): void {
-  const { idle } = queue;
-  if (idle.takers.size === idle.notified || queue.waiting.size === 0 || queue.isPaused) return;
-  const { name, waiting } = queue;
-  for (let left = Math.max(minCount, waiting.size - idle.notified); left > 0; left--) {
-    const id = shift(idle.turns);
-    if (id === null) return;
-    const client = idle.clients.get(id) as IdleClient;
-    const taker = shift(client.takers) as string;
-    client.position = client.takers.at.size > 0 ? append(idle.turns, id) : null;
-    const found = idle.takers.get(taker) as IdleTaker;
-    found.position = "notified";
-    countNotified(idle, found, 1);
-    context.setTimer(timerOf(queue, taker), MAX_ANSWER_MS, "takerLate", { queue: name, taker });
-    context.emit({ type: "available" }, joinNames(name, taker));
+  get size(): number {
+    return this.#takers.countOf(this.#queue);
   }
-}
 
-/** Passes over the client of a late taker, until that taker asks for a job or leaves. */
-export function passOver(queue: IdleQueue, taker: string, context: Context): void {
-  const { idle } = queue;
-  const late = idle.takers.get(taker);
-  if (late?.position !== "notified") return;
-  late.position = "late";
-  countNotified(idle, late, -1);
-  endTurns(idle, idle.clients.get(late.client) as IdleClient);
-  notifyTakers(queue, context, REPLACEMENTS);
-}
+  /** Adds a taker that is not idle. */
+  add(id: string, client: string, count: number, context: Context): void {
+    const position = context.fencingToken();
+    const { size = 0, turn } = this.#clients.get(this.#queue, client) ?? {};
+    this.#takers.put(this.#queue, { id, client, count, position, state: "waiting" });
+    this.#clients.put(this.#queue, { id: client, size: size + 1, turn: turn ?? position });
+  }
 
-function countNotified(idle: IdleTakers, { count }: IdleTaker, sign: 1 | -1): void {
-  idle.notified += sign;
-  idle.notifiedJobs += sign * count;
-}
+  /** Removes a taker whose client was heard. Returns false if it is not idle. */
+  remove(id: string, context: Context): boolean {
+    const taker = this.#takers.get(this.#queue, id);
+    if (taker === undefined) return false;
+    this.#takers.delete(this.#queue, id);
+    if (taker.state === "notified") context.clearTimer(this.#timerOf(id));
+    const client = this.#clients.get(this.#queue, taker.client) as IdleClient;
+    const turn = this.#firstOf(client) === undefined ? null : (client.turn ?? context.fencingToken());
+    if (client.size === 1) this.#clients.delete(this.#queue, client.id);
+    else this.#clients.put(this.#queue, { ...client, size: client.size - 1, turn });
+    return true;
+  }
 
-function endTurns({ turns }: IdleTakers, client: IdleClient): void {
-  if (client.position !== null) remove(turns, client.position);
-  client.position = null;
+  /** Returns the most jobs that a taker gets. If it was notified, it leaves the other notified ones their shares. */
+  shareOf(id: string, available: number): number {
+    const isNotified = this.#takers.get(this.#queue, id)?.state === "notified";
+    return isNotified && this.#notified > 1 ? Math.ceil(available / this.#notified) : Number.POSITIVE_INFINITY;
+  }
+
+  /** Notifies takers until there is one for each available job, and at least `minCount`. */
+  notify(available: number, context: Context, minCount = 0): void {
+    const queue = this.#queue;
+    for (let left = Math.max(minCount, available - this.#notified); left > 0 && this.#turns.size > 0; left--) {
+      const client = this.#turns.get(this.#turns.minKey() as number) as IdleClient;
+      const taker = this.#firstOf(client) as IdleTaker;
+      this.#takers.put(queue, { ...taker, state: "notified" });
+      this.#clients.put(queue, { ...client, turn: this.#firstOf(client) ? context.fencingToken() : null });
+      context.setTimer(this.#timerOf(taker.id), MAX_ANSWER_MS, "takerLate", { queue, taker: taker.id });
+      context.emit({ type: "available" }, joinNames(queue, taker.id));
+    }
+  }
+
+  /** Passes over the client of a late taker, until that taker asks for a job or leaves. */
+  passOver(id: string, available: number, context: Context): void {
+    const taker = this.#takers.get(this.#queue, id);
+    if (taker?.state !== "notified") return;
+    this.#takers.put(this.#queue, { ...taker, state: "late" });
+    this.#clients.put(this.#queue, { ...(this.#clients.get(this.#queue, taker.client) as IdleClient), turn: null });
+    if (available > 0) this.notify(available, context, REPLACEMENTS);
+  }
+
+  /** For the table of takers. */
+  indexTaker(before: IdleTaker | undefined, after: IdleTaker | undefined): void {
+    if (before?.state === "waiting") this.#waiting.delete(before);
+    if (after?.state === "waiting") this.#waiting.set(after, undefined);
+    if (before?.state === "notified") this.#countNotified(before, -1);
+    if (after?.state === "notified") this.#countNotified(after, 1);
+  }
+
+  /** For the table of clients. */
+  indexClient(before: IdleClient | undefined, after: IdleClient | undefined): void {
+    if (typeof before?.turn === "number") this.#turns.delete(before.turn);
+    if (typeof after?.turn === "number") this.#turns.set(after.turn, after);
+  }
+
+  #countNotified({ count }: IdleTaker, sign: 1 | -1): void {
+    this.#notified += sign;
+    this.notifiedJobs += sign * count;
+  }
+
+  /** Returns the taker of a client that is notified next. */
+  #firstOf({ id }: IdleClient): IdleTaker | undefined {
+    const taker = this.#waiting.nextHigherKey({ client: id, position: 0 });
+    return taker?.client === id ? (taker as IdleTaker) : undefined;
+  }
+
+  #timerOf(taker: string): string {
+    return `taker ${joinNames(this.#queue, taker)}`;
+  }
 }

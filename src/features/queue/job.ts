@@ -17,24 +17,27 @@ import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
+import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { encodeData, readData } from "./data.ts";
 import { type EventMessage, eventTopic } from "./events.ts";
 import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
 import { toDuration } from "./options.ts";
-import type { NewJob, QueueLimits } from "./producers.ts";
+import type { NewJob, PushTarget } from "./producers.ts";
 import { ProgressSender } from "./progress.ts";
 import {
   type Ack,
+  type AssignedJob,
   type Backoff,
+  type Failure,
   type JobState,
   MAX_PROGRESS_BYTES,
   type OfTaker,
   type Outcome,
+  type PendingSchedule,
   type Report,
   type TakeOptions,
 } from "./records.ts";
-import type { AssignedJob, Failure, PendingSchedule } from "./state.ts";
 
 /** Options of `nack`. */
 export interface NackOptions extends CallOptions {
@@ -74,6 +77,8 @@ export interface Job<T> {
   readonly id: string;
   /** "" if it has none. */
   readonly name: string;
+  /** Null if it has none. */
+  readonly group: string | null;
   readonly data: T;
   /** 1 for the first attempt. */
   readonly attempt: number;
@@ -96,6 +101,15 @@ export interface Job<T> {
   moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
   /** Restarts the time for this job. @throws ConclaveError `LOST` */
   extend(options?: CallOptions): Promise<void>;
+  /**
+   * Returns the results of the children of this job, in the order in which the flow has listed them. That of an optional
+   * child that has failed is undefined. Empty if the job has no children.
+   *
+   * @throws ConclaveError `LOST`; `RESULT_NOT_STORED` if the result of a child could not be stored
+   */
+  getChildrenValues<R = unknown>(): Promise<R[]>;
+  /** Like `getChildrenValues`, with the id of each child, and whether and why it has failed. @throws ConclaveError `LOST` */
+  getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
   /** Calls `nack` unless the job was acknowledged. */
   [Symbol.asyncDispose](): Promise<void>;
 }
@@ -103,7 +117,7 @@ export interface Job<T> {
 /** A table in the database of the program, from which jobs are moved into their queues. */
 export interface Outbox {
   /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
-  add(transaction: object, limits: QueueLimits, jobs: readonly NewJob[]): Promise<void>;
+  add(transaction: object, target: PushTarget, jobs: readonly NewJob[]): Promise<void>;
   /** Resolves when the table has no committed job with this id to move. @throws ConclaveError `ABORTED`, `CLOSED` */
   waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, signal?: AbortSignal): Promise<void>;
 }
@@ -128,6 +142,7 @@ const EXTENSION_AT_REMAINING = 2 / 3;
 export class TakenJob<T> implements Job<T> {
   readonly id: string;
   readonly name: string;
+  readonly group: string | null;
   readonly data: T;
   /** Why the data can't be read; null if it can. */
   readonly dataProblem: string | null;
@@ -143,6 +158,7 @@ export class TakenJob<T> implements Job<T> {
   readonly #serial: number;
   readonly #backoff: Backoff | undefined;
   readonly #isLimited: boolean;
+  readonly #hasChildren: boolean;
   readonly #visibilityTimeoutMs: number;
   readonly #expiringSignal: ExpiringSignal;
   #extensionTimer: Timer | null = null;
@@ -151,12 +167,14 @@ export class TakenJob<T> implements Job<T> {
   constructor(
     client: QueueClientOptions,
     taker: OfTaker,
-    { id, serial, name = "", data, backoff, isLimited, attempt, token, schedule, traceparent }: AssignedJob,
+    assigned: AssignedJob,
     { visibilityTimeoutMs, maxAttempts }: TakeOptions,
     requestedMs: number,
   ) {
+    const { id, serial, name = "", data, backoff, isLimited, attempt, token, schedule, traceparent } = assigned;
     this.id = id;
     this.name = name;
+    this.group = assigned.group ?? null;
     [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, data);
     this.attempt = attempt;
     this.fencingToken = token;
@@ -167,6 +185,7 @@ export class TakenJob<T> implements Job<T> {
     this.#serial = serial;
     this.#backoff = backoff;
     this.#isLimited = isLimited;
+    this.#hasChildren = assigned.hasChildren === true;
     this.#visibilityTimeoutMs = visibilityTimeoutMs;
     const { clock } = client.environment;
     const { holders } = client.openJobs;
@@ -236,6 +255,23 @@ export class TakenJob<T> implements Job<T> {
       publish: (progress) => this.publish({ type: "progress", id, attempt, progress }),
     });
     await this.#progress.set(bytes);
+  }
+
+  async getChildrenValues<R>(): Promise<R[]> {
+    return (await this.fetchChildren()).map(toChildValue<R>);
+  }
+
+  async getChildren<R>(): Promise<ChildResult<R>[]> {
+    return (await this.fetchChildren()).map(toChildResult<R>);
+  }
+
+  /** Returns the children with their results still encoded. @throws the reason of `signal` */
+  async fetchChildren(): Promise<readonly SentChild[]> {
+    if (!this.#hasChildren) return [];
+    const parent = { queue: this.#taker.queue, id: this.id, serial: this.#serial };
+    const children = await fetchChildren(this.#client.environment, this.#client.machine(), parent, this.signal);
+    if (children === null) throw this.#lostError();
+    return children;
   }
 
   /** Publishes an event without waiting for it. It is lost if the cluster does not answer. */

@@ -4,7 +4,7 @@ import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./producers.ts";
-import type { Backoff, JobState, KeepJobs, SentOptions } from "./records.ts";
+import type { Backoff, JobLimits, JobState, KeepJobs, QueueLimits, SentOptions } from "./records.ts";
 
 /**
  * The options of a job that can also be defaults of a queue, and options of a schedule. With a limited secret, they can't
@@ -13,7 +13,17 @@ import type { Backoff, JobState, KeepJobs, SentOptions } from "./records.ts";
 export interface JobOptions {
   /** Says which kind of job this is, for a worker that does several. */
   readonly name?: string;
-  /** Jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
+  /**
+   * The group of the job, such as its tenant. Workers serve the groups of a queue in turn, and jobs without a group
+   * like one more group. A number is converted to text. A limited secret needs the verb `group` for it.
+   */
+  readonly group?: string | number;
+  /**
+   * The job starts only when all ordered jobs that were added to its group before it have finished. So it also waits
+   * while one of these is delayed, or waits for its next attempt. It has no `priority`. Default false.
+   */
+  readonly ordered?: boolean;
+  /** Within a group, jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
   readonly priority?: number;
   /**
    * The job has failed after this many attempts. It gets one more if the last is not acknowledged in time, for example
@@ -36,6 +46,8 @@ export interface JobOptions {
 /** `toSentOptions` checks those with several types. */
 const JOB_OPTIONS = {
   name: "string?",
+  group: "string or number?",
+  ordered: "boolean?",
   priority: "number?",
   attempts: "number?",
   backoff: "number or object?",
@@ -84,7 +96,33 @@ export interface NewJobOptions extends JobOptions {
   readonly deduplication?: DeduplicationOptions;
   /** Called if the job is not added because of `id` or `deduplication`, with the id of the other job. */
   onDuplicate?(id: string): void;
+  /**
+   * Makes the job the parent of a flow, which is added as a whole or not at all. The job runs when its children have
+   * completed, and `delayMs` counts from then on. A flow has at most 1,000 jobs, and its children have at most 1 MB.
+   */
+  readonly children?: readonly ChildJob[];
 }
+
+/** A job of a flow. It inherits none of the options of its parent. */
+export interface ChildJob extends JobOptions, Pick<NewJobOptions, "delayMs" | "children"> {
+  readonly data: unknown;
+  /** A queue of `client.queue`, whose options then apply; or the name of a queue. Default: the queue of the parent. */
+  readonly queue?: { readonly name: string } | string;
+  /** If another job with this id has not finished, the flow is rejected. Default: a random id. */
+  readonly id?: string | number;
+  /** The parent also runs if this job fails or is removed. Default false: the parent then fails. */
+  readonly optional?: boolean;
+}
+
+export const CHILD_JOB: OptionTypes<ChildJob> = {
+  data: "unknown?",
+  queue: "string or object?",
+  id: "string or number?",
+  delayMs: "number?",
+  optional: "boolean?",
+  children: "object[]?",
+  ...JOB_OPTIONS,
+};
 
 const STORED_OPTIONS = {
   ...JOB_OPTIONS,
@@ -92,12 +130,27 @@ const STORED_OPTIONS = {
   deduplication: { id: "string", ttlMs: "number?", extend: "boolean?", replace: "boolean?" },
 } as const;
 
-const NEW_JOB_OPTIONS = { ...STORED_OPTIONS, id: "string or number?", onDuplicate: "function?" } as const;
+const NEW_JOB_OPTIONS = {
+  ...STORED_OPTIONS,
+  id: "string or number?",
+  onDuplicate: "function?",
+  children: "object[]?",
+} as const;
 
 /** The options in a row of the outbox. */
-export type RowOptions = Omit<NewJobOptions, "id" | "onDuplicate"> & Pick<QueueOptions, "maxItems" | "maxBytes">;
+export interface RowOptions
+  extends Omit<NewJobOptions, "id" | "onDuplicate" | "children">,
+    Pick<QueueOptions, "maxItems" | "maxBytes"> {
+  /** `NewJob.descendants` as a plain value in Base64, because their data can be binary. */
+  readonly descendants?: string;
+}
 
-export const ROW_OPTIONS: OptionTypes<RowOptions> = { ...STORED_OPTIONS, maxItems: "number?", maxBytes: "number?" };
+export const ROW_OPTIONS: OptionTypes<RowOptions> = {
+  ...STORED_OPTIONS,
+  maxItems: "number?",
+  maxBytes: "number?",
+  descendants: "string?",
+};
 
 /** Options of `pushBulk`. */
 export interface PushBulkOptions extends CallOptions {
@@ -156,6 +209,8 @@ export interface GetJobsOptions extends ReadOptions {
   readonly state: JobState;
   /** Only jobs with this name. To find them, the cluster passes all others. */
   readonly name?: string;
+  /** Only jobs of this group. */
+  readonly group?: string | number;
   /** @internal Leaves out large data, progress and results. */
   readonly isBrief?: boolean;
   /** The most jobs to return. Default 100; `Infinity` returns all. */
@@ -168,10 +223,42 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   ...READ_OPTIONS,
   state: "string",
   name: "string?",
+  group: "string or number?",
   isBrief: "boolean?",
   limit: "number?",
   after: "string?",
 };
+
+/** Options of `getGroups`. */
+export interface GetGroupsOptions extends ReadOptions {
+  /** The most groups to return. Default 100; `Infinity` returns all. */
+  readonly limit?: number;
+  /** The id of the last group of the page before. */
+  readonly after?: string;
+}
+
+export const GET_GROUPS_OPTIONS: OptionTypes<GetGroupsOptions> = {
+  ...READ_OPTIONS,
+  limit: "number?",
+  after: "string?",
+};
+
+/** Options of `drain`. `timeoutMs` applies to each of its commands. */
+export interface DrainOptions extends CallOptions {
+  /** Only jobs of this group. */
+  readonly group?: string | number;
+  /** Only jobs in these states. Default: waiting, delayed and waiting-children. */
+  readonly states?: readonly Exclude<JobState, "active">[];
+}
+
+export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = {
+  ...CALL_OPTIONS,
+  group: "string or number?",
+  states: "string[]?",
+};
+
+export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null?", rateLimit: "object or null?" };
+export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
 
 /** Returns an id as Redis would store it. */
 export const toId = (id: string | number): string => String(id).toWellFormed();
@@ -189,8 +276,11 @@ export function withoutUndefined<T extends object>(object: T): T {
 /** @param owner the name of the function, for errors @throws ConclaveError `INVALID_ARGUMENT` */
 export function toSentOptions(owner: string, options: JobOptions, defaults: JobOptions): SentOptions {
   const { name = defaults.name, priority = defaults.priority, attempts = defaults.attempts } = options;
+  const { group = defaults.group, ordered = defaults.ordered } = options;
   return withoutUndefined({
     name: name?.toWellFormed(),
+    group: group === undefined ? undefined : toId(group),
+    ordered: ordered || undefined,
     priority: priority === 0 ? undefined : priority,
     // In BullMQ, 0 means one attempt, and a huge number means no limit.
     attempts: attempts === undefined ? undefined : Math.max(1, Math.ceil(toDuration(attempts))),

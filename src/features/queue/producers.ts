@@ -1,34 +1,24 @@
-/** The commands that add jobs, and those that change or delete jobs that no taker has. */
+/** The commands that add jobs and flows. */
 
-import { full, joinNames } from "../shared/checks.ts";
-import { findFinished, forget, makeRoom } from "./history.ts";
+import { Rejection } from "../../machine/typed/definition.ts";
+import { full, invalid, joinNames } from "../shared/checks.ts";
+import { newChildren } from "./children.ts";
+import { toOptionsText } from "./job-rows.ts";
 import {
+  createdAtOf,
   DEFAULT_MAX_BYTES,
   DEFAULT_MAX_ITEMS,
   type JobData,
+  MAX_FLOW_SIZE,
   type OfJob,
   type OpenJob,
+  otherKeysOf,
+  type ParentLink,
   type SentOptions,
-  type StoredOptions,
-  toStoredOptions,
 } from "./records.ts";
-import {
-  addJob,
-  bytesOf,
-  type Context,
-  checkBytes,
-  deleteIfEmpty,
-  deleteJob,
-  emitChange,
-  enqueueAfter,
-  forgetStalledTaker,
-  getOrCreateQueue,
-  ownOptions,
-  pendingSchedule,
-  type QueueState,
-  type State,
-  unlist,
-} from "./state.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState, State } from "./state.ts";
+import { type AddedJob, addJob, checkBytes, enqueue, isWatched, moveJob } from "./steps.ts";
 
 /** Prevents that similar jobs are added. */
 export interface DeduplicationOptions {
@@ -45,18 +35,35 @@ export interface DeduplicationOptions {
   readonly replace?: boolean;
 }
 
-export interface NewJob extends SentOptions {
+interface SentJob extends SentOptions {
   readonly id: string;
   readonly data: JobData;
   readonly delayMs: number;
-  readonly deduplication?: DeduplicationOptions | undefined;
 }
 
-export interface QueueLimits {
+export interface NewJob extends SentJob {
+  readonly deduplication?: DeduplicationOptions | undefined;
+  /** The other jobs of its flow. Each comes after its parent. */
+  readonly descendants?: readonly Descendant[] | undefined;
+}
+
+export interface Descendant extends SentJob, Bounds {
   readonly queue: string;
-  /** The most jobs that have not finished, and their largest size. */
+  /** The position of its parent among the descendants; -1 for the root. */
+  readonly parent: number;
+  readonly isOptional: boolean;
+}
+
+/** The most jobs of a queue that have not finished, and their largest size. */
+export interface Bounds {
   readonly maxItems: number;
   readonly maxBytes: number;
+}
+
+export interface PushTarget extends Bounds {
+  readonly queue: string;
+  /** See `otherKeysOf`. */
+  readonly otherKeys?: readonly string[] | undefined;
 }
 
 export interface Pushed {
@@ -66,135 +73,153 @@ export interface Pushed {
 }
 
 export const producerCommands = {
-  push(state: State, request: QueueLimits & NewJob, context: Context): Pushed {
-    const { queue, maxItems, maxBytes } = request;
-    return pushAll(state, { queue, maxItems, maxBytes, jobs: [request] }, context)[0] as Pushed;
-  },
+  push: (state: State, request: PushTarget & NewJob, context: Context): Pushed =>
+    pushAll(state, request.queue, request, checkKeys(request, [request]), context)[0] as Pushed,
 
-  pushBulk: pushAll,
-
-  /** Adds a failed job again. False if none with that id is kept. */
-  retry(state: State, { queue: name, id }: OfJob, context: Context): boolean {
-    const job = findFinished(state.history, { queue: name, id });
-    if (job?.data === undefined || job.state !== "failed") return false;
-    const { data, options } = job;
-    addJob(state, getOrCreateQueue(state, name), { id, data, delayMs: 0 }, { ...options }, context);
-    return true;
-  },
-
-  /** Sets the delay of a waiting or delayed job. False if there is none with that id. */
-  changeDelay(state: State, { queue: name, id, delayMs }: OfJob & { readonly delayMs: number }, context: Context) {
-    const queue = state.queues.get(name);
-    const job = queue?.jobs.get(id);
-    if (queue === undefined || job === undefined || job.state === "active") return false;
-    if (job.state === undefined && delayMs === 0) return true;
-    unlist(queue, id, job, context);
-    enqueueAfter(queue, id, job, delayMs, context);
-    return true;
-  },
-
-  /** Deletes a job. False if there is none with that id, it is active, or a schedule waits until it is taken. */
-  remove(state: State, { queue: name, id }: OfJob, context: Context): boolean {
-    const queue = state.queues.get(name);
-    const job = queue?.jobs.get(id);
-    if (queue === undefined || job === undefined) {
-      return forget(state.history, joinNames(name, id), context)?.data !== undefined;
-    }
-    if (job.state === "active" || pendingSchedule(queue, id, job, context) !== null) return false;
-    const key = job.options?.deduplicationId;
-    // A job that never runs must not prevent others.
-    if (key !== undefined && queue.deduplications.get(key)?.job === id) endDeduplication(queue, key, context);
-    deleteJob(queue, id, job, context);
-    deleteIfEmpty(state, queue);
-    return true;
-  },
+  pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly NewJob[] }, context: Context) =>
+    pushAll(state, request.queue, request, checkKeys(request, request.jobs), context),
 
   /** The `ttlMs` of a deduplication has passed. */
   deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
-    const queue = state.queues.get(name);
-    if (queue === undefined) return;
-    endDeduplication(queue, id, context);
-    deleteIfEmpty(state, queue);
+    endDeduplication(openQueue(state, name, context), id, context);
   },
 };
 
+/** The node has checked the rights of the caller only for the keys of the command. Returns the jobs. */
+function checkKeys({ queue, otherKeys }: PushTarget, jobs: readonly NewJob[]): readonly NewJob[] {
+  const needed = otherKeysOf(queue, jobs) ?? [];
+  if (needed.every((key, i) => key === otherKeys?.[i])) return jobs;
+  throw invalid("`otherKeys` must name the groups of the jobs, and the queues of their children.");
+}
+
 /** Adds all jobs, except for duplicates, or none. */
-function pushAll(
+export function pushAll(
   state: State,
-  { queue: name, maxItems, maxBytes, jobs }: QueueLimits & { readonly jobs: readonly NewJob[] },
+  name: string,
+  bounds: Bounds,
+  jobs: readonly NewJob[],
   context: Context,
 ): readonly Pushed[] {
-  const queue = getOrCreateQueue(state, name);
-  const [items, bytes] = [queue.jobs.size, queue.bytes];
-  const pushed = jobs.map((job) => pushOne(state, queue, job, context));
-  const exceeds = (itemLimit: number, byteLimit: number): boolean =>
-    queue.jobs.size > Math.max(items, itemLimit) || queue.bytes > Math.max(bytes, byteLimit);
-  if (exceeds(maxItems, maxBytes) || (context.account !== null && exceeds(DEFAULT_MAX_ITEMS, DEFAULT_MAX_BYTES))) {
-    throw full("jobs", { items, bytes });
+  const count = jobs.reduce((sum, { descendants }) => sum + 1 + (descendants?.length ?? 0), 0);
+  if (count > MAX_FLOW_SIZE) {
+    throw new Rejection("TOO_LARGE", undefined, `A command can add ${MAX_FLOW_SIZE} jobs, and this one has ${count}.`);
   }
-  makeRoom(state.history, context);
-  deleteIfEmpty(state, queue);
+  const queue = openQueue(state, name, context);
+  const pushed = withinBounds(queue, bounds, context, () => jobs.map((job) => pushOne(queue, job, context)));
+  state.history.makeRoom(context);
   return pushed;
 }
 
-function pushOne(state: State, queue: QueueState, request: NewJob, context: Context): Pushed {
-  const { id, data, delayMs, deduplication } = request;
-  checkBytes("data", data);
-  if (queue.jobs.has(id)) return { id, isDuplicate: true };
-  const { account } = context;
-  const options = toStoredOptions(request);
-  if (account !== null) options.account = account;
-  if (context.traceparent !== undefined) options.traceparent = context.traceparent;
-  if (deduplication !== undefined) {
-    // Each account has its own ids, so that a user can neither prevent nor change the jobs of others.
-    const key = account === null ? deduplication.id : joinNames(deduplication.id, account);
-    options.deduplicationId = key;
-    const { ttlMs = 0, extend = false, replace = false } = deduplication;
-    const present = queue.deduplications.get(key);
-    const restartsTtl = present === undefined || (extend && ttlMs > 0);
-    const hasTtl = restartsTtl ? ttlMs > 0 : present.hasTtl;
-    if (restartsTtl && hasTtl) {
-      context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: queue.name, id: key });
-    }
-    const other = present === undefined ? undefined : queue.jobs.get(present.job);
-    const isOutdated = replace && other !== undefined && other.options?.deduplicationId === key;
-    // A worker that has the job would not see the new data.
-    const isReplaced = isOutdated && other.state !== "active";
-    if (isOutdated && !isReplaced) other.hasSuccessor = true;
-    const isAdded = present === undefined || (replace && !isReplaced);
-    const job = isAdded ? id : present.job;
-    queue.deduplications.set(key, { job, hasTtl });
-    if (isReplaced) replaceJob(queue, job, other, { data, delayMs, options }, context);
-    if (!isAdded) return { id: job, isDuplicate: !isReplaced };
+/** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown beyond its bounds by that */
+function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, context: Context, add: () => T): T {
+  const [items, bytes] = [queue.size, queue.dataBytes];
+  const result = add();
+  const exceeds = (itemLimit: number, byteLimit: number): boolean =>
+    queue.size > Math.max(items, itemLimit) || queue.dataBytes > Math.max(bytes, byteLimit);
+  if (exceeds(maxItems, maxBytes) || (context.account !== null && exceeds(DEFAULT_MAX_ITEMS, DEFAULT_MAX_BYTES))) {
+    throw full("jobs", { items, bytes });
   }
-  addJob(state, queue, request, options, context);
+  return result;
+}
+
+function toAddedJob(job: SentJob, { account, traceparent }: Context, deduplicationId?: string): AddedJob {
+  const { id, data, delayMs } = job;
+  checkBytes("data", data);
+  return { id, data, delayMs, settings: account === null ? job : { ...job, account }, deduplicationId, traceparent };
+}
+
+function pushOne(queue: QueueState, job: NewJob, context: Context): Pushed {
+  const { id, deduplication, descendants = [] } = job;
+  const { account } = context;
+  // Each account has its own ids, so that a user can neither prevent nor change the jobs of others.
+  const key = deduplication && (account === null ? deduplication.id : joinNames(deduplication.id, account));
+  const added = toAddedJob(job, context, key);
+  if (descendants.length > 0 && deduplication?.replace) throw invalid("A job with children can't replace another.");
+  if (queue.job(id) !== undefined) return { id, isDuplicate: true };
+  const other = deduplication && deduplicate(queue, added, key as string, deduplication, context);
+  if (other !== undefined) return other;
+  if (descendants.length > 0) addFlow(queue, added, descendants, context);
+  else addJob(queue, added, context);
   return { id, isDuplicate: false };
 }
 
-const NOT_STARTED = { attempts: 0, processedAt: undefined, progress: undefined, reason: undefined, stack: undefined };
-
-function replaceJob(
-  queue: QueueState,
-  id: string,
-  job: OpenJob,
-  { data, delayMs, options }: Pick<NewJob, "data" | "delayMs"> & { readonly options: StoredOptions },
-  context: Context,
-): void {
-  // A job that is due keeps its position: otherwise it would never run in a long queue with frequent changes.
-  const isMoved = job.state === "delayed" || job.options?.priority !== options.priority;
-  if (isMoved) unlist(queue, id, job, context);
-  queue.bytes += bytesOf(id, data) - bytesOf(id, job.data);
-  job.data = data;
-  job.options = ownOptions(queue, options);
-  forgetStalledTaker(queue, job);
-  if (job.attempts !== undefined) Object.assign(job, NOT_STARTED);
-  if (options.owner !== undefined) job.isWatched = true;
-  if (isMoved) enqueueAfter(queue, id, job, delayMs, context);
-  else emitChange(queue, id, job, context);
+/** Adds children before their parent. So in an ordered group, no child waits for a job that waits for it. */
+function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly Descendant[], context: Context): void {
+  const byParent = new Map<number, (readonly [Descendant, position: number])[]>();
+  for (const [position, child] of descendants.entries()) {
+    if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");
+    if (!byParent.has(child.parent)) byParent.set(child.parent, []);
+    byParent.get(child.parent)?.push([child, position]);
+  }
+  const add = (queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void => {
+    const own = byParent.get(position) ?? [];
+    const key = context.fencingToken();
+    const links = own.map(([child, at], index) => {
+      const { queue: name, id, isOptional } = child;
+      const of = openQueue(queue.state, name, context);
+      const link = { queue: queue.name, id: job.id, key, index };
+      withinBounds(of, child, context, () => add(of, toAddedJob(child, context), at, link));
+      return { queue: name, id, name: child.name, isOptional };
+    });
+    if (queue.job(job.id) !== undefined) {
+      throw invalid(
+        `The queue "${queue.name}" has another job with the id "${job.id}". Each job of a flow must be new.`,
+      );
+    }
+    const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;
+    addJob(queue, { ...job, parent, children }, context);
+  };
+  add(rootQueue, root, -1);
 }
 
-function endDeduplication(queue: QueueState, key: string, context: Context): void {
-  queue.deduplications.delete(key);
+/** Records the deduplication of a job. Returns the other job if this one is not to be added. */
+function deduplicate(
+  queue: QueueState,
+  job: AddedJob,
+  key: string,
+  { ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
+  context: Context,
+): Pushed | undefined {
+  const { state, name } = queue;
+  const present = state.deduplications.get(name, key);
+  const restartsTtl = present === undefined || (extend && ttlMs > 0);
+  const hasTtl = restartsTtl ? ttlMs > 0 : present.hasTtl;
+  if (restartsTtl && hasTtl)
+    context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
+  const other = present === undefined ? undefined : queue.job(present.job);
+  const isOutdated = replace && other?.deduplicationId === key;
+  // A worker that has the job would not see the new data, and children were added for the old data.
+  const isReplaced = isOutdated && other.taken === undefined && other.children === undefined;
+  if (isReplaced) replaceJob(queue, other, job, context);
+  else if (isOutdated) state.jobs.put(name, { ...other, hasSuccessor: true });
+  const isAdded = present === undefined || (replace && !isReplaced);
+  state.deduplications.put(name, { id: key, job: isAdded ? job.id : present.job, hasTtl });
+  return isAdded ? undefined : { id: present.job, isDuplicate: !isReplaced };
+}
+
+const NOT_STARTED = {
+  attempts: 0,
+  processedAt: undefined,
+  progress: undefined,
+  reason: undefined,
+  stack: undefined,
+  stalledTaker: undefined,
+};
+
+/** The job stays in its group, and ordered or not: otherwise it could start beside an ordered job that runs. */
+function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
+  const { data, delayMs, settings, traceparent } = added;
+  const { group, ordered } = old.options;
+  const options = queue.optionsOf(toOptionsText({ ...settings, group, ordered }, createdAtOf(old)));
+  const started = old.attempts !== undefined && NOT_STARTED;
+  const job = { ...old, ...started, data, options, traceparent, isWatched: isWatched(old) || undefined };
+  // A job that is due keeps its position: otherwise it would never run in a long queue with frequent changes.
+  if (old.dueMs === undefined && old.options.priority === options.priority) moveJob(queue, job, context);
+  else enqueue(queue, job, delayMs, context);
+}
+
+export function endDeduplication(queue: QueueState, key: string, context: Context): void {
+  queue.state.deduplications.delete(queue.name, key);
   context.clearTimer(timerOf(queue, key));
 }
 

@@ -1,4 +1,4 @@
-/** Adds jobs to a queue: one, or many in several commands. */
+/** Adds jobs and flows to a queue: one, or many in several commands. */
 
 import { callListener } from "../../client/call-listener.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -14,6 +14,8 @@ import type { QueueClientOptions } from "./job.ts";
 import {
   BULK_JOB,
   type BulkJob,
+  CHILD_JOB,
+  type ChildJob,
   type JobOptions,
   type NewJobOptions,
   PUSH_BULK_OPTIONS,
@@ -25,21 +27,41 @@ import {
   toSentOptions,
   withoutUndefined,
 } from "./options.ts";
-import type { NewJob, Pushed, QueueLimits } from "./producers.ts";
-import { byteLengthOf, type JobData } from "./records.ts";
+import type { Descendant, NewJob, Pushed, PushTarget } from "./producers.ts";
+import {
+  byteLengthOf,
+  DEFAULT_MAX_BYTES,
+  DEFAULT_MAX_ITEMS,
+  type JobData,
+  MAX_FLOW_SIZE,
+  otherKeysOf,
+} from "./records.ts";
 
 /** The most bytes of jobs in one command, unless it has only one. Fits the lowest limit that nodes can have. */
 const MAX_BULK_BYTES = 500_000;
+/** The largest size of the descendants of a job. With the data of the job, they fit into one command. */
+const MAX_FLOW_BYTES = 1_000_000;
+/** A random id has 96 bits. Each waiting job stores its id. */
+const ID_LENGTH = 16;
+
+/** The pushers of the queues that programs have, for the option `queue` of a child. */
+const pushers = new WeakMap<object, Pusher>();
 
 export class Pusher {
   readonly #client: QueueClientOptions;
-  readonly #limits: QueueLimits;
+  readonly #target: PushTarget;
   readonly #defaults: JobOptions;
 
-  constructor(client: QueueClientOptions, limits: QueueLimits, defaults: JobOptions) {
+  constructor(client: QueueClientOptions, target: PushTarget, defaults: JobOptions) {
     this.#client = client;
-    this.#limits = limits;
+    this.#target = target;
     this.#defaults = defaults;
+  }
+
+  /** Lets children name a queue by the object that the program has. */
+  standFor(queue: object): this {
+    pushers.set(queue, this);
+    return this;
   }
 
   async push(data: unknown, options: PushOptions): Promise<string> {
@@ -49,7 +71,7 @@ export class Pusher {
       await this.#addToOutbox(options.transaction, options, [options], [[job]]);
       return job.id;
     }
-    const request = { ...this.#limits, ...job };
+    const request = { ...this.#targetOf([job]), ...job };
     return idOf(await translateRejections(this.#client.machine().push(request, callOptionsOf(options))), options);
   }
 
@@ -66,7 +88,9 @@ export class Pusher {
     const ids: string[] = [];
     // One command at a time: other calls of this client get in between, and a failure leaves no gap.
     for (const batch of batches) {
-      const pushing = this.#client.machine().pushBulk({ ...this.#limits, jobs: batch }, callOptionsOf(options));
+      const pushing = this.#client
+        .machine()
+        .pushBulk({ ...this.#targetOf(batch), jobs: batch }, callOptionsOf(options));
       const pushed = await translateRejections(pushing).catch((error: unknown) => {
         if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
         const message = `${error.message} The first ${ids.length} jobs were added before: see \`details.ids\`.`;
@@ -75,6 +99,11 @@ export class Pusher {
       for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
     }
     return ids;
+  }
+
+  #targetOf(jobs: readonly NewJob[]): PushTarget {
+    const otherKeys = otherKeysOf(this.#target.queue, jobs);
+    return otherKeys === undefined ? this.#target : { ...this.#target, otherKeys };
   }
 
   /** Rejects whatever the cluster would reject after the commit, before it inserts the first job. */
@@ -95,20 +124,21 @@ export class Pusher {
     if (given.some(({ onDuplicate }) => onDuplicate !== undefined)) {
       throw invalidArgument("With `transaction`, duplicates are found only after the commit. Leave `onDuplicate` out.");
     }
-    for (const job of batches.flat()) checkForOutbox(this.#limits, job);
-    for (const batch of batches) await outbox.add(transaction, this.#limits, batch);
+    for (const job of batches.flat()) checkForOutbox(this.#target, job);
+    for (const batch of batches) await outbox.add(transaction, this.#target, batch);
   }
 
   /** Checks and encodes all jobs before the first is sent. Lets the event loop run in between. */
   async #toBatches(jobs: readonly BulkJob<unknown>[]): Promise<NewJob[][]> {
     const batches: NewJob[][] = [];
-    let bytes = Number.POSITIVE_INFINITY;
+    let [bytes, count] = [Number.POSITIVE_INFINITY, 0];
     for (const [i, given] of jobs.entries()) {
       const [job, jobBytes] = this.#toBulkJob(given, i);
-      bytes += jobBytes;
-      if (bytes > MAX_BULK_BYTES || batches.at(-1)?.length === MAX_BULK_SIZE) {
+      const jobCount = 1 + (job.descendants?.length ?? 0);
+      [bytes, count] = [bytes + jobBytes, count + jobCount];
+      if (bytes > MAX_BULK_BYTES || count > MAX_BULK_SIZE) {
         if (batches.push([]) > 1) await sleep(this.#client.environment.clock, 0);
-        bytes = jobBytes;
+        [bytes, count] = [jobBytes, jobCount];
       }
       batches.at(-1)?.push(job);
     }
@@ -116,23 +146,72 @@ export class Pusher {
   }
 
   #toBulkJob(given: BulkJob<unknown>, index: number): readonly [NewJob, bytes: number] {
-    try {
+    return describeInvalid(`jobs[${index}] of queue.pushBulk`, () => {
       checkOptions("a job", given, BULK_JOB);
       const job = this.#toNewJob("a job", given.data, given);
-      validateJob(this.#limits, job);
+      validateJob(this.#target, job);
       return [job, encodeValue(job).byteLength];
-    } catch (cause) {
-      const code = cause instanceof ConclaveError ? cause.code : "INVALID_ARGUMENT";
-      throw new ConclaveError(code, `jobs[${index}] of queue.pushBulk is invalid. ${messageOf(cause)}`, { cause });
-    }
+    });
   }
 
   #toNewJob(owner: string, data: unknown, options: NewJobOptions): NewJob {
-    const { id = this.#client.environment.random.id(), deduplication } = options;
+    const { deduplication, children = [] } = options;
     if (options.id !== undefined && deduplication?.replace === true) {
       throw invalidArgument("`id` would prevent that `deduplication` replaces the job. Leave it out.");
     }
-    return toNewJob(owner, toId(id), encodeJobData(data), options, this.#defaults);
+    if (children.length > 0 && deduplication?.replace === true) {
+      throw invalidArgument("A job with `children` can't replace another. Leave `replace` of `deduplication` out.");
+    }
+    const job = toNewJob(owner, this.#toJobId(options.id), encodeJobData(data), options, this.#defaults);
+    if (children.length === 0) return job;
+    const descendants: Descendant[] = [];
+    this.#addChildren(descendants, children, -1, "children");
+    checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
+    return { ...job, descendants };
+  }
+
+  /** Appends the children of a job in this queue, each before its own children. @param path for errors */
+  #addChildren(all: Descendant[], children: readonly ChildJob[], parent: number, path: string): void {
+    for (const [i, child] of children.entries()) {
+      if (all.length === MAX_FLOW_SIZE - 1) {
+        const remedy =
+          "Let each child do more work, or add several flows. Also check that no job is its own descendant.";
+        throw new ConclaveError("TOO_LARGE", `A flow can have at most ${MAX_FLOW_SIZE} jobs. ${remedy}`);
+      }
+      const pusher = describeInvalid(`${path}[${i}] of the flow`, () => {
+        checkOptions("a child", child, CHILD_JOB);
+        const of = this.#pusherOf(child.queue);
+        const job = toNewJob("a child", this.#toJobId(child.id), encodeJobData(child.data), child, of.#defaults);
+        validateJob(of.#target, job);
+        all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
+        return of;
+      });
+      pusher.#addChildren(all, child.children ?? [], all.length - 1, `${path}[${i}].children`);
+    }
+  }
+
+  #pusherOf(queue: ChildJob["queue"] = this.#target.queue): Pusher {
+    if (queue === this.#target.queue) return this;
+    if (typeof queue === "string") {
+      return new Pusher(this.#client, { queue, maxItems: DEFAULT_MAX_ITEMS, maxBytes: DEFAULT_MAX_BYTES }, {});
+    }
+    const pusher = pushers.get(queue);
+    if (pusher !== undefined) return pusher;
+    throw invalidArgument("Its `queue` must be a name, or a queue that `client.queue` has returned.");
+  }
+
+  #toJobId(id: string | number | undefined): string {
+    return id === undefined ? this.#client.environment.random.id().slice(-ID_LENGTH) : toId(id);
+  }
+}
+
+/** Runs a function that checks one of several jobs. Its error then says which. */
+function describeInvalid<T>(job: string, check: () => T): T {
+  try {
+    return check();
+  } catch (cause) {
+    const code = cause instanceof ConclaveError ? cause.code : "INVALID_ARGUMENT";
+    throw new ConclaveError(code, `${job} is invalid. ${messageOf(cause)}`, { cause });
   }
 }
 
@@ -160,13 +239,21 @@ export function toNewJob(
   };
 }
 
-const validateJob = (limits: QueueLimits, job: NewJob): unknown =>
-  validateArgs({ name: "queues", key: "queue", args: QUEUE_ARGS }, "push", { ...limits, ...job });
+const validateJob = (target: PushTarget, job: NewJob): unknown =>
+  validateArgs({ name: "queues", key: "queue", args: QUEUE_ARGS }, "push", { ...target, ...job });
 
 /** @throws ConclaveError `INVALID_ARGUMENT`; `TOO_LARGE` if the job would wait for room even in an empty queue */
-export function checkForOutbox(limits: QueueLimits, job: NewJob): void {
-  validateJob(limits, job);
-  checkSize("job", job.id.length + byteLengthOf(job.data), limits.maxBytes);
+export function checkForOutbox(target: PushTarget, job: NewJob): void {
+  validateJob(target, job);
+  const queues = new Map<string, { items: number; bytes: number }>();
+  for (const { queue, maxItems, maxBytes, id, data } of [{ ...target, ...job }, ...(job.descendants ?? [])]) {
+    const { items = 0, bytes = 0 } = queues.get(queue) ?? {};
+    const used = { items: items + 1, bytes: bytes + id.length + byteLengthOf(data) };
+    queues.set(queue, used);
+    checkSize(items === 0 ? "job" : "flow", used.bytes, maxBytes);
+    if (used.items <= maxItems) continue;
+    throw new ConclaveError("TOO_LARGE", `The flow has more jobs for the queue "${queue}" than its \`maxItems\`.`);
+  }
 }
 
 export const callOptionsOf = ({ timeoutMs, signal }: CallOptions): CallOptions => ({

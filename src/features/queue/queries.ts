@@ -2,22 +2,31 @@
 
 import type { QueryContext } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { joinNames } from "../shared/checks.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
-import { firstOf, positionsAfter } from "../shared/ordered-set.ts";
-import { findFinished, orderOf, queuesOf } from "./history.ts";
-import { nextPriority } from "./priorities.ts";
+import { outcomeOf } from "./children.ts";
+import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
+import { type Cursor, cursorOf, type JobList, placeOf, startOf } from "./job-list.ts";
 import {
   byteLengthOf,
+  type ChildLink,
+  type ChildOutcome,
+  createdAtOf,
   type FinishedJob,
+  groupOf,
+  isFinished,
   JOB_STATES,
   type JobData,
+  type JobLimits,
   type JobState,
   type OfJob,
   type OfSerial,
   type OpenJob,
+  type OpenState,
+  type QueueLimits,
+  stateOf,
 } from "./records.ts";
-import type { State } from "./state.ts";
+import type { QueueState, State } from "./state.ts";
+import { isWatched } from "./steps.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -35,11 +44,13 @@ export interface QueueStatus {
 export type JobCounts = Readonly<Record<JobState, number>>;
 
 /** A job as clients get it. */
-export type JobView = ReturnType<typeof viewOf>;
+export type JobView = ReturnType<typeof viewOf> & { readonly links?: ReturnType<typeof linksOf> };
 
 export interface JobRequest extends OfSerial {
   /** Without the data and the progress. */
   readonly isBrief?: boolean | undefined;
+  /** With the `links` to its children, and without its result and stack. */
+  readonly isForFlow?: boolean | undefined;
 }
 
 export interface JobAnswer {
@@ -50,15 +61,26 @@ export interface JobAnswer {
   readonly revision: number;
 }
 
-/** A position in a list of jobs. Only waiting jobs have another priority than 0. */
-export interface Cursor {
-  readonly priority: number;
-  readonly position: number;
+/** A group that has jobs, limits of its own, or recent starts that count for its rate limit. */
+export interface GroupInfo {
+  readonly id: string;
+  /** The number of its jobs in each state before their end. */
+  readonly counts: Readonly<Record<OpenState, number>>;
+  /** The limits that apply to it: its own, or else the defaults of the queue. */
+  readonly limits: JobLimits;
+  /** The limit because of which none of its jobs may start now; null if there is none. */
+  readonly limitedBy: "concurrency" | "rate-limit" | null;
 }
 
-export interface JobsRequest extends OfQueue {
+/** The jobs of a queue in one state, after a cursor. */
+export interface JobSelection extends OfQueue {
   readonly state: JobState;
   readonly cursor: Cursor | null;
+  /** Only the jobs of this group. */
+  readonly group?: string | undefined;
+}
+
+export interface JobsRequest extends JobSelection {
   readonly limit: number;
   /** Only jobs with this name. */
   readonly name?: string | undefined;
@@ -68,27 +90,65 @@ export interface JobsRequest extends OfQueue {
 
 const MAX_BRIEF_BYTES = 2 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
-/** The most positions that a page passes. Those of jobs that have left the list are empty. */
-const MAX_PAGE_POSITIONS = 10_000;
+/** The most jobs that a page looks at, and that a metric looks at in each queue. */
+const MAX_PAGE_VISITS = 5_000;
+const MAX_METRIC_VISITS = 1_000;
 
 export const queueQueries = {
   status: (state: State, { queue }: OfQueue): QueueStatus => statusOf(state, queue),
 
   counts: (state: State, { queue }: OfQueue): JobCounts => countsOf(state, queue),
 
-  /** The status and the numbers of jobs of each queue whose name starts with `queue`. */
+  limits: ({ queues }: State, { queue }: OfQueue): QueueLimits => limitsOfQueue(queues.get(queue)),
+
+  /** The status, the limits and the numbers of jobs, groups and schedules of each queue whose name starts with `queue`. */
   list(state: State, { queue: prefix, ...request }: OfQueue & PageRequest) {
     const all = { keys: () => namesOf(state), get: () => null };
-    return pageOf(all, prefix, request, (name) => ({ name, ...statusOf(state, name), counts: countsOf(state, name) }));
+    return pageOf(all, prefix, request, (name) => ({
+      name,
+      ...statusOf(state, name),
+      counts: countsOf(state, name),
+      limits: limitsOfQueue(state.queues.get(name)),
+      groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
+      schedules: state.schedules.countOf(name),
+    }));
+  },
+
+  /** The groups whose ids follow `after`, in order. */
+  groups({ queues }: State, { queue: name, after, limit }: OfQueue & PageRequest): GroupInfo[] {
+    const queue = queues.get(name);
+    const groups: GroupInfo[] = [];
+    for (let id = queue?.groupIds.nextHigherKey(after); queue !== undefined && id !== undefined; ) {
+      const { all, behind, ...counts } = queue.countsOf(id);
+      const row = groupRow(queue, id);
+      const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
+      groups.push({ id, counts, limits: { concurrency, rateLimit }, limitedBy: limitOfGroup(queue, row) });
+      id = groups.length < limit ? queue.groupIds.nextHigherKey(id) : undefined;
+    }
+    return groups;
   },
 
   /** All schedules of a queue, without their data. */
   schedules: (state: State, { queue }: OfQueue) =>
-    [...(state.queues.get(queue)?.schedules ?? [])].map(([id, { repetition, timeMs, isAdded }]) => ({
+    Array.from(state.schedules.rowsOf(queue), ({ id, repetition, timeMs, isAdded }) => ({
       id,
       ...repetition,
       nextAt: isAdded ? null : timeMs,
     })),
+
+  /** The children of a job, from a position on, with their outcomes. Null unless the job may run. */
+  children(state: State, { queue, id, serial, first }: OfSerial & { readonly first: number }) {
+    const job = state.jobs.get(queue, id);
+    if (job?.children?.pending !== 0 || job.serial !== serial) return null;
+    const { jobs } = job.children;
+    const page: (ChildLink & ChildOutcome)[] = [];
+    for (let bytes = 0, index = first; index < jobs.length && bytes < MAX_PAGE_BYTES; index++) {
+      const outcome = outcomeOf(state.childOutcomes, queue, job.children, index) as ChildOutcome;
+      page.push({ ...outcome, ...(jobs[index] as ChildLink) });
+      bytes += byteLengthOf(outcome.result ?? outcome.reason ?? "");
+    }
+    return { page, count: jobs.length };
+  },
 
   job: ownJob,
 
@@ -101,14 +161,16 @@ export const queueQueries = {
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
   jobs(state: State, request: JobsRequest, context: QueryContext) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
-    let [bytes, positions] = [0, 0];
-    for (const [cursor, id, job] of jobsAfter(state, request)) {
-      if (job !== undefined && (request.name === undefined || request.name === job.options?.name)) {
-        const view = request.isBrief === true ? withoutLargeData(viewOf(id, job)) : viewOf(id, job);
+    let [bytes, visits] = [0, 0];
+    for (const [job, isSelected] of jobsAfter(state, request)) {
+      const cursor = cursorOf(job);
+      if (isSelected && (request.name === undefined || request.name === job.options.name)) {
+        const whole = viewOf(state, request.queue, job.id, job);
+        const view = request.isBrief === true ? withoutLargeData(whole) : whole;
         jobs.push({ ...hideStack(view, context.account), cursor });
         bytes += sizeOfView(view);
       }
-      const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++positions === MAX_PAGE_POSITIONS;
+      const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++visits === MAX_PAGE_VISITS;
       if (isFull) return { jobs, next: cursor };
     }
     return { jobs, next: null };
@@ -122,33 +184,44 @@ export function ownJob(
   { account, revision }: { readonly account: string | null; readonly revision: number },
 ): JobAnswer {
   const { queue, id, serial, isBrief } = request;
-  const open = state.queues.get(queue)?.jobs.get(id);
+  const open = state.jobs.get(queue, id);
   const isOpen = open !== undefined && (serial === undefined || serial === open.serial);
-  const found = isOpen ? open : findFinished(state.history, request);
-  const isAllowed = account === null || account === found?.options?.account || account === found?.options?.owner;
+  const found = isOpen ? open : state.history.find(request);
+  const isAllowed = account === null || account === found?.options.account || account === found?.options.owner;
   if (found === undefined || !isAllowed) return { job: null, mayBeHidden: account !== null, revision };
-  const job = { ...hideStack(viewOf(id, found), account), ...(isBrief && { data: undefined, progress: undefined }) };
+  const view = hideStack(viewOf(state, queue, id, found), account);
+  const ofFlow = request.isForFlow && { links: linksOf(state, queue, found), result: undefined, stack: undefined };
+  const job = { ...view, ...(isBrief && { data: undefined, progress: undefined }), ...ofFlow };
   if (account === null || (job.reason ?? job.resultError) === undefined) return { job, mayBeHidden: false, revision };
   const resultError = job.resultError && "it can't be stored";
   return { job: { ...job, reason: undefined, resultError }, mayBeHidden: true, revision };
 }
 
-function viewOf(id: string, job: OpenJob | FinishedJob) {
-  const { serial, state = "waiting", data, options, progress, reason, attempts = 0, createdAt, processedAt } = job;
-  const { dueAt, isWatched = false } = job as OpenJob;
+/** @param id that of a finished job may have a suffix */
+function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
+  const { serial, data, options, progress, reason, stack, attempts = 0, processedAt, parent, children } = job;
+  const { name, group, priority = 0 } = options;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
+  const open = isFinished(job) ? undefined : job;
+  const createdAt = createdAtOf(job);
   return {
-    ...{ id, serial, state: state as JobState, data, name: options?.name, priority: options?.priority ?? 0, isWatched },
-    ...{
-      progress,
-      result,
-      resultError,
-      reason,
-      stack: job.stack,
-      attemptsMade: state === "active" ? attempts - 1 : attempts,
-    },
-    ...{ createdAt, dueAt: state === "delayed" ? dueAt : undefined, processedAt, finishedAt },
+    ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
+    state: (isFinished(job) ? job.state : stateOf(job)) as JobState,
+    waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
+    isWatched: open !== undefined && isWatched(open),
+    attemptsMade: open?.taken === undefined ? attempts : attempts - 1,
+    dueAt: open?.dueMs === undefined ? undefined : createdAt + (open.dueAfterMs ?? 0),
+    ...{ createdAt, processedAt, finishedAt, parent },
+    children: children && { key: children.key, count: children.jobs.length, pending: children.pending },
   };
+}
+
+/** Returns the children of a job, and how they have ended as far as the job still knows that. */
+function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJob) {
+  return children?.jobs.map((link, i) => ({
+    ...link,
+    state: outcomeOf(state.childOutcomes, queue, children, i)?.state,
+  }));
 }
 
 /** A stack shows the code and the hosts of the program, which are outside of the scope of any limited secret. */
@@ -166,64 +239,73 @@ const withoutLargeData = (job: JobView): JobView => ({
 const sizeOfView = ({ data, progress, result, reason, stack }: JobView): number =>
   [data, progress, result, reason, stack].reduce((sum, part) => sum + byteLengthOf(part ?? ""), 0);
 
-/** Yields the positions of a list: the newest of the finished jobs first, and the oldest of the others. */
-function* jobsAfter(
+/** Yields the jobs of a list after a cursor, and whether each is selected. The list may change in between. */
+export function* jobsAfter(
   { queues, history }: State,
-  { queue: name, state, cursor }: JobsRequest,
-): Generator<readonly [Cursor, id: string, OpenJob | FinishedJob | undefined]> {
-  if (state === "completed" || state === "failed") {
-    const order = orderOf(history, name, state);
-    if (order === undefined) return;
-    for (const [position, key = ""] of positionsAfter(order, cursor?.position ?? null, -1)) {
-      yield [{ priority: 0, position }, key.slice(joinNames(name, "").length), history.jobs.get(key)];
-    }
-    return;
-  }
-  const queue = queues.get(name);
-  for (let priority: number | null = cursor?.priority ?? 0; queue !== undefined && priority !== null; ) {
-    const order = state === "waiting" ? queue.waiting.lists.get(priority) : queue[state];
-    const after = cursor?.priority === priority ? cursor.position : null;
-    for (const [position, id = ""] of order === undefined ? [] : positionsAfter(order, after, 1)) {
-      yield [{ priority, position }, id, queue.jobs.get(id)];
-    }
-    priority = state === "waiting" ? nextPriority(queue.waiting, priority + 1) : null;
+  { queue, state, cursor, group }: JobSelection,
+): Generator<readonly [OpenJob | FinishedJob, isSelected: boolean]> {
+  const isOpen = state !== "completed" && state !== "failed";
+  const list: JobList<OpenJob | FinishedJob> | undefined = isOpen
+    ? queues.get(queue)?.lists[state]
+    : history.listOf(queue, state);
+  const isByGroup = state === "waiting" && group !== undefined;
+  const start = cursor === null ? (isByGroup ? startOf(group) : null) : placeOf(cursor);
+  for (let job = start === null ? list?.first : list?.after(start); job !== undefined; job = list?.after(job)) {
+    const isSelected = group === undefined || group === groupOf(job);
+    if (isByGroup && !isSelected) return;
+    yield [job, isSelected];
   }
 }
 
 function* namesOf({ queues, history }: State): Generator<string> {
   yield* queues.keys();
-  for (const name of queuesOf(history)) if (!queues.has(name)) yield name;
+  for (const name of history.queues()) if (!queues.has(name)) yield name;
 }
 
-function statusOf({ queues }: State, name: string): QueueStatus {
+function statusOf({ queues, idleClients }: State, name: string): QueueStatus {
   const queue = queues.get(name);
-  return { idleWorkers: queue?.idle.clients.size ?? 0, bytes: queue?.bytes ?? 0, isPaused: queue?.isPaused ?? false };
+  return {
+    idleWorkers: idleClients.countOf(name),
+    bytes: queue?.dataBytes ?? 0,
+    isPaused: queue?.row.isPaused ?? false,
+  };
+}
+
+function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
+  const { group, ...limits } = queue?.row.limits ?? {};
+  return group === undefined ? limits : { ...limits, group };
 }
 
 function countsOf({ queues, history }: State, name: string): JobCounts {
-  const queue = queues.get(name);
-  return {
-    waiting: queue?.waiting.size ?? 0,
-    delayed: queue?.delayed.at.size ?? 0,
-    active: queue?.active.at.size ?? 0,
-    completed: orderOf(history, name, "completed")?.at.size ?? 0,
-    failed: orderOf(history, name, "failed")?.at.size ?? 0,
-  };
+  const lists = queues.get(name)?.lists;
+  const countOf = (state: JobState): number =>
+    (state === "completed" || state === "failed" ? history.listOf(name, state) : lists?.[state])?.size ?? 0;
+  return Object.fromEntries(JOB_STATES.map((state) => [state, countOf(state)])) as JobCounts;
+}
+
+/** Looks at the first job of each priority in each group, beginning with the groups that have had jobs the longest. */
+function oldestWaitingAt({ counts, lists: { waiting } }: QueueState): number {
+  let [oldestAt, visits] = [Number.POSITIVE_INFINITY, 0];
+  for (const [group, { waiting: count }] of counts) {
+    for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined; ) {
+      oldestAt = Math.min(oldestAt, createdAtOf(job) + (job.dueAfterMs ?? 0));
+      if (++visits === MAX_METRIC_VISITS) return oldestAt;
+      job = waiting.firstOf(group, cursorOf(job).rank + 1);
+    }
+  }
+  return oldestAt;
 }
 
 /** Returns totals, because the number of queues has no limit, and each would be a label. Reads every queue, but not all jobs. */
 export function metricsOf(state: State): Metric[] {
-  const totals = { waiting: 0, delayed: 0, active: 0, completed: 0, failed: 0 };
+  const totals = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 };
   for (const name of namesOf(state)) {
     const counts = countsOf(state, name);
     for (const each of JOB_STATES) totals[each] += counts[each];
   }
   let oldestMs = Number.POSITIVE_INFINITY;
-  for (const { jobs, waiting } of state.queues.values()) {
-    for (const list of waiting.lists.values()) {
-      const job = jobs.get(firstOf(list) ?? "");
-      oldestMs = Math.min(oldestMs, job?.dueAt ?? job?.createdAt ?? oldestMs);
-    }
+  for (const queue of state.queues.values()) {
+    if (queue.lists.waiting.size > 0) oldestMs = Math.min(oldestMs, oldestWaitingAt(queue));
   }
   return [
     {

@@ -6,20 +6,30 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import { isJobId } from "./arguments.ts";
+import { resultNotStored } from "./child-results.ts";
 import { decodeData, readData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
-import type { GetJobsOptions } from "./options.ts";
-import type { Cursor, JobAnswer, JobRequest, JobView } from "./queries.ts";
-import { type JobData, type JobState, jobTopic } from "./records.ts";
+import type { Cursor } from "./job-list.ts";
+import { type GetGroupsOptions, type GetJobsOptions, toId } from "./options.ts";
+import type { GroupInfo, JobAnswer, JobRequest, JobView } from "./queries.ts";
+import { type JobData, type JobState, jobTopic, type WaitingFor } from "./records.ts";
 
 /** A job as the cluster has stored it. Times are those of the leader, in milliseconds since 1970. */
 export interface JobInfo<T> {
   readonly id: string;
   /** "" if it has none. */
   readonly name: string;
+  /** Null if it has none. */
+  readonly group: string | null;
   /** Undefined if it can't be read. */
   readonly data: T;
   readonly state: JobState;
+  /** Why it is not running; null if it is active or has finished. `watchJob` does not report a change of this alone. */
+  readonly waitingFor: WaitingFor | null;
+  /** The job whose child it is; null if there is none. */
+  readonly parent: { readonly queue: string; readonly id: string } | null;
+  /** The number of its children, and of those that have not finished; null if it has none. */
+  readonly children: { readonly count: number; readonly pending: number } | null;
   readonly priority: number;
   /** The last value of `job.progress`; undefined if there is none. */
   readonly progress: unknown;
@@ -50,6 +60,16 @@ export interface ListedJob<T> extends JobInfo<T> {
   readonly cursor: string;
 }
 
+/** A job of a flow with its descendants, as `getFlow` returns it. `getJob` has its data and its result. */
+export interface FlowNode extends Pick<JobInfo<never>, "id" | "name" | "waitingFor" | "failedReason"> {
+  readonly queue: string;
+  /** Null if the job is no longer kept or the secret may not read it, and its parent does not know its end either. */
+  readonly state: JobState | null;
+  readonly optional: boolean;
+  /** Empty if the job is no longer kept. */
+  readonly children: readonly FlowNode[];
+}
+
 const MAX_PAGE_SIZE = 500;
 const MAX_ID_SHOWN = 100;
 
@@ -69,16 +89,65 @@ export class JobReader<T> {
   }
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
-    const { state, limit = 100, after, name, isBrief, ...options } = given;
+    const { state, limit = 100, after, name, group, isBrief, ...options } = given;
+    const filter = { name, group: group === undefined ? undefined : toId(group), isBrief };
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {
       const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, MAX_PAGE_SIZE) };
-      const { jobs, next } = await this.#client.machine().jobs({ ...request, name, isBrief }, options);
+      const { jobs, next } = await this.#client.machine().jobs({ ...request, ...filter }, options);
       for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
       cursor = next;
     } while (cursor !== null && listed.length < limit);
     return listed;
+  }
+
+  async getGroups({ limit = 100, after = "", ...options }: GetGroupsOptions): Promise<GroupInfo[]> {
+    const groups: GroupInfo[] = [];
+    for (;;) {
+      const size = Math.min(limit - groups.length, MAX_PAGE_SIZE);
+      const request = { queue: this.#queue, after: groups.at(-1)?.id ?? after, limit: size };
+      const page = await this.#client.machine().groups(request, options);
+      if (groups.push(...page) >= limit || page.length < size) return groups;
+    }
+  }
+
+  /** Reads each job by itself, so that the rights to each queue apply. */
+  async getFlow(id: string, options: ReadOptions): Promise<FlowNode | null> {
+    const read = async (queue: string, id: string): Promise<JobView | null> =>
+      (await this.#read("job", { queue, id, isBrief: true, isForFlow: true }, options)).job;
+    const toNode = async (queue: string, job: JobView, optional: boolean): Promise<FlowNode> => {
+      const { id, name = "", state, waitingFor, reason = null, links = [] } = job;
+      const children = links.map(async ({ queue, id, name = "", isOptional, state: known }): Promise<FlowNode> => {
+        const child = await read(queue, id).catch((error) =>
+          hasCode(error, "FORBIDDEN") ? null : Promise.reject(error),
+        );
+        if (child !== null && child.parent?.key === job.children?.key) return toNode(queue, child, isOptional);
+        const end = known ?? (state === "completed" && !isOptional ? state : null);
+        return {
+          queue,
+          id,
+          name,
+          state: end,
+          waitingFor: null,
+          failedReason: null,
+          optional: isOptional,
+          children: [],
+        };
+      });
+      return {
+        queue,
+        id,
+        name,
+        state,
+        waitingFor,
+        failedReason: reason,
+        optional,
+        children: await Promise.all(children),
+      };
+    };
+    const root = isJobId(id) ? await read(this.#queue, id) : null;
+    return root && toNode(this.#queue, root, false);
   }
 
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
@@ -144,9 +213,6 @@ export class JobReader<T> {
   }
 }
 
-export const resultNotStored = (id: string, why: string): ConclaveError =>
-  new ConclaveError("RESULT_NOT_STORED", `Job "${id}" is completed, but its result is missing: ${why}`);
-
 const notFound = (id: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
@@ -155,7 +221,7 @@ const notFound = (id: string): ConclaveError =>
   );
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {
-  const { id, name = "", state, priority, attemptsMade, createdAt } = job;
+  const { id, name = "", group = null, state, waitingFor, priority, attemptsMade, createdAt } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
   const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
   const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
@@ -163,14 +229,17 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
   const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? dataProblem };
   const stacktrace = job.stack === undefined ? [] : [job.stack];
   const times = { createdAt, dueAt, processedAt, finishedAt };
-  return { id, name, data, state, priority, progress, result, ...errors, stacktrace, attemptsMade, ...times };
+  const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
+  const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
+  const place = { state, waitingFor, parent, children, priority };
+  return { id, name, group, data, ...place, progress, result, ...errors, stacktrace, attemptsMade, ...times };
 }
 
-const formatCursor = ({ priority, position }: Cursor): string => `${priority}_${position}`;
+const formatCursor = ({ rank, position, group }: Cursor): string => `${rank}_${position}_${group}`;
 
 function parseCursor(text: string): Cursor {
-  const [, priority, position] = /^(\d+)_(-?\d+)$/.exec(text) ?? [];
+  const [, rank, position, group = ""] = /^(\d+)_(-?\d+)_(.*)$/s.exec(text) ?? [];
   if (position === undefined)
     throw invalidArgument("`after` must be the `cursor` of a job that `getJobs` has returned.");
-  return { priority: Number(priority), position: Number(position) };
+  return { group, rank: Number(rank), position: Number(position) };
 }

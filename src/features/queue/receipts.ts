@@ -8,10 +8,10 @@
 
 import { full } from "../shared/checks.ts";
 import { MAX_RECEIPTS } from "./arguments.ts";
-import { type NewJob, producerCommands, type QueueLimits } from "./producers.ts";
+import { type Bounds, type NewJob, pushAll } from "./producers.ts";
 import type { Context, State } from "./state.ts";
 
-export interface OutboxJob extends NewJob, Omit<QueueLimits, "queue"> {
+export interface OutboxJob extends NewJob, Bounds {
   /** Unique for each row. */
   readonly receipt: string;
 }
@@ -22,24 +22,27 @@ export interface OutboxPush {
   readonly rows: readonly OutboxJob[];
 }
 
+const roundOf = ({ outbox }: State): number => outbox.get("", "")?.round ?? 0;
+
 export const outboxCommands = {
   /** Adds all jobs without a receipt, or none. False if the round is over. */
   pushFromOutbox(state: State, { queue, round, rows }: OutboxPush, context: Context): boolean {
-    if (round !== state.outbox.round) return false;
-    const { receipts } = state.outbox;
+    if (round !== roundOf(state)) return false;
+    const { receipts } = state;
     for (const job of rows) {
-      if (receipts.has(job.receipt)) continue;
-      if (receipts.size >= MAX_RECEIPTS) throw full("receipts", { receipts: receipts.size });
-      receipts.add(job.receipt);
-      producerCommands.push(state, { queue, ...job }, context);
+      if (receipts.get("", job.receipt) !== undefined) continue;
+      if (receipts.countOf("") >= MAX_RECEIPTS) throw full("receipts", { receipts: MAX_RECEIPTS });
+      receipts.put("", { id: job.receipt });
+      pushAll(state, queue, job, [job], context);
     }
     return true;
   },
 
   /** Deletes the receipts of rows that are deleted. Returns the round, and the other receipts. */
-  deleteReceipts({ outbox }: State, { receipts }: { readonly receipts: readonly string[] }, context: Context) {
+  deleteReceipts(state: State, { receipts }: { readonly receipts: readonly string[] }, context: Context) {
     context.useReserve();
-    for (const receipt of receipts) if (outbox.receipts.delete(receipt)) outbox.round = context.fencingToken();
-    return { round: outbox.round, receipts: [...outbox.receipts] };
+    const deleted = receipts.filter((receipt) => state.receipts.delete("", receipt));
+    if (deleted.length > 0) state.outbox.put("", { id: "", round: context.fencingToken() });
+    return { round: roundOf(state), receipts: Array.from(state.receipts.rowsOf(""), ({ id }) => id) };
   },
 };

@@ -3,8 +3,8 @@
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { joinNames } from "../shared/checks.ts";
 
-export const JOB_STATES = ["waiting", "delayed", "active", "completed", "failed"] as const;
-/** The state of a job. One that is `failed` has no attempt left. */
+export const JOB_STATES = ["waiting", "delayed", "waiting-children", "active", "completed", "failed"] as const;
+/** The state of a job. One that is `failed` has no attempt left, or a child that has failed. */
 export type JobState = (typeof JOB_STATES)[number];
 
 /** The delay before the next attempt of a job that has failed. */
@@ -24,46 +24,62 @@ export interface KeepJobs {
   readonly ageMs?: number;
 }
 
-/** The options that most jobs of a queue have in common, see `JobOptions`. */
-export interface Policy {
+/** The options that a client sends with a job, see `JobOptions`. */
+export interface SentOptions {
+  readonly name?: string | undefined;
+  readonly group?: string | undefined;
+  readonly ordered?: boolean | undefined;
+  readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
   readonly backoff?: Backoff | undefined;
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
-}
-
-/** The options that a client sends with a job. */
-export interface SentOptions extends Policy {
-  readonly name?: string | undefined;
-  readonly priority?: number | undefined;
   readonly owner?: string | undefined;
 }
 
-export interface StoredOptions {
-  name?: string;
-  priority?: number;
-  owner?: string;
-  /** A `Policy` as JSON. Default: that of the queue. */
-  readonly policy?: string;
+/** The options of a job as the cluster stores them. All jobs of a queue with equal options share one such object. */
+export interface StoredOptions extends SentOptions {
   /** The account that has added the job, if its secret is limited. */
-  account?: string;
+  readonly account?: string | undefined;
   /** The id of the schedule that has added it. */
-  readonly schedule?: string;
-  /** Its key in `deduplications`. */
-  deduplicationId?: string;
-  /** The trace that has added it, if that is recorded. */
-  traceparent?: string;
+  readonly schedule?: string | undefined;
+  /** See `JobRecord.createdMs`. */
+  readonly epochMs: number;
+  /** All other fields as JSON. */
+  readonly text: string;
 }
 
-/** Returns the options of a job as they are stored, with their `policy`. Rest properties would take a tenth of a push. */
-export function toStoredOptions(sent: SentOptions): StoredOptions {
-  const { name, priority, owner, attempts, backoff, removeOnComplete, removeOnFail } = sent;
-  const options: StoredOptions = { policy: JSON.stringify({ attempts, backoff, removeOnComplete, removeOnFail }) };
-  if (name !== undefined) options.name = name;
-  if (priority !== undefined) options.priority = priority;
-  if (owner !== undefined) options.owner = owner;
-  return options;
+/** At most `max` jobs start within any period of `durationMs`. */
+export interface RateLimit {
+  readonly max: number;
+  readonly durationMs: number;
 }
+
+/** Limits for the jobs of a queue or of a group. They apply to all workers together. Null means no limit. */
+export interface JobLimits {
+  /** The most jobs that are active at the same time. With 0, no job starts. */
+  readonly concurrency?: number | null | undefined;
+  /** Each attempt counts as a start. */
+  readonly rateLimit?: RateLimit | null | undefined;
+}
+
+/** The limits of a whole queue, and those that each of its groups has by default. */
+export interface QueueLimits extends JobLimits {
+  /** Jobs without a group have no such limits. */
+  readonly group?: JobLimits | undefined;
+}
+
+/**
+ * Why a job is not running: it waits for its children, for the end of its delay or back-off, for an earlier ordered job
+ * of its group, for `resume`, for room within a limit, or only for a worker.
+ */
+export type WaitingFor =
+  | "children"
+  | "delay"
+  | "earlier-job"
+  | "resume"
+  | `${"group" | "queue"}-${"concurrency" | "rate-limit"}`
+  | "worker";
 
 /** The data of a job, see `data.ts`. Short JSON stays text: a `Uint8Array` takes over 200 bytes beside its content. */
 export type JobData = string | Uint8Array;
@@ -82,7 +98,7 @@ interface Attempt extends TakeOptions {
   readonly taker: string;
   readonly token: number;
   /** The taker has not started the job, see `needsConfirmation`. */
-  isUnconfirmed?: boolean;
+  readonly isUnconfirmed: boolean;
 }
 
 /**
@@ -99,57 +115,119 @@ export interface StallRisk {
   readonly isLast: boolean;
 }
 
-interface JobRecord {
-  /** Distinguishes the job from earlier and later ones with the same id. */
-  readonly serial: number;
-  readonly createdAt: number;
-  options?: StoredOptions | undefined;
-  /** The position among the jobs with the same state, and for a waiting job with the same priority. */
-  position: number;
-  /** The attempts that have started. */
-  attempts?: number | undefined;
-  processedAt?: number | undefined;
-  progress?: Uint8Array | undefined;
-  /** Why the last attempt has failed. */
-  reason?: string | undefined;
-  /** The error of that attempt, see `formatStack`. */
-  stack?: string | undefined;
+/** The place of a job in a flow. */
+export interface ParentLink extends OfJob {
+  /** `Children.key` of the parent. */
+  readonly key: number;
+  /** The position of the job in `Children.jobs`. */
+  readonly index: number;
 }
 
-/** A job that has not finished. Most waiting ones have four fields, which V8 stores in the object itself. */
+export interface ChildLink extends OfJob {
+  readonly name: string | undefined;
+  /** The parent also runs if this child fails or is removed. */
+  readonly isOptional: boolean;
+}
+
+/** The children of a job. How each of them has ended is in a `ChildOutcome`. */
+export interface Children {
+  /** Unlike `serial`, it stays the same when the parent is retried. */
+  readonly key: number;
+  readonly jobs: readonly ChildLink[];
+  /** The number of children without an outcome. */
+  readonly pending: number;
+  /** The number of children that have failed, and are not optional. */
+  readonly failed: number;
+  /** The delay of the parent. It starts when no child is pending. */
+  readonly delayMs: number;
+  /** The memory of `jobs` and of the outcomes. It counts as that of the parent. */
+  readonly bytes: number;
+}
+
+/** The copy that a parent keeps of the end of a child, so that the retention of the child does not matter. */
+export interface ChildOutcome extends Pick<Outcome, "state" | "result" | "resultError"> {
+  readonly reason?: string | undefined;
+}
+
+/** See `job-rows.ts` before you add a field. */
+export interface JobRecord {
+  readonly id: string;
+  readonly options: StoredOptions;
+  /** Distinguishes the job from earlier and later ones with the same id. Later jobs have larger ones. */
+  readonly serial: number;
+  /** The time of day at which it was added, since `options.epochMs`. A larger number would take 16 more bytes. */
+  readonly createdMs: number;
+  /** Orders the jobs in a list. Default: `serial`. */
+  readonly position?: number | undefined;
+  /** The attempts that have started. */
+  readonly attempts?: number | undefined;
+  readonly processedAt?: number | undefined;
+  readonly progress?: Uint8Array | undefined;
+  /** Why the last attempt has failed. */
+  readonly reason?: string | undefined;
+  /** The error of that attempt, see `formatStack`. */
+  readonly stack?: string | undefined;
+  /** Its key among the deduplications of its queue. */
+  readonly deduplicationId?: string | undefined;
+  /** The trace that has added it, if that is recorded. */
+  readonly traceparent?: string | undefined;
+  readonly parent?: ParentLink | undefined;
+  readonly children?: Children | undefined;
+}
+
+/** A job that has not finished. Its state follows from its fields, see `stateOf`. */
 export interface OpenJob extends JobRecord {
-  /** Undefined while it waits. */
-  state?: "delayed" | "active" | undefined;
-  data: JobData;
-  /** When its delay ends or has ended, if that is not `createdAt`. */
-  dueAt?: number;
-  taken?: Attempt | undefined;
-  /** The taker of the last attempt that has stalled: it was not acknowledged in time. */
-  stalledTaker?: string;
+  readonly data: JobData;
+  /** While it is delayed: the elapsed time of the cluster at which that ends. */
+  readonly dueMs?: number | undefined;
+  /** For display: how long after its creation its last delay ends or has ended. */
+  readonly dueAfterMs?: number | undefined;
+  readonly taken?: Attempt | undefined;
+  /** It is ordered, and an earlier ordered job of its group has not finished. */
+  readonly isBehind?: true | undefined;
+  /** An attempt was not acknowledged in time. */
+  readonly hasStalled?: true | undefined;
+  /** The taker of the last such attempt, while it can still report that it has not started the job. */
+  readonly stalledTaker?: string | undefined;
   /** Its changes are emitted on `jobTopic`. */
-  isWatched?: true;
+  readonly isWatched?: true | undefined;
   /** Debouncing has added a job with a later data. A retry of this one could undo the work of that. */
-  hasSuccessor?: true;
+  readonly hasSuccessor?: true | undefined;
 }
 
 /** How the last attempt of a job has ended. */
 export interface Outcome {
   readonly state: "completed" | "failed";
-  /** The token of that attempt. */
+  /** The token of that attempt; 0 if a child has made the job fail. */
   readonly token: number;
   readonly result?: Uint8Array | undefined;
   /** Why the result is missing. */
   readonly resultError?: string | undefined;
 }
 
-/** It has at most 16 fields: the quota counts more as a dictionary. */
+/** Its `id` ends with its serial if a later job has taken the id. */
 export interface FinishedJob extends JobRecord, Outcome {
   /** Undefined if the job was removed, and only its outcome is kept. */
-  data: JobData | undefined;
+  readonly data: JobData | undefined;
   readonly finishedAt: number;
   /** The elapsed time of the cluster when it has finished, or when it was removed. */
-  sinceMs: number;
+  readonly sinceMs: number;
 }
+
+export type OpenState = Exclude<JobState, Outcome["state"]>;
+
+export function stateOf({ taken, dueMs, children }: OpenJob): OpenState {
+  if (taken !== undefined) return "active";
+  if (dueMs !== undefined) return "delayed";
+  return children !== undefined && children.pending > 0 ? "waiting-children" : "waiting";
+}
+
+export const isFinished = (job: OpenJob | FinishedJob): job is FinishedJob => "finishedAt" in job;
+
+export const createdAtOf = ({ options, createdMs }: JobRecord): number => options.epochMs + createdMs;
+
+/** Jobs without a group take their turns as the group "". */
+export const groupOf = ({ options }: { readonly options: SentOptions }): string => options.group ?? "";
 
 export interface OfJob {
   readonly queue: string;
@@ -188,8 +266,77 @@ export interface Report extends OfTakenJob {
 /** The command that completes a job. */
 export type Ack = Report & Pick<Outcome, "result" | "resultError">;
 
+/** The end of an attempt that has failed. */
+export interface Failure {
+  /** The delay before the next attempt. */
+  readonly delayMs: number;
+  readonly reason?: string | undefined;
+  readonly stack?: string | undefined;
+  /** There is no next attempt. */
+  readonly isUnrecoverable?: boolean | undefined;
+  /** The taker has not answered, so the job may not even have started. */
+  readonly isStalled?: true;
+}
+
+/** A job that a taker has. */
+export interface AssignedJob extends StallRisk {
+  readonly id: string;
+  readonly serial: number;
+  readonly name: string | undefined;
+  readonly group?: string;
+  readonly data: JobData;
+  readonly hasChildren?: true;
+  readonly backoff: Backoff | undefined;
+  /** A limited secret has added it. So its options can reduce the work that its taker allows, but not increase it. */
+  readonly isLimited: boolean;
+  readonly traceparent?: string;
+  /** 1 for the first taker. */
+  readonly attempt: number;
+  /** Larger than that of every earlier assignment. */
+  readonly token: number;
+  /** The schedule that has added the job, if it does not know its next time yet. */
+  readonly schedule?: PendingSchedule;
+}
+
+/** The times of a schedule: those of a cron expression, or the multiples of an interval. */
+export type Repetition =
+  | { readonly cron: string; readonly timeZone: string; readonly everyMs?: undefined }
+  | { readonly everyMs: number; readonly cron?: undefined; readonly timeZone?: undefined };
+
+/** A schedule whose next time a client has to compute. */
+export type PendingSchedule = Repetition & {
+  readonly id: string;
+  /** The time of its last job. */
+  readonly lastMs: number;
+  /** The next time must be after this one. */
+  readonly afterMs: number;
+};
+
 /** The topic of changes for clients that watch a job, or wait for its result. */
 export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
+
+/**
+ * Returns the keys that a command needs beside its queue to add these jobs: the other queues of their flows, and the
+ * groups that they name or order, each after its queue. Nodes check the rights of a limited secret for each key.
+ */
+export function otherKeysOf(
+  queue: string,
+  jobs: readonly (SentOptions & { readonly descendants?: readonly (SentOptions & OfJob)[] | undefined })[],
+): string[] | undefined {
+  let keys: Set<string> | undefined;
+  const add = (name: string, { group, ordered }: SentOptions): void => {
+    const hasGroup = group !== undefined || ordered === true;
+    if (name === queue && !hasGroup) return;
+    keys ??= new Set();
+    if (name !== queue) keys.add(name);
+    if (hasGroup) keys.add(joinNames(name, group ?? ""));
+  };
+  for (const job of jobs) {
+    add(queue, job);
+    for (const child of job.descendants ?? []) add(child.queue, child);
+  }
+  return keys && [...keys];
+}
 
 /** Begins the ids of the jobs of schedules, and no others: a producer could stop a schedule by taking its next id. */
 export const SCHEDULED = "schedule:";
@@ -205,3 +352,7 @@ export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
 /** The longest `JobData` that is text, in UTF-16 units. */
 export const MAX_TEXT_LENGTH = 1_024;
+/** The most jobs of a flow, and of all flows in one command. */
+export const MAX_FLOW_SIZE = 1_000;
+/** The same as in BullMQ. */
+export const MAX_PRIORITY = 2 ** 21;

@@ -4,21 +4,11 @@
  * job of the last. So jobs do not accumulate while nothing takes them.
  */
 
-import { doneUntil, recordRun } from "../schedule/last-runs.ts";
 import { checkInteger, full, invalid, joinNames } from "../shared/checks.ts";
-import { jobIdOf, type OfJob, type SentOptions, toStoredOptions } from "./records.ts";
-import {
-  addJob,
-  type Context,
-  checkBytes,
-  deleteIfEmpty,
-  deleteJob,
-  getOrCreateQueue,
-  type QueueState,
-  type Repetition,
-  type ScheduleState,
-  type State,
-} from "./state.ts";
+import { jobIdOf, type OfJob, type Repetition, type SentOptions } from "./records.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
+import { addJob, checkBytes, deleteJob } from "./steps.ts";
 
 /** The most schedules of one queue. */
 const MAX_SCHEDULES = 1_000;
@@ -28,7 +18,7 @@ const MISSED_AFTER_MS = 60_000;
 /** A schedule of a limited secret waits this long between jobs for each schedule of its queue, so all add two a second. */
 const LIMITED_INTERVAL_MS = 500;
 
-export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "data" | "timeMs"> {
+export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "missed" | "data" | "timeMs"> {
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
@@ -43,7 +33,8 @@ export const scheduleCommands = {
     const { cron, timeZone, everyMs, missed, data, timeMs, ...options } = request;
     checkBytes("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
-    const present = state.queues.get(name)?.schedules.get(id);
+    const queue = openQueue(state, name, context);
+    const present = state.schedules.get(name, id);
     // The clock of the client that has computed the present time may have been ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
     const isKept =
@@ -51,18 +42,17 @@ export const scheduleCommands = {
       present.repetition.cron === cron &&
       present.repetition.timeZone === timeZone &&
       present.repetition.everyMs === everyMs &&
-      (present.isAdded ? state.queues.get(name)?.jobs.has(jobIdOf(id, present.timeMs)) : !isEarlier);
-    const doneMs = doneUntil(state.lastRuns, joinNames(name, id));
+      (present.isAdded ? queue.job(jobIdOf(id, present.timeMs)) !== undefined : !isEarlier);
+    const doneMs = state.lastRuns.doneUntil(joinNames(name, id));
     if (!isKept && timeMs <= doneMs) return doneMs;
-    const queue = getOrCreateQueue(state, name);
-    if (present === undefined && queue.schedules.size >= MAX_SCHEDULES) {
+    if (present === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
       throw full("schedules", { schedules: MAX_SCHEDULES });
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
     const { account, secretIds = [] } = context;
     const creator = account === null ? null : { account, secretIds: [...secretIds] };
-    queue.schedules.set(id, { repetition, missed, data, options, creator, ...time });
-    addJobWhenDue(state, queue, id, context);
+    state.schedules.put(name, { id, repetition, missed, data, options, creator, ...time });
+    addJobWhenDue(queue, id, context);
     return null;
   },
 
@@ -77,33 +67,30 @@ export const scheduleCommands = {
   ): boolean {
     checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
     context.useReserve();
-    const queue = state.queues.get(name);
-    const schedule = queue?.schedules.get(id);
+    const queue = openQueue(state, name, context);
+    const schedule = state.schedules.get(name, id);
     const job = jobIdOf(id, lastMs);
-    if (queue !== undefined && schedule?.isAdded === true && schedule.timeMs === lastMs) {
-      queue.schedules.set(id, { ...schedule, timeMs: nextMs, isAdded: false });
+    if (schedule?.isAdded === true && schedule.timeMs === lastMs) {
+      state.schedules.put(name, { ...schedule, timeMs: nextMs, isAdded: false });
       const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
-      const skipped = isSkipped ? queue.jobs.get(job) : undefined;
-      if (skipped !== undefined) deleteJob(queue, job, skipped, context);
-      const minDelayMs = schedule.creator === null ? 0 : LIMITED_INTERVAL_MS * queue.schedules.size;
-      addJobWhenDue(state, queue, id, context, minDelayMs);
+      const skipped = isSkipped ? queue.job(job) : undefined;
+      if (skipped !== undefined) deleteJob(queue, skipped, context);
+      const minDelayMs = schedule.creator === null ? 0 : LIMITED_INTERVAL_MS * state.schedules.countOf(name);
+      addJobWhenDue(queue, id, context, minDelayMs);
     }
-    return queue?.jobs.has(job) === true;
+    return queue.job(job) !== undefined;
   },
 
   /** Deletes a schedule. Jobs that it has added remain. False if there is none with that id. */
   unschedule(state: State, { queue: name, id }: OfJob, context: Context): boolean {
-    const queue = state.queues.get(name);
-    if (queue?.schedules.delete(id) !== true) return false;
+    openQueue(state, name, context);
     context.clearTimer(timerOf(name, id));
-    deleteIfEmpty(state, queue);
-    return true;
+    return state.schedules.delete(name, id);
   },
 
   /** The deadline of a schedule has passed. */
   scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
-    const queue = state.queues.get(name);
-    if (queue !== undefined) addJobWhenDue(state, queue, id, context);
+    addJobWhenDue(openQueue(state, name, context), id, context);
   },
 };
 
@@ -116,11 +103,11 @@ function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof R
 const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 
 /** Adds the next job of a schedule if its time has come by the clock of the leader, or sets a deadline for it. */
-function addJobWhenDue(state: State, queue: QueueState, id: string, context: Context, minDelayMs = 0): void {
-  const schedule = queue.schedules.get(id);
+function addJobWhenDue(queue: QueueState, id: string, context: Context, minDelayMs = 0): void {
+  const { state, name } = queue;
+  const schedule = state.schedules.get(name, id);
   if (schedule === undefined || schedule.isAdded) return;
   const { data, options, creator, timeMs } = schedule;
-  const { name } = queue;
   if (creator?.secretIds.some((secretId) => context.revokedSecrets?.has(secretId))) {
     scheduleCommands.unschedule(state, { queue: name, id }, context);
     return;
@@ -130,10 +117,9 @@ function addJobWhenDue(state: State, queue: QueueState, id: string, context: Con
     context.setTimer(timerOf(name, id), Math.max(leftMs, minDelayMs), "scheduleDue", { queue: name, id });
     return;
   }
-  queue.schedules.set(id, { ...schedule, isAdded: true });
-  recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
+  state.schedules.put(name, { ...schedule, isAdded: true });
+  state.lastRuns.record(joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
-  if (queue.jobs.has(job)) return;
-  const stored = { ...toStoredOptions(options), schedule: id, ...(creator && { account: creator.account }) };
-  addJob(state, queue, { id: job, data, delayMs: 0 }, stored, context);
+  const settings = { ...options, schedule: id, account: creator?.account };
+  if (queue.job(job) === undefined) addJob(queue, { id: job, data, delayMs: 0, settings }, context);
 }

@@ -1,32 +1,28 @@
-/** The state of the queue machine, and the steps that move a job from one state to another. */
+/** The state of the queue machine: its tables, and the indexes of each queue that follow from them. */
 
-import { type CommandContext, Rejection } from "../../machine/typed/definition.ts";
-import { type LastRuns, type MissedRuns, newLastRuns } from "../schedule/last-runs.ts";
-import { joinNames } from "../shared/checks.ts";
-import { append, newOrderedSet, type OrderedSet, prepend, remove } from "../shared/ordered-set.ts";
-import { freeId, type History, newHistory, remember } from "./history.ts";
-import { type IdleTakers, newIdleTakers, notifyTakers, removeIdle } from "./idle.ts";
-import { addByPriority, newPriorities, type Priorities, removeByPriority } from "./priorities.ts";
+import { sizeOf } from "../../machine/size.ts";
+import type { CommandContext } from "../../machine/typed/definition.ts";
+import { type Row, type Table, Tables } from "../../machine/typed/tables.ts";
+import { emptyTree } from "../../platform/runtime/tree.ts";
+import { LastRuns, type MissedRuns } from "../schedule/last-runs.ts";
+import { History } from "./history.ts";
+import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
+import { JobList, ORDERS } from "./job-list.ts";
+import { newJobFormat, parseOptions, sizeOfJob, sizeOfOptions } from "./job-rows.ts";
+import type { Starts } from "./limits.ts";
 import {
-  type Backoff,
   byteLengthOf,
-  type FinishedJob,
+  type ChildOutcome,
+  groupOf,
   type JobData,
-  type JobState,
-  jobIdOf,
-  jobTopic,
-  MAX_DATA_BYTES,
-  needsConfirmation,
-  type OfJob,
-  type OfTakenJob,
-  type OfTaker,
+  type JobLimits,
   type OpenJob,
-  type Outcome,
-  type Policy,
+  type OpenState,
+  type QueueLimits,
+  type Repetition,
   type SentOptions,
-  type StallRisk,
   type StoredOptions,
-  type TakeOptions,
+  stateOf,
 } from "./records.ts";
 
 /**
@@ -37,40 +33,34 @@ export interface QueueChange {
   readonly type: "available" | "changed";
 }
 
-/** A job that a taker has. */
-export interface AssignedJob extends StallRisk {
-  readonly id: string;
-  readonly serial: number;
-  readonly name: string | undefined;
-  readonly data: JobData;
-  readonly backoff: Backoff | undefined;
-  /** A limited secret has added it. So its options can reduce the work that its taker allows, but not increase it. */
-  readonly isLimited: boolean;
-  readonly traceparent?: string;
-  /** 1 for the first taker. */
-  readonly attempt: number;
-  /** Larger than that of every earlier assignment. */
-  readonly token: number;
-  /** The schedule that has added the job, if it does not know its next time yet. */
-  readonly schedule?: PendingSchedule;
+export type Context = CommandContext<QueueChange>;
+
+/** Exists while a queue has any other row outside of the history, is paused, or has limits. */
+export interface QueueRow {
+  readonly id: "";
+  readonly isPaused: boolean;
+  readonly limits: QueueLimits;
+  readonly starts: Starts;
+  /** The elapsed time for which the timer of the queue is set; infinite if it is not set. */
+  readonly timerMs: number;
+  /** The limits have changed, and the groups after this one were not updated yet. Null if all were. */
+  readonly staleAfter: string | null;
 }
 
-/** The times of a schedule: those of a cron expression, or the multiples of an interval. */
-export type Repetition =
-  | { readonly cron: string; readonly timeZone: string; readonly everyMs?: undefined }
-  | { readonly everyMs: number; readonly cron?: undefined; readonly timeZone?: undefined };
-
-/** A schedule whose next time a client has to compute. */
-export type PendingSchedule = Repetition & {
-  readonly id: string;
-  /** The time of its last job. */
-  readonly lastMs: number;
-  /** The next time must be after this one. */
-  readonly afterMs: number;
-};
+/** Exists while a group has jobs, limits of its own, or starts that count for its rate limit. See `groups.ts`. */
+export interface GroupRow extends Row {
+  readonly limits: JobLimits | null;
+  readonly starts: Starts;
+  /** The number of its jobs that may start now. */
+  readonly ready: number;
+  /** Of the groups with such jobs, the one with the lowest turn is served next. Null if it has none. */
+  readonly turn: number | null;
+  /** The elapsed time at which the row has to be updated because `starts` expire; infinite if there is none. */
+  readonly wakeMs: number;
+}
 
 /** Adds a job at each of its times. */
-export interface ScheduleState {
+export interface ScheduleRow extends Row {
   readonly repetition: Repetition;
   readonly missed: MissedRuns;
   readonly data: JobData;
@@ -84,369 +74,184 @@ export interface ScheduleState {
 }
 
 /** The last job that was added with an id of deduplication. */
-interface Deduplication {
+interface DeduplicationRow extends Row {
   readonly job: string;
   /** If true, a timer ends it, and otherwise the end of the job. */
   readonly hasTtl: boolean;
 }
 
-export interface QueueState {
-  readonly name: string;
-  /** The jobs that have not finished, by id. Each is in the one of the next three that has the name of its state. */
-  readonly jobs: Map<string, OpenJob>;
-  readonly waiting: Priorities;
-  readonly delayed: OrderedSet;
-  readonly active: OrderedSet;
-  /** For jobs without a `policy` in their options: that of the first job since the queue was empty. */
-  policy: string;
-  /** Jobs are not given to takers. */
-  isPaused: boolean;
-  /** The ids of the active jobs, by taker. */
-  readonly takers: Map<string, string>;
-  /** The ids of jobs by their `stalledTaker`, which can still report that it has not started its job. */
-  readonly stalled: Map<string, string>;
-  /** The takers without a job. */
-  readonly idle: IdleTakers;
-  readonly deduplications: Map<string, Deduplication>;
-  readonly schedules: Map<string, ScheduleState>;
-  /** The size of the ids and data of `jobs`. */
-  bytes: number;
-}
+/** The numbers of the jobs of a group. Of the waiting ones, `behind` can't start because they are ordered. */
+export type GroupCounts = Record<OpenState | "behind" | "all", number>;
 
-export interface State {
-  /** Queues that hold at least one job, taker, deduplication or schedule, and paused ones. */
-  readonly queues: Map<string, QueueState>;
-  readonly history: History;
+const newCounts = (): GroupCounts => ({ all: 0, waiting: 0, behind: 0, delayed: 0, "waiting-children": 0, active: 0 });
+const NO_JOBS: Readonly<GroupCounts> = newCounts();
+
+/** The memory of a `QueueState` without entries, and that of the indexes of a group and of any other row. */
+const QUEUE_BYTES = 2_400;
+const GROUP_BYTES = 220;
+const ENTRY_BYTES = 56;
+
+const sizeWith =
+  (indexBytes: number) =>
+  (row: Row): number =>
+    indexBytes + sizeOf(row);
+
+/** The name of each row is that of its queue. */
+export class State extends Tables {
+  /** The queues that have a `QueueRow`. */
+  readonly queues = new Map<string, QueueState>();
+  /** The queues that the running command has opened, with the number of jobs that could start before. See `settle.ts`. */
+  readonly opened = new Map<QueueState, number>();
+
+  readonly queueRows: Table<QueueRow> = this.addTable({
+    sizeOf: sizeWith(QUEUE_BYTES),
+    onChange: (name, before, after) => {
+      if (after === undefined) this.queues.delete(name);
+      else if (before === undefined) this.queues.set(name, new QueueState(this, name, after));
+      else this.#queue(name).row = after;
+    },
+  });
+  /** The jobs that have not finished. */
+  readonly jobs: Table<OpenJob> = this.addTable({
+    sizeOf: sizeOfJob,
+    newFormat: newJobFormat,
+    onChange: (name, before, after) => this.#queue(name).indexJob(before, after),
+  });
+  readonly groups: Table<GroupRow> = this.addTable({
+    sizeOf: sizeWith(GROUP_BYTES),
+    onChange: (name, before, after) => this.#queue(name).indexGroup(before, after),
+  });
+  readonly idleTakers: Table<IdleTaker> = this.addTable({
+    sizeOf: sizeWith(ENTRY_BYTES),
+    onChange: (name, before, after) => this.#queue(name).idle.indexTaker(before, after),
+  });
+  readonly idleClients: Table<IdleClient> = this.addTable({
+    sizeOf: sizeWith(ENTRY_BYTES),
+    onChange: (name, before, after) => this.#queue(name).idle.indexClient(before, after),
+  });
+  readonly deduplications: Table<DeduplicationRow> = this.addTable({ sizeOf: sizeWith(ENTRY_BYTES) });
+  readonly schedules: Table<ScheduleRow> = this.addTable({ sizeOf: sizeWith(ENTRY_BYTES) });
+  /** In the queue of the parent, see `children.ts`. Their memory counts as that of the parent. */
+  readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isUncharged: true });
+  readonly history = new History(this);
   /** The last jobs of schedules, also of deleted ones, by queue and id. */
-  readonly lastRuns: LastRuns;
-  /** See `receipts.ts`. */
-  readonly outbox: { round: number; readonly receipts: Set<string> };
+  readonly lastRuns = new LastRuns(this);
+  /** These two have the name "". See `receipts.ts`. */
+  readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeWith(ENTRY_BYTES), isUncharged: true });
+  readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isUncharged: true });
+
+  #queue(name: string): QueueState {
+    return this.queues.get(name) as QueueState;
+  }
 }
 
-export type Context = CommandContext<QueueChange>;
-
-export const newState = (): State => ({
-  queues: new Map(),
-  history: newHistory(),
-  lastRuns: newLastRuns(),
-  outbox: { round: 0, receipts: new Set() },
-});
-
-export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA_BYTES): void {
-  const bytes = byteLengthOf(data);
-  if (bytes <= maxBytes) return;
-  throw new Rejection("TOO_LARGE", undefined, `The ${name} has ${bytes} bytes, and the limit is ${maxBytes}.`);
-}
-
-export const bytesOf = (id: string, data: JobData): number => id.length + byteLengthOf(data);
-
-/** Returns the options that a job has to store itself; undefined if there are none. */
-export function ownOptions(queue: QueueState, options: StoredOptions): StoredOptions | undefined {
-  if (options.policy !== queue.policy) return options;
-  if (Object.keys(options).length === 1) return undefined;
-  const { policy: _, ...others } = options;
-  return others;
-}
-
-const policyOf = (queue: QueueState, { options }: OpenJob): Policy => JSON.parse(options?.policy ?? queue.policy);
-
-const isLimited = ({ options }: OpenJob): boolean => options?.account !== undefined;
-
-/** Returns true if an active job has no attempt left after this one. */
-function isLastAttempt(queue: QueueState, job: OpenJob, isStalled: boolean): boolean {
-  const own = policyOf(queue, job).attempts;
-  const attempts = job.attempts ?? 1;
-  const isLastOfTaker = attempts >= (job.taken?.maxAttempts ?? 1);
-  if (own === undefined || (isLastOfTaker && isLimited(job))) return isLastOfTaker;
-  // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
-  return attempts >= own + (isStalled ? 1 : 0);
-}
-
-const stallRiskOf = (queue: QueueState, job: OpenJob): StallRisk => ({
-  hasStalled: job.stalledTaker !== undefined,
-  isLast: isLastAttempt(queue, job, true),
-});
-
-const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
-
-/** Notifies the clients that watch a job. */
-export function emitChange(queue: QueueState, id: string, { isWatched }: OpenJob, context: Context): void {
-  if (isWatched) context.emit({ type: "changed" }, jobTopic(queue.name, id));
-}
-
-/** Returns the queue. Creates it if it does not exist. */
-export function getOrCreateQueue(state: State, name: string): QueueState {
-  const present = state.queues.get(name);
-  if (present !== undefined) return present;
-  const queue: QueueState = {
-    name,
-    jobs: new Map(),
-    waiting: newPriorities(),
-    delayed: newOrderedSet(),
-    active: newOrderedSet(),
-    policy: "{}",
-    isPaused: false,
-    takers: new Map(),
-    stalled: new Map(),
-    idle: newIdleTakers(),
-    deduplications: new Map(),
-    schedules: new Map(),
-    bytes: 0,
+/** The indexes of a queue. Only the tables change them. No result may depend on the order of a Map in them. */
+export class QueueState {
+  readonly state: State;
+  readonly name: string;
+  row: QueueRow;
+  readonly lists: Readonly<Record<OpenState, JobList<OpenJob>>> = {
+    waiting: new JobList(ORDERS.waiting),
+    delayed: new JobList(ORDERS.delayed),
+    "waiting-children": new JobList(ORDERS.newestFirst), // So a parent comes before its children.
+    active: new JobList(ORDERS.oldestFirst),
   };
-  state.queues.set(name, queue);
-  return queue;
-}
+  /** The ordered jobs, in any state. */
+  readonly ordered = new JobList<OpenJob>(ORDERS.added);
+  /** The ids of jobs by the taker that has them, and by their `stalledTaker`. */
+  readonly takers = new Map<string, string>();
+  readonly stalled = new Map<string, string>();
+  /** The size of the ids and data of all jobs. */
+  dataBytes = 0;
+  /** The groups by their ids, by their turns, and by the times at which they wake. */
+  readonly groupIds = emptyTree<string, undefined>();
+  readonly turns = emptyTree<number, string>();
+  readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareIds(a, b));
+  /** The sum of `GroupRow.ready`. */
+  ready = 0;
+  readonly idle: IdleTakers;
+  /** By group, for those that have jobs. */
+  readonly counts = new Map<string, GroupCounts>();
+  /** The options of the jobs, by their text. */
+  readonly #options = new Map<string, { readonly options: StoredOptions; jobs: number }>();
 
-export function deleteIfEmpty(state: State, queue: QueueState): void {
-  if (queue.jobs.size > 0 || queue.idle.takers.size > 0 || queue.isPaused) return;
-  if (queue.deduplications.size + queue.schedules.size === 0) state.queues.delete(queue.name);
-}
-
-/** Adds a job whose id no job in the queue has. */
-export function addJob(
-  state: State,
-  queue: QueueState,
-  { id, data, delayMs }: { readonly id: string; readonly data: JobData; readonly delayMs: number },
-  options: StoredOptions,
-  context: Context,
-): void {
-  freeId(state.history, queue.name, id, context);
-  if (queue.jobs.size === 0) queue.policy = options.policy ?? queue.policy;
-  const job: OpenJob = { serial: context.fencingToken(), createdAt: context.loggedAt, position: 0, data };
-  const own = ownOptions(queue, options);
-  if (own !== undefined) job.options = own;
-  // Its owner may have no right to send a command.
-  if (options.owner !== undefined) job.isWatched = true;
-  queue.jobs.set(id, job);
-  queue.bytes += bytesOf(id, data);
-  if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);
-  else enqueue(queue, id, job, append, context);
-}
-
-/** Takes a job out of the list of its state, and away from its taker. The caller has to give it its next state. */
-export function unlist(queue: QueueState, id: string, job: OpenJob, context: Context): void {
-  if (job.state === undefined) removeByPriority(queue.waiting, job.options?.priority ?? 0, job.position);
-  else {
-    remove(queue[job.state], job.position);
-    context.clearTimer(jobTimer(queue.name, id));
+  constructor(state: State, name: string, row: QueueRow) {
+    this.state = state;
+    this.name = name;
+    this.row = row;
+    this.idle = new IdleTakers(name, state.idleTakers, state.idleClients);
   }
-  if (job.taken === undefined) return;
-  queue.takers.delete(job.taken.taker);
-  job.taken = undefined;
-}
 
-/** Adds a job that is in no list to the waiting jobs, and notifies an idle taker. */
-export function enqueue(
-  queue: QueueState,
-  id: string,
-  job: OpenJob,
-  add: typeof append | typeof prepend,
-  context: Context,
-): void {
-  if (job.state !== undefined) job.state = undefined;
-  job.position = addByPriority(queue.waiting, job.options?.priority ?? 0, id, add);
-  emitChange(queue, id, job, context);
-  notifyTakers(queue, context);
-}
-
-/** Like `enqueue`, after a delay. */
-export function enqueueAfter(queue: QueueState, id: string, job: OpenJob, delayMs: number, context: Context): void {
-  job.dueAt = context.loggedAt + Math.ceil(delayMs);
-  if (delayMs <= 0) {
-    enqueue(queue, id, job, append, context);
-    return;
+  /** The number of jobs that have not finished. */
+  get size(): number {
+    return this.state.jobs.countOf(this.name);
   }
-  job.state = "delayed";
-  job.position = append(queue.delayed, id);
-  context.setTimer(jobTimer(queue.name, id), delayMs, "delayElapsed", { queue: queue.name, id });
-  emitChange(queue, id, job, context);
-}
 
-/** Assigns a waiting job to a taker without a job. */
-export function assign(
-  queue: QueueState,
-  options: TakeOptions & { readonly taker: string },
-  id: string,
-  job: OpenJob,
-  context: Context,
-): void {
-  unlist(queue, id, job, context);
-  job.state = "active";
-  job.position = append(queue.active, id);
-  job.attempts = (job.attempts ?? 0) + 1;
-  job.processedAt = context.loggedAt;
-  job.taken = { ...options, token: context.fencingToken() };
-  if (needsConfirmation(stallRiskOf(queue, job))) job.taken.isUnconfirmed = true;
-  queue.takers.set(options.taker, id);
-  emitChange(queue, id, job, context);
-}
-
-/** Restarts the deadline of an active job, and returns the job. */
-export function restartDeadline(queue: QueueState, id: string, job: OpenJob, context: Context): AssignedJob {
-  const { name } = queue;
-  const { token, visibilityTimeoutMs } = job.taken as NonNullable<OpenJob["taken"]>;
-  // The signal of the job has to fire first, whatever the wall clocks show.
-  const timer = { monotonic: true, endsWithProcess: true };
-  context.setTimer(jobTimer(name, id), visibilityTimeoutMs, "jobExpired", { queue: name, id }, timer);
-  const { serial, data, attempts: attempt = 1, options } = job;
-  const schedule = pendingSchedule(queue, id, job, context);
-  const { backoff } = policyOf(queue, job);
-  const assigned = {
-    id,
-    serial,
-    name: options?.name,
-    data,
-    backoff,
-    isLimited: isLimited(job),
-    attempt,
-    token,
-    ...stallRiskOf(queue, job),
-    ...(options?.traceparent !== undefined && { traceparent: options.traceparent }),
-  };
-  return schedule === null ? assigned : { ...assigned, schedule };
-}
-
-/** Returns the schedule that can't continue until a client has taken this job; null if there is none. */
-export function pendingSchedule(queue: QueueState, job: string, of: OpenJob, context: Context): PendingSchedule | null {
-  const id = of.options?.schedule;
-  const schedule = id === undefined ? undefined : queue.schedules.get(id);
-  if (id === undefined || schedule === undefined) return null;
-  const { repetition, missed, timeMs: lastMs, isAdded } = schedule;
-  if (!isAdded || job !== jobIdOf(id, lastMs)) return null;
-  return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.loggedAt) };
-}
-
-/** A taker continues the schedule before it starts the job. Until then no attempt counts, or the schedule could end. */
-const isScheduleWaiting = (queue: QueueState, id: string, job: OpenJob, context: Context): boolean =>
-  pendingSchedule(queue, id, job, context) !== null;
-
-/** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */
-export function removeTaker(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
-  const queue = state.queues.get(name);
-  if (queue !== undefined) cancelStalledAttempt(queue, taker);
-  const id = queue?.takers.get(taker);
-  if (queue === undefined || (!removeIdle(queue, taker, context) && id === undefined)) return false;
-  context.detach(joinNames(name, taker));
-  const job = id === undefined ? undefined : queue.jobs.get(id);
-  if (id !== undefined && job !== undefined) {
-    cancelAttempt(queue, id, job, context);
-    enqueue(queue, id, job, prepend, context);
-  } else notifyTakers(queue, context);
-  deleteIfEmpty(state, queue);
-  return true;
-}
-
-/** Like `unlist`, for an active job whose attempt does not count. */
-export function cancelAttempt(queue: QueueState, id: string, job: OpenJob, context: Context): void {
-  unlist(queue, id, job, context);
-  job.attempts = (job.attempts ?? 1) - 1;
-}
-
-const STALLED = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
-
-/** Ends an attempt that was not acknowledged in time. */
-export function expireAttempt(state: State, { queue: name, id }: OfJob, context: Context): void {
-  const queue = state.queues.get(name);
-  const job = queue?.jobs.get(id);
-  if (queue === undefined || job?.taken === undefined) return;
-  const { taker, token, isUnconfirmed } = job.taken;
-  if (isUnconfirmed === true || isScheduleWaiting(queue, id, job, context)) {
-    removeTaker(state, { queue: name, taker }, context);
-    return;
+  job(id: string): OpenJob | undefined {
+    return this.state.jobs.get(this.name, id);
   }
-  forgetStalledTaker(queue, job);
-  job.stalledTaker = taker;
-  queue.stalled.set(taker, id);
-  failAttempt(state, { queue: name, id, taker, token }, STALLED, context);
-}
 
-/** Gives a job its attempt back, if it has stalled with a taker that turns out not to have started it. */
-export function cancelStalledAttempt(queue: QueueState, taker: string): void {
-  const job = queue.jobs.get(queue.stalled.get(taker) ?? "");
-  if (job === undefined) return;
-  queue.stalled.delete(taker);
-  job.attempts = (job.attempts ?? 1) - 1;
-  if (job.reason === STALLED.reason) job.reason = undefined;
-}
-
-export function forgetStalledTaker(queue: QueueState, { stalledTaker }: OpenJob): void {
-  if (stalledTaker !== undefined) queue.stalled.delete(stalledTaker);
-}
-
-/** Returns the job, with its queue, if this taker still has it. */
-export function findTaken(
-  state: State,
-  { queue: name, id, taker, token }: OfTakenJob,
-): { readonly queue: QueueState; readonly job: OpenJob } | null {
-  const queue = state.queues.get(name);
-  const job = queue?.jobs.get(id);
-  if (queue === undefined || job?.taken === undefined) return null;
-  return job.taken.token === token && job.taken.taker === taker ? { queue, job } : null;
-}
-
-/** The end of an attempt that has failed. */
-export interface Failure {
-  /** The delay before the next attempt. */
-  readonly delayMs: number;
-  readonly reason?: string | undefined;
-  readonly stack?: string | undefined;
-  /** There is no next attempt. */
-  readonly isUnrecoverable?: boolean | undefined;
-  /** The taker has not answered, so the job may not even have started. */
-  readonly isStalled?: true;
-}
-
-/** Ends an attempt that has failed. Returns the new state of the job; null if the taker does not have it. */
-export function failAttempt(
-  state: State,
-  { id, ...taken }: OfTakenJob,
-  { delayMs, reason, stack, isUnrecoverable, isStalled }: Failure,
-  context: Context,
-): JobState | null {
-  const found = findTaken(state, { id, ...taken });
-  if (found === null) return null;
-  const { queue, job } = found;
-  const hasAttempt =
-    isUnrecoverable !== true && job.hasSuccessor !== true && !isLastAttempt(queue, job, isStalled === true);
-  job.reason = reason;
-  if (job.stack !== stack) job.stack = stack;
-  // A user may have sent a cron expression that no taker can compute.
-  const isUnstarted = !isLimited(job) && isScheduleWaiting(queue, id, job, context);
-  if (!hasAttempt && !isUnstarted) {
-    finish(state, queue, id, { state: "failed", token: taken.token }, context);
-    return "failed";
+  countsOf(group: string): Readonly<GroupCounts> {
+    return this.counts.get(group) ?? NO_JOBS;
   }
-  if (isUnstarted) cancelAttempt(queue, id, job, context);
-  else unlist(queue, id, job, context);
-  enqueueAfter(queue, id, job, delayMs, context);
-  return job.state ?? "waiting";
+
+  /** Returns the options with this text that other jobs have, or else new ones. */
+  optionsOf(text: string): StoredOptions {
+    return this.#options.get(text)?.options ?? parseOptions(text);
+  }
+
+  update(changes: Partial<QueueRow>): void {
+    this.state.queueRows.put(this.name, { ...this.row, ...changes });
+  }
+
+  /** Returns the growth of the memory of options. */
+  indexJob(before: OpenJob | undefined, after: OpenJob | undefined): number {
+    if (before !== undefined) this.#listJob(before, -1);
+    if (after !== undefined) this.#listJob(after, 1);
+    if (before?.options === after?.options && before?.data === after?.data) return 0;
+    return (
+      (after === undefined ? 0 : this.#countJob(after, 1)) + (before === undefined ? 0 : this.#countJob(before, -1))
+    );
+  }
+
+  indexGroup(before: GroupRow | undefined, after: GroupRow | undefined): void {
+    this.ready += (after?.ready ?? 0) - (before?.ready ?? 0);
+    if (before === undefined && after !== undefined) this.groupIds.set(after.id, undefined);
+    if (before !== undefined && after === undefined) this.groupIds.delete(before.id);
+    if (before?.turn !== after?.turn) {
+      if (typeof before?.turn === "number") this.turns.delete(before.turn);
+      if (typeof after?.turn === "number") this.turns.set(after.turn, after.id);
+    }
+    if (before !== undefined && Number.isFinite(before.wakeMs)) this.sleeping.delete(before);
+    if (after !== undefined && Number.isFinite(after.wakeMs)) this.sleeping.set(after, undefined);
+  }
+
+  #listJob(job: OpenJob, sign: 1 | -1): void {
+    const [state, group] = [stateOf(job), groupOf(job)];
+    this.lists[state].update(job, sign);
+    if (job.options.ordered === true) this.ordered.update(job, sign);
+    if (job.taken !== undefined) updateMap(this.takers, job.taken.taker, job.id, sign);
+    if (job.stalledTaker !== undefined) updateMap(this.stalled, job.stalledTaker, job.id, sign);
+    const counts = this.counts.get(group) ?? newCounts();
+    counts.all += sign;
+    counts[state] += sign;
+    if (state === "waiting" && job.isBehind) counts.behind += sign;
+    if (counts.all === Number(sign === 1)) updateMap(this.counts, group, counts, sign);
+  }
+
+  #countJob({ id, data, options }: OpenJob, sign: 1 | -1): number {
+    this.dataBytes += sign * (id.length + byteLengthOf(data));
+    const shared = this.#options.get(options.text) ?? { options, jobs: 0 };
+    shared.jobs += sign;
+    if (shared.jobs !== Number(sign === 1)) return 0;
+    updateMap(this.#options, options.text, shared, sign);
+    return sign * sizeOfOptions(options);
+  }
 }
 
-/** Moves an active job to the history. */
-export function finish(state: State, queue: QueueState, id: string, outcome: Outcome, context: Context): void {
-  const job = queue.jobs.get(id) as OpenJob;
-  const { serial, createdAt, position, attempts, processedAt, progress, reason, stack, data } = job;
-  const policy = policyOf(queue, job);
-  // `retry` may add it again when the queue has another policy.
-  const options = outcome.state === "failed" ? { policy: queue.policy, ...job.options } : job.options;
-  const times = { createdAt, processedAt, finishedAt: context.loggedAt, sinceMs: context.elapsedMs };
-  const finished: FinishedJob = { serial, options, position, attempts, progress, reason, data, ...times, ...outcome };
-  if (stack !== undefined) finished.stack = stack;
-  deleteJob(queue, id, job, context);
-  context.skipQuota(); // If active jobs have used up the reserve, only their end makes room.
-  remember(state.history, queue.name, id, finished, policy, context);
-  deleteIfEmpty(state, queue);
-}
+const compareIds = ({ id: a }: Row, { id: b }: Row): number => (a < b ? -1 : Number(a > b));
 
-/** Deletes a job from its queue. */
-export function deleteJob(queue: QueueState, id: string, job: OpenJob, context: Context): void {
-  unlist(queue, id, job, context);
-  emitChange(queue, id, job, context);
-  forgetStalledTaker(queue, job);
-  queue.jobs.delete(id);
-  queue.bytes -= bytesOf(id, job.data);
-  const key = job.options?.deduplicationId;
-  if (key === undefined) return;
-  const deduplication = queue.deduplications.get(key);
-  if (deduplication?.job === id && !deduplication.hasTtl) queue.deduplications.delete(key);
+function updateMap<Value>(map: Map<string, Value>, key: string, value: Value, sign: 1 | -1): void {
+  if (sign === 1) map.set(key, value);
+  else map.delete(key);
 }

@@ -14,8 +14,7 @@ import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import { MAX_TAKE_COUNT } from "./arguments.ts";
 import { type QueueClientOptions, TakenJob, warnOfQueue } from "./job.ts";
-import { needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "./records.ts";
-import type { AssignedJob } from "./state.ts";
+import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "./records.ts";
 import type { TakeAnswer } from "./take.ts";
 
 /** The loss of the lease only costs the position among the waiting workers, so it can be short. */

@@ -7,8 +7,10 @@
  * rejected when it has too many, and can't make the cluster forget the records of others.
  */
 
-import { sizeOf, sizeOfKey } from "../../machine/size.ts";
+import { sizeOf } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
+import type { Table, Tables } from "../../machine/typed/tables.ts";
+import { emptyTree } from "../../platform/runtime/tree.ts";
 import { maxRecentCount } from "../shared/recent-results.ts";
 
 /** The values of the option `missed`: which runs are made later, if they could not be made at their time. */
@@ -22,51 +24,69 @@ export interface LastRun {
   readonly owner: string | null;
 }
 
-interface ChargedRun extends LastRun {
-  readonly account: string;
-}
-
-export interface LastRuns {
-  /** The jobs that an unlimited secret has changed last. By name, the job that was changed last at the end. */
-  readonly jobs: Map<string, LastRun>;
-  /** The jobs that an account has changed last, by name. */
-  readonly charged: Map<string, ChargedRun>;
-  /** The last run of any forgotten job. An unknown job may be one of those, so only its later runs are due. */
-  forgottenMs: number;
+interface RunRow extends LastRun {
+  /** The name of the job. */
+  readonly id: string;
+  /** The account that has changed it last; null for an unlimited secret. */
+  readonly account: string | null;
+  /** Increases with each change of any job. */
+  readonly serial: number;
 }
 
 /** If unlimited secrets have more jobs, the one that was not changed for the longest time is forgotten. */
 export const MAX_JOBS = 100_000;
 const CHARGE_GROUP = "last runs";
+/** The places of a row in its table and in the tree. */
+const ENTRY_BYTES = 64;
 
-export const newLastRuns = (): LastRuns => ({ jobs: new Map(), charged: new Map(), forgottenMs: -1 });
+const sizeOfRun = (run: RunRow): number => ENTRY_BYTES + sizeOf(run);
 
-export const findRun = ({ jobs, charged }: LastRuns, name: string): LastRun | undefined =>
-  jobs.get(name) ?? charged.get(name);
+export class LastRuns {
+  readonly #runs: Table<RunRow>;
+  readonly #forgotten: Table<{ readonly id: ""; readonly doneMs: number }>;
+  /** The jobs that can be forgotten, by their `serial`. */
+  readonly #uncharged = emptyTree<number, RunRow>();
 
-/** Returns the time up to which the runs of a job are done. */
-export const doneUntil = (runs: LastRuns, name: string): number => findRun(runs, name)?.doneMs ?? runs.forgottenMs;
-
-const sizeOfRun = (name: string, run: ChargedRun): number => sizeOfKey(name) + sizeOf({ ...run });
-
-export function recordRun(runs: LastRuns, name: string, run: LastRun, context: CommandContext<never>): void {
-  const { account } = context;
-  const last = runs.charged.get(name);
-  if (last !== undefined) context.charge(CHARGE_GROUP, last.account, -sizeOfRun(name, last));
-  runs.jobs.delete(name);
-  if (account !== null) {
-    const charged = { ...run, account };
-    runs.charged.set(name, charged);
-    context.charge(CHARGE_GROUP, account, sizeOfRun(name, charged));
-    return;
+  constructor(tables: Tables) {
+    const onChange = (_: string, before: RunRow | undefined, after: RunRow | undefined): void => {
+      if (before?.account === null) this.#uncharged.delete(before.serial);
+      if (after?.account === null) this.#uncharged.set(after.serial, after);
+    };
+    this.#runs = tables.addTable({ sizeOf: sizeOfRun, isUncharged: true, onChange });
+    this.#forgotten = tables.addTable({ sizeOf, isUncharged: true });
   }
-  runs.charged.delete(name);
-  runs.jobs.set(name, run);
-  const maxCount = maxRecentCount(MAX_JOBS, name, context);
-  for (const [oldest, { doneMs }] of runs.jobs) {
-    if (runs.jobs.size <= maxCount) return;
-    runs.jobs.delete(oldest);
-    // A job that claims to be done in the future must not stop all new ones.
-    runs.forgottenMs = Math.max(runs.forgottenMs, Math.min(doneMs, context.loggedAt));
+
+  /** The last run of any forgotten job. An unknown job may be one of those, so only its later runs are due. */
+  get forgottenMs(): number {
+    return this.#forgotten.get("", "")?.doneMs ?? -1;
+  }
+
+  find(name: string): LastRun | undefined {
+    return this.#runs.get("", name);
+  }
+
+  *names(): Generator<string> {
+    for (const { id } of this.#runs.rowsOf("")) yield id;
+  }
+
+  /** Returns the time up to which the runs of a job are done. */
+  doneUntil(name: string): number {
+    return this.find(name)?.doneMs ?? this.forgottenMs;
+  }
+
+  record(name: string, { doneMs, owner }: LastRun, context: CommandContext<never>): void {
+    const last = this.#runs.get("", name);
+    if (last !== undefined) context.charge(CHARGE_GROUP, last.account, -sizeOfRun(last));
+    const run = { id: name, doneMs, owner, account: context.account, serial: context.fencingToken() };
+    this.#runs.put("", run);
+    context.charge(CHARGE_GROUP, run.account, sizeOfRun(run));
+    if (run.account !== null) return;
+    for (const maxCount = maxRecentCount(MAX_JOBS, name, context); this.#uncharged.size > maxCount; ) {
+      const oldest = this.#uncharged.get(this.#uncharged.minKey() as number) as RunRow;
+      this.#runs.delete("", oldest.id);
+      // A job that claims to be done in the future must not stop all new ones.
+      const forgottenMs = Math.max(this.forgottenMs, Math.min(oldest.doneMs, context.loggedAt));
+      this.#forgotten.put("", { id: "", doneMs: forgottenMs });
+    }
   }
 }

@@ -2,10 +2,11 @@
 
 import * as v from "valibot";
 import { type CommandContext, defineMachine } from "../../machine/typed/definition.ts";
+import { Tables } from "../../machine/typed/tables.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
 import { invalid } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
-import { findRun, type LastRun, newLastRuns, recordRun } from "./last-runs.ts";
+import { type LastRun, LastRuns } from "./last-runs.ts";
 
 export interface RunRequest {
   readonly name: string;
@@ -67,16 +68,18 @@ const MAX_FIRST_RUN_AGE_MS = 24 * 3_600_000;
 const getEarliestMs = ({ account, loggedAt }: CommandContext<never>): number =>
   account === null ? -1 : loggedAt - MAX_FIRST_RUN_AGE_MS;
 
+class State extends Tables {
+  readonly runs = new LastRuns(this);
+}
+
 /** The state machine of scheduled jobs. */
 export const schedules = defineMachine({
   name: "schedules",
   version: 1,
-  state: newLastRuns,
+  state: () => new State(),
+  hasTables: true,
   key: "name",
   access: { claim: "write", finish: "write", list: { verb: ["read", "write"], touches: "prefix" } },
-  // The state is a record of recent runs, which has a bound of its own, and charges accounts by itself.
-  partOf: () => undefined,
-  shareOf: (state) => ({ name: "", parts: [state] }),
   args: {
     claim: args({ name: NAME, timeMs: COUNT, owner: v.nullable(NAME), mayBeFirst: BOOLEAN }),
     finish: args({ name: NAME, timeMs: COUNT }),
@@ -84,34 +87,31 @@ export const schedules = defineMachine({
   },
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
-    claim(state, request: ClaimRequest, context): Claim {
+    claim({ runs }, request: ClaimRequest, context): Claim {
       context.useReserve();
-      const forgottenMs = Math.max(state.forgottenMs, getEarliestMs(context));
-      const { result, next } = claimRun(findRun(state, request.name), request, context.loggedAt, forgottenMs);
-      if (next !== undefined) recordRun(state, request.name, next, context);
+      const forgottenMs = Math.max(runs.forgottenMs, getEarliestMs(context));
+      const { result, next } = claimRun(runs.find(request.name), request, context.loggedAt, forgottenMs);
+      if (next !== undefined) runs.record(request.name, next, context);
       return result;
     },
 
     /** Records that a run has ended. Returns the time up to which runs are done. */
-    finish(state, { name, timeMs }: RunRequest, context): number {
+    finish({ runs }, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
-      const job = findRun(state, name);
+      const job = runs.find(name);
       // Nothing lowers `doneMs`, so the job would not run again, even after the secret is revoked.
       if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
         throw invalid("A run can't end before its time has come. Check the clock of this host.");
       }
       const next = finishRun(job ?? { doneMs: getEarliestMs(context), owner: null }, timeMs);
-      recordRun(state, name, next, context);
+      runs.record(name, next, context);
       return next.doneMs;
     },
   },
   queries: {
     /** The jobs whose names start with `name`, with the time up to which their runs are done. */
-    list: (state, { name: prefix, ...request }: Pick<RunRequest, "name"> & PageRequest) => {
-      const all = {
-        keys: () => [...state.jobs.keys(), ...state.charged.keys()],
-        get: (name: string): LastRun | undefined => findRun(state, name),
-      };
+    list: ({ runs }, { name: prefix, ...request }: Pick<RunRequest, "name"> & PageRequest) => {
+      const all = { keys: () => runs.names(), get: (name: string) => runs.find(name) };
       return pageOf(all, prefix, request, (name, { doneMs }) => ({ name, doneMs }));
     },
   },

@@ -2,15 +2,16 @@
 
 import { sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import { append, newOrderedSet, type OrderedSet, shift } from "./ordered-set.ts";
 
 export interface RecentTokens {
   readonly tokens: Map<string, number>;
-  /** The keys of `tokens`, the oldest first. */
-  readonly order: OrderedSet;
+  /** The keys of `tokens`, by consecutive numbers. Finding the first entry of a Map would pass over all deleted ones. */
+  readonly order: Map<number, string>;
+  /** The number of the oldest key. */
+  first: number;
 }
 
-export const newRecentTokens = (): RecentTokens => ({ tokens: new Map(), order: newOrderedSet() });
+export const newRecentTokens = (): RecentTokens => ({ tokens: new Map(), order: new Map(), first: 0 });
 
 /** The memory of a remembered item without its key. */
 const ITEM_BYTES = 128;
@@ -27,8 +28,11 @@ export function rememberToken(
   maxCount: number,
   context: CommandContext<never>,
 ): void {
-  if (!recent.tokens.has(key)) append(recent.order, key);
+  if (!recent.tokens.has(key)) recent.order.set(recent.first + recent.order.size, key);
   recent.tokens.set(key, token);
   const maxKept = maxRecentCount(maxCount, key, context);
-  while (recent.tokens.size > maxKept) recent.tokens.delete(shift(recent.order) ?? "");
+  while (recent.tokens.size > maxKept) {
+    recent.tokens.delete(recent.order.get(recent.first) ?? "");
+    recent.order.delete(recent.first++);
+  }
 }

@@ -156,7 +156,7 @@ export class Tables {
   readonly #journal: Change[] = [];
   #bytes = 0;
 
-  addTable<R extends Row>(options: TableOptions<R>): Table<R> {
+  addTable<R extends Row>(options: TableOptions<NoInfer<R>>): Table<R> {
     const table = new Table(options, this.#journal as unknown as Change<R>[]);
     this.#tables.push(table as unknown as Table<Row>);
     return table;

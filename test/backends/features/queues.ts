@@ -41,7 +41,14 @@ export const queues: Feature = {
         done.toSorted((a, b) => a - b),
         Array.from({ length: 30 }, (_, n) => n),
       );
-      assert.equal(await queue.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 30, failed: 0 });
+      assert.equal(await queue.getJobCounts(), {
+        waiting: 0,
+        delayed: 0,
+        "waiting-children": 0,
+        active: 0,
+        completed: 30,
+        failed: 0,
+      });
     });
 
     test("a job that fails too often is kept, and can be retried or removed", async ([a, b]) => {

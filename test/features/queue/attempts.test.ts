@@ -91,7 +91,14 @@ test("a job that ends its process fails with a warning, and the jobs that ran be
       (await connectAs(process)).queue("q", { ...OPTIONS, maxAttempts: 3 }).work(run, { concurrency: 3 });
       await sleep(3_000);
     }
-    assert.equal(await queue.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 2, failed: 1 });
+    assert.equal(await queue.getJobCounts(), {
+      waiting: 0,
+      delayed: 0,
+      "waiting-children": 0,
+      active: 0,
+      completed: 2,
+      failed: 1,
+    });
     assert.is((await queue.getJob("poison"))?.attemptsMade, 3);
     assert.match(warnings.join(), 'Job "poison" gets its last attempt');
   }));

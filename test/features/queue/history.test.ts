@@ -2,8 +2,8 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MAX_PRIORITY } from "../../../src/features/queue/priorities.ts";
 import type { NewJob } from "../../../src/features/queue/producers.ts";
+import { MAX_PRIORITY } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues } from "./test-queues.ts";
 

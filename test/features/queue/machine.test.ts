@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import type { AssignedJob } from "../../../src/features/queue/state.ts";
+import type { AssignedJob } from "../../../src/features/queue/records.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
@@ -389,6 +389,7 @@ test("the metrics count the jobs of all queues by state, and say since when the 
   assert.equal(Object.keys(machine.metrics), [
     "conclave_queue_jobs waiting",
     "conclave_queue_jobs delayed",
+    "conclave_queue_jobs waiting-children",
     "conclave_queue_jobs active",
     "conclave_queue_jobs completed",
     "conclave_queue_jobs failed",
@@ -399,10 +400,10 @@ test("the metrics count the jobs of all queues by state, and say since when the 
   machine.timeMs = 2_000;
   machine.push("b");
   machine.push("c", 500);
-  assert.equal(metrics(), { oldest: 1, counts: [3, 1, 0, 0, 0] });
+  assert.equal(metrics(), { oldest: 1, counts: [3, 1, 0, 0, 0, 0] });
   machine.take("t1");
   machine.take("t2", true, "other");
-  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 2, 0, 0] });
+  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 0, 2, 0, 0] });
   machine.timeMs = 3_000;
   machine.giveBack("t1");
   assert.is(metrics().oldest, 1, "a job that was returned has waited before");
@@ -410,7 +411,7 @@ test("the metrics count the jobs of all queues by state, and say since when the 
   assert.is(metrics().oldest, 2, "a job that has failed waits from then on");
   machine.takeReady("t4");
   machine.nack(machine.takeReady("t5"));
-  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 2, 0, 1] });
+  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 0, 2, 0, 1] });
 });
 
 test.run();

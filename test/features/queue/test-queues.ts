@@ -1,10 +1,10 @@
 /** The machine of queues without a cluster. */
 
+import type { Cursor } from "../../../src/features/queue/job-list.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
 import type { NewJob } from "../../../src/features/queue/producers.ts";
-import type { Cursor } from "../../../src/features/queue/queries.ts";
+import type { AssignedJob } from "../../../src/features/queue/records.ts";
 import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
-import type { AssignedJob } from "../../../src/features/queue/state.ts";
 import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -112,4 +112,4 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 }
 
-export const EMPTY = { waiting: 0, delayed: 0, active: 0, failed: 0, idle: 0 };
+export const EMPTY = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, failed: 0, idle: 0 };

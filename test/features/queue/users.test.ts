@@ -135,7 +135,14 @@ test("the schedules of a user add two jobs a second, with bounded attempts, unti
     assert.is(runs, 9);
     await server.cluster.revokeSecret("eve");
     await sleep(5_000);
-    assert.equal(await mail.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 0, failed: 10 });
+    assert.equal(await mail.getJobCounts(), {
+      waiting: 0,
+      delayed: 0,
+      "waiting-children": 0,
+      active: 0,
+      completed: 0,
+      failed: 10,
+    });
   }));
 
 test.run();

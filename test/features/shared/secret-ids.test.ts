@@ -60,7 +60,7 @@ test("clients can't call the commands of timers", () => {
   const commands = {
     "locks.leave": () => new TestMachine(locks).command("leave", { name: "a", owner: "b" }),
     "barriers.leave": () => new TestMachine(barriers).command("leave", { name: "a", owner: "b" }),
-    "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
+    "queues.wake": () => new TestMachine(queues).command("wake", { queue: "a" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
     "queues.jobExpired": () => new TestMachine(queues).command("jobExpired", { queue: "a", id: "b" }),
   };

@@ -9,6 +9,7 @@ import type { Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts";
 import { trackExitOwner } from "../../../platform/runtime/thread/exit-owner.ts";
 import { formatStack } from "../../../platform/stack.ts";
+import { toChildResult, toChildValue } from "../child-results.ts";
 import { decodeData, encodeData, encodeResult } from "../data.ts";
 import type { AckOptions, Job } from "../job.ts";
 import { MAX_PROGRESS_BYTES } from "../records.ts";
@@ -89,7 +90,7 @@ const functions: ThreadFunctions = {
   },
 
   async run(sent) {
-    const { id, name, attempt, fencingToken, stage } = sent;
+    const { id, name, group, attempt, fencingToken, stage } = sent;
     lastStage = stage;
     Atomics.store(stage, 0, Stage.started);
     const signal = createSignal(sent);
@@ -101,13 +102,15 @@ const functions: ThreadFunctions = {
       await bridge.ask("call", fencingToken, method, options, encoded);
     };
     const job: Job<unknown> = {
-      ...{ id, name, attempt, fencingToken, signal },
+      ...{ id, name, group, attempt, fencingToken, signal },
       data: decodeData("data", sent.data),
       progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
       ack: (options) => call("ack", options),
       nack: (options) => call("nack", options),
       moveToDelayed: (options) => call("moveToDelayed", options),
       extend: (options) => call("extend", options),
+      getChildrenValues: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildValue<R>),
+      getChildren: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildResult<R>),
       [Symbol.asyncDispose]: async () => (signal.aborted ? undefined : call("nack")),
     };
     try {

@@ -39,12 +39,12 @@ class JobThread {
       progress: (fencingToken, value) => {
         if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
       },
+      children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
       call: async (fencingToken, method, options, result) => {
-        if (this.#job?.fencingToken !== fencingToken)
-          throw new ConclaveError("LOST", "The job has ended with its function.");
+        const job = this.#jobWith(fencingToken);
         this.#hasEndedJob ||= method !== "extend";
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
-        await this.#job[method](all as MoveToDelayedOptions);
+        await job[method](all as MoveToDelayedOptions);
       },
     };
     thread.on("message", this.#bridge.serve(functions));
@@ -71,7 +71,7 @@ class JobThread {
   }
 
   async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
-    const { id, name, attempt, fencingToken, signal } = job;
+    const { id, name, group, attempt, fencingToken, signal } = job;
     const data = encodeData("data", job.data, Number.POSITIVE_INFINITY);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
     const startMs = this.#clock.nowMs();
@@ -94,7 +94,8 @@ class JobThread {
     [this.#job, this.#hasEndedJob] = [job, false];
     update();
     try {
-      return await this.#untilEnd(this.#bridge.ask("run", { id, name, data, attempt, fencingToken, expiry, stage }));
+      const sent = { id, name, group, data, attempt, fencingToken, expiry, stage };
+      return await this.#untilEnd(this.#bridge.ask("run", sent));
     } finally {
       this.#job = null;
       timer?.cancel();
@@ -103,6 +104,11 @@ class JobThread {
       Atomics.store(expiry, 0, ABORTED.RELEASED);
       this.#bridge.tell("check");
     }
+  }
+
+  #jobWith(fencingToken: number): TakenJob<unknown> {
+    if (this.#job?.fencingToken === fencingToken) return this.#job;
+    throw new ConclaveError("LOST", "The job has ended with its function.");
   }
 
   #end(reason: string, cause?: unknown): void {

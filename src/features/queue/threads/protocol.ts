@@ -1,6 +1,7 @@
 /** The calls between a worker and a thread that runs its jobs. */
 
 import type { SentError } from "../../../platform/runtime/thread/bridge.ts";
+import type { SentChild } from "../child-results.ts";
 import type { EncodedResult } from "../data.ts";
 
 /** The values of `SentJob.expiry` after the job's signal was aborted. */
@@ -12,6 +13,7 @@ export const Stage = { sent: 0, started: 1, interrupted: 2 } as const;
 export interface SentJob {
   readonly id: string;
   readonly name: string;
+  readonly group: string | null;
   readonly data: Uint8Array;
   readonly attempt: number;
   readonly fencingToken: number;
@@ -43,5 +45,6 @@ export type ThreadFunctions = {
 /** The fencingToken tells the present job from an earlier one, whose function has left work behind. */
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
+  children(fencingToken: number): Promise<readonly SentChild[]>;
   call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };

@@ -116,6 +116,7 @@ const TIMES = {
   failed: ["finished", "finishedAt"],
   active: ["started", "processedAt"],
   waiting: ["created", "createdAt"],
+  "waiting-children": ["created", "createdAt"],
   delayed: ["due", "dueAt"],
   completed: ["finished", "finishedAt"],
 } as const;

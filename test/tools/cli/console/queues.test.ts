@@ -87,7 +87,14 @@ test("jobs are retried, promoted and removed, and an error says why one is not",
     assert.equal(await run("remove-job mails bob"), ["removed job bob of mails"]);
     assert.equal(await run("remove-job mails bob"), ['INVALID_ARGUMENT "mails" has no job "bob".']);
     assert.equal(await run("promote-job mails eve"), ["promoted job eve of mails"]);
-    assert.equal(await mails.getJobCounts(), { waiting: 1, delayed: 0, active: 1, completed: 0, failed: 0 });
+    assert.equal(await mails.getJobCounts(), {
+      waiting: 1,
+      delayed: 0,
+      "waiting-children": 0,
+      active: 1,
+      completed: 0,
+      failed: 0,
+    });
     assert.equal([await run("pause-queue mails"), (await mails.status()).isPaused], [["paused mails"], true]);
     assert.equal([await run("resume-queue mails"), (await mails.status()).isPaused], [["resumed mails"], false]);
     assert.equal(await run("pause-queue mials"), ["paused mials, which has no jobs and no workers"]);

@@ -2,7 +2,7 @@
 
 import type { Pushed } from "../../../../features/queue/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../features/queue/queries.ts";
-import type { AssignedJob } from "../../../../features/queue/state.ts";
+import type { AssignedJob } from "../../../../features/queue/records.ts";
 import type { TakeAnswer } from "../../../../features/queue/take.ts";
 import { joinNames } from "../../../../features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";

@@ -1,0 +1,182 @@
+/** The commands of operators: they retry, delay and remove jobs, and pause and limit queues. */
+
+import { Rejection } from "../../machine/typed/definition.ts";
+import { pendingSchedule } from "./attempts.ts";
+import { dropOutcomes, outcomeOf, setOutcome } from "./children.ts";
+import { groupRow, MAX_WRITES, updateGroup, updateStaleGroups } from "./groups.ts";
+import { type Cursor, cursorOf } from "./job-list.ts";
+import { recentStarts } from "./limits.ts";
+import { endDeduplication } from "./producers.ts";
+import { type JobSelection, jobsAfter } from "./queries.ts";
+import {
+  type Children,
+  type FinishedJob,
+  isFinished,
+  type JobData,
+  type JobLimits,
+  type OfJob,
+  type OpenJob,
+  type QueueLimits,
+  stateOf,
+} from "./records.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, State } from "./state.ts";
+import { addJob, deleteJob, enqueue, findJob, findParent, reportToParent, toParentReason } from "./steps.ts";
+
+type OfQueue = Pick<OfJob, "queue">;
+
+export interface DrainRequest extends JobSelection {
+  /** Jobs with a larger serial stay, because they were added after the first command. Null in that command. */
+  readonly lastSerial: number | null;
+}
+
+export interface Drained {
+  readonly removed: number;
+  readonly lastSerial: number;
+  /** The cursor for the next command; null at the end of the list. */
+  readonly next: Cursor | null;
+}
+
+/** The most jobs that one command to drain a queue looks at. */
+const MAX_VISITS = 5_000;
+
+export const manageCommands = {
+  /** Adds a failed job again, or else the children because of which it has failed. False if none with that id is kept. */
+  retry(state: State, of: OfJob, context: Context): boolean {
+    const job = state.history.find(of);
+    if (job?.data === undefined || job.state !== "failed") return false;
+    for (const leaf of causesOf(state, of)) addAgain(state, leaf, context);
+    return true;
+  },
+
+  /** Sets the delay of a waiting or delayed job. False if there is none with that id. */
+  changeDelay(state: State, { queue: name, id, delayMs }: OfJob & { readonly delayMs: number }, context: Context) {
+    const queue = openQueue(state, name, context);
+    const job = queue.job(id);
+    if (job === undefined || stateOf(job) === "active" || stateOf(job) === "waiting-children") return false;
+    if (job.dueMs !== undefined || delayMs > 0) enqueue(queue, job, delayMs, context);
+    return true;
+  },
+
+  /** Deletes a job. False if there is none with that id, it is active, or a schedule waits until it is taken. */
+  remove(state: State, of: OfJob, context: Context): boolean {
+    const job = findJob(state, of);
+    return job !== undefined && removeJob(state, of.queue, job, context) > 0 && job.data !== undefined;
+  },
+
+  /** Deletes jobs in a state, as far as one command may. */
+  drain(state: State, request: DrainRequest, context: Context): Drained {
+    const lastSerial = request.lastSerial ?? context.fencingToken();
+    let [removed, visits] = [0, 0];
+    for (const [job, isSelected] of jobsAfter(state, request)) {
+      if (isSelected && job.serial <= lastSerial) removed += removeJob(state, request.queue, job, context);
+      if (++visits === MAX_VISITS || state.writes >= MAX_WRITES) {
+        return { removed, lastSerial, next: cursorOf(job) };
+      }
+    }
+    return { removed, lastSerial, next: null };
+  },
+
+  /** Stops giving jobs to takers, or starts again. */
+  setPaused(state: State, { queue, isPaused }: OfQueue & { readonly isPaused: boolean }, context: Context): void {
+    context.useReserve();
+    openQueue(state, queue, context).update({ isPaused });
+  },
+
+  /** Replaces the limits of a queue, and the default limits of its groups. */
+  setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
+    context.useReserve();
+    const queue = openQueue(state, request.queue, context);
+    const limits = { ...toStoredLimits(request.limits), group: toStoredLimits(request.limits.group ?? {}) };
+    const { row } = queue;
+    const hasChanged = JSON.stringify(limits.group) !== JSON.stringify(row.limits.group);
+    const starts = recentStarts(row.starts, limits, context.elapsedMs);
+    queue.update({ limits, starts, staleAfter: hasChanged ? "" : row.staleAfter });
+    updateStaleGroups(queue, context);
+  },
+
+  /** Replaces the limits in which a group differs from the defaults. */
+  setGroupLimits(
+    state: State,
+    { queue: name, group, limits }: OfQueue & { readonly group: string; readonly limits: JobLimits },
+    context: Context,
+  ): void {
+    const queue = openQueue(state, name, context);
+    const hasOwn = limits.concurrency !== undefined || limits.rateLimit !== undefined;
+    updateGroup(queue, { ...groupRow(queue, group), limits: hasOwn ? limits : null }, context);
+  },
+};
+
+/** Returns only the limits that apply; undefined if there are none. */
+function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | undefined {
+  const limits = { ...(typeof concurrency === "number" && { concurrency }), ...(rateLimit && { rateLimit }) };
+  return Object.keys(limits).length > 0 ? limits : undefined;
+}
+
+/** Yields the children that are not optional and have failed, with their outcomes. */
+function* failedChildren(state: State, queue: string, children: Children) {
+  for (const [index, link] of children.jobs.entries()) {
+    const outcome = outcomeOf(state.childOutcomes, queue, children, index);
+    if (outcome?.state === "failed" && !link.isOptional) yield { link, outcome };
+  }
+}
+
+/** Returns a child, unless it is no longer kept or another job has taken its id. */
+function findChild(state: State, children: Children, link: OfJob): OpenJob | FinishedJob | undefined {
+  const job = findJob(state, link);
+  return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
+}
+
+/** Returns the jobs because of which a job has failed: the job itself, or some of its descendants. */
+function causesOf(state: State, of: OfJob): OfJob[] {
+  const children = state.history.find(of)?.children;
+  if (children === undefined || children.failed === 0) return [of];
+  return [...failedChildren(state, of.queue, children)].flatMap(({ link }) => {
+    if (findChild(state, children, link) !== undefined) return causesOf(state, link);
+    const what = `Job "${of.id}" can't be retried, because its child "${link.id}" in the queue "${link.queue}"`;
+    throw new Rejection("JOB_NOT_FOUND", undefined, `${what} was removed or is no longer kept. Add the flow again.`);
+  });
+}
+
+/** Adds a failed job again. Its parent waits again as soon as none of its children has failed. */
+function addAgain(state: State, of: OfJob, context: Context): void {
+  const { id, data, options, traceparent, parent: link, children } = state.history.find(of) as FinishedJob;
+  const added = { id, data: data as JobData, delayMs: 0, settings: options, traceparent, parent: link, children };
+  addJob(openQueue(state, of.queue, context), added, context);
+  const parent = link && findParent(state, link);
+  if (link === undefined || parent === undefined || parent.children.jobs[link.index]?.isOptional) return;
+  const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
+  const [other] = failedChildren(state, link.queue, ofParent);
+  const reason = other && toParentReason(other.link, other.outcome.reason);
+  state.history.replace(link.queue, { ...(parent as FinishedJob), children: ofParent, reason });
+  if (other === undefined) addAgain(state, link, context);
+}
+
+/** Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs. */
+function removeJob(state: State, name: string, job: OpenJob | FinishedJob, context: Context): number {
+  context.skipQuota(); // Only the history can grow, by parents that fail.
+  if (isFinished(job)) state.history.delete(name, job, context);
+  else {
+    const queue = openQueue(state, name, context);
+    if (job.taken !== undefined || pendingSchedule(queue, job, context) !== null) return 0;
+    const key = job.deduplicationId;
+    // A job that never runs must not prevent others.
+    if (key !== undefined && state.deduplications.get(name, key)?.job === job.id) endDeduplication(queue, key, context);
+    deleteJob(queue, job, context);
+    if (job.children !== undefined) dropOutcomes(state.childOutcomes, name, job.children);
+    reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);
+  }
+  return 1 + removeDescendants(state, job, context);
+}
+
+function removeDescendants(state: State, { children }: OpenJob | FinishedJob, context: Context): number {
+  let removed = 0;
+  for (const link of children?.jobs ?? []) {
+    const child = findChild(state, children as Children, link);
+    if (child === undefined) continue;
+    removed += isFinished(child)
+      ? removeDescendants(state, child, context)
+      : removeJob(state, link.queue, child, context);
+  }
+  return removed;
+}
