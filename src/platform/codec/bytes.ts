@@ -27,10 +27,13 @@ const SLAB_BYTES = 16 * 1024;
 let slab = new Uint8Array(SLAB_BYTES);
 let slabUsed = 0;
 
-/** Text that `knownText` has read lately, by hash. */
-const knownTexts: string[] = [];
 const MAX_KNOWN_TEXTS = 1024;
 const MAX_KNOWN_TEXT_BYTES = 32;
+/** Text that `knownText` has read lately, by hash. */
+const knownTexts: string[] = Array.from({ length: MAX_KNOWN_TEXTS }, () => "");
+/** The bytes of each, and their number. Comparing with these is faster than with the characters. */
+const knownBytes = new Uint8Array(MAX_KNOWN_TEXTS * MAX_KNOWN_TEXT_BYTES);
+const knownLengths = new Uint8Array(MAX_KNOWN_TEXTS);
 
 /** Converts a floating-point number to its bytes and back. */
 const floatView = new DataView(new ArrayBuffer(8));
@@ -359,9 +362,14 @@ export class ByteReader {
     const middle = this.#bytes[at + (length >> 1)] ?? 0;
     const last = this.#bytes[at + length - 1] ?? 0;
     const slot = (length + first * 31 + middle * 37 + last * 41) % MAX_KNOWN_TEXTS;
-    const known = knownTexts[slot];
-    if (known !== undefined && isAsciiOf(known, this.#bytes, at, length)) return known;
-    const text = textAt(this.#bytes, at, at + length);
+    const bytes = this.#bytes;
+    const start = slot * MAX_KNOWN_TEXT_BYTES;
+    let same = 0;
+    while (same < length && bytes[at + same] === knownBytes[start + same]) same++;
+    if (same === length && knownLengths[slot] === length) return knownTexts[slot] ?? "";
+    const text = textAt(bytes, at, at + length);
+    for (; same < length; same++) knownBytes[start + same] = bytes[at + same] ?? 0;
+    knownLengths[slot] = length;
     knownTexts[slot] = text;
     return text;
   }
@@ -380,16 +388,6 @@ export class ByteReader {
 }
 
 const tooLarge = (): RangeError => new RangeError("a number exceeds the safe integers");
-
-/** Whether the bytes are this text, and both are ASCII. */
-function isAsciiOf(text: string, bytes: Uint8Array, at: number, length: number): boolean {
-  if (text.length !== length) return false;
-  for (let i = 0; i < length; i++) {
-    const byte = bytes[at + i] ?? 0;
-    if (byte > MAX_ASCII || byte !== text.charCodeAt(i)) return false;
-  }
-  return true;
-}
 
 // Byte by byte: creating a DataView for a small message takes longer than writing it.
 
