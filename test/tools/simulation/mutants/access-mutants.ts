@@ -46,8 +46,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/access.ts",
-        find: "rule === undefined ? undeclaredScope(target) : scopeOf(at.name, rule,",
-        replace: 'scopeOf(at.name, rule ?? "write",',
+        find: "access[declared] : undefined;",
+        replace: 'access[declared] : "write";',
       },
     ],
   },
@@ -252,7 +252,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "The job of a limited secret gets no more attempts than its worker allows.",
     ...ADVERSARY,
     caughtBy: ["work-bounded"],
-    edits: [{ file: "features/queue/state.ts", find: " || (isLastOfTaker && isLimited(job))", replace: "" }],
+    edits: [{ file: "features/queue/attempts.ts", find: " || (isLastOfTaker && isLimited(job))", replace: "" }],
   },
   {
     name: "longest-delay-fails",

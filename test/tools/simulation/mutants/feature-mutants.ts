@@ -190,13 +190,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-schedules"],
     caughtBy: ["queue-exact"],
-    edits: [
-      {
-        file: "features/queue/take.ts",
-        find: "queue.isPaused ? 0 : shareOf",
-        replace: "shareOf",
-      },
-    ],
+    edits: [{ file: "features/queue/groups.ts", find: "isPaused || queue.ready === 0", replace: "queue.ready === 0" }],
   },
   {
     name: "scheduled-job-added-early",

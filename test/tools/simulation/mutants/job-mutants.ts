@@ -12,8 +12,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/producers.ts",
-        find: "if (queue.jobs.has(id)) return",
-        replace: "if (queue.jobs.has(id) || findFinished(state.history, { queue: queue.name, id })) return",
+        find: "if (queue.job(id) !== undefined) return",
+        replace: "if (queue.job(id) ?? queue.state.history.find({ queue: queue.name, id })) return",
       },
     ],
   },
@@ -26,8 +26,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/history.ts",
-        find: "if (job !== undefined && isRecent(job, context)) keepOutcome",
-        replace: "if (false) keepOutcome",
+        find: "if (isRecent(job, context)) this.#keepOutcome",
+        replace: "if (false) this.#keepOutcome",
       },
     ],
   },
@@ -40,7 +40,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/history.ts",
-        find: "if (own?.count === 0) keepOutcome(history, joinNames(queue, id), job, context);",
+        find: "if (own?.count === 0) this.#keepOutcome(queue, job, context);",
         replace: "if (own?.count === 0) return;",
       },
     ],
@@ -59,13 +59,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [
-      {
-        file: "features/queue/history.ts",
-        find: "list.order.at.size > count ? 0",
-        replace: "list.order.at.size > count + 1 ? 0",
-      },
-    ],
+    edits: [{ file: "features/queue/history.ts", find: "jobs.size > count ? 0", replace: "jobs.size > count + 1 ? 0" }],
   },
   {
     name: "kept-jobs-never-expire",
@@ -74,7 +68,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["resources-released"],
     edits: [
-      { file: "features/queue/history.ts", find: "if (nowMs + delayMs >= list.dueMs) return;", replace: "return;" },
+      { file: "features/queue/history.ts", find: "if (nowMs + delayMs >= row.dueMs) return;", replace: "return;" },
     ],
   },
   {
@@ -91,7 +85,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/state.ts", find: ", isStalled: true }", replace: " }" }],
+    edits: [{ file: "features/queue/attempts.ts", find: ", isStalled: true }", replace: " }" }],
   },
   {
     name: "debounce-changes-active-job",
@@ -100,11 +94,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [
-      {
-        file: "features/queue/producers.ts",
-        find: 'isOutdated && other.state !== "active"',
-        replace: "isOutdated",
-      },
+      { file: "features/queue/producers.ts", find: "isOutdated && other.taken === undefined", replace: "isOutdated" },
     ],
   },
   {
@@ -113,7 +103,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/state.ts", find: " && job.hasSuccessor !== true", replace: "" }],
+    edits: [{ file: "features/queue/attempts.ts", find: " && job.hasSuccessor !== true", replace: "" }],
   },
   {
     name: "throttle-ends-with-job",
@@ -123,7 +113,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/state.ts",
+        file: "features/queue/steps.ts",
         find: "deduplication?.job === id && !deduplication.hasTtl",
         replace: "deduplication?.job === id",
       },
@@ -135,7 +125,13 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine.ts", find: "cancelAttempt(found.queue,", replace: "unlist(found.queue," }],
+    edits: [
+      {
+        file: "features/queue/attempts.ts",
+        find: "withoutAttempt(job), request.delayMs",
+        replace: "job, request.delayMs",
+      },
+    ],
   },
   {
     name: "attempts-of-job-ignored",
@@ -143,9 +139,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [
-      { file: "features/queue/state.ts", find: "own = policyOf(queue, job).attempts;", replace: "own = undefined;" },
-    ],
+    edits: [{ file: "features/queue/attempts.ts", find: "own = job.options.attempts;", replace: "own = undefined;" }],
   },
   {
     name: "unrecoverable-job-retried",
@@ -192,7 +186,11 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [
-      { file: "features/queue/state.ts", find: "if (options.policy !== queue.policy) return options;", replace: "" },
+      {
+        file: "features/queue/state.ts",
+        find: "this.#options.get(text)?.options ?? parseOptions",
+        replace: "this.#options.values().next().value?.options ?? parseOptions",
+      },
     ],
   },
   {
@@ -209,7 +207,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/state.ts", find: "isUnconfirmed === true || ", replace: "" }],
+    edits: [{ file: "features/queue/attempts.ts", find: "taken.isUnconfirmed || ", replace: "" }],
   },
   {
     name: "unstarted-attempt-counts",
@@ -217,12 +215,6 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [
-      {
-        file: "features/queue/state.ts",
-        find: "if (queue !== undefined) cancelStalledAttempt(queue, taker);",
-        replace: "",
-      },
-    ],
+    edits: [{ file: "features/queue/attempts.ts", find: "  cancelStalledAttempt(queue, taker);\n", replace: "" }],
   },
 ];

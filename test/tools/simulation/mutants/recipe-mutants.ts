@@ -40,9 +40,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-exact", "mutual-exclusion"],
     edits: [
       {
-        file: "features/queue/state.ts",
-        find: "job.taken.token === token && job.taken.taker === taker",
-        replace: "job.taken.token >= token",
+        file: "features/queue/attempts.ts",
+        find: "job?.taken?.token !== token || job.taken.taker !== taker",
+        replace: "job?.taken === undefined || job.taken.token < token",
       },
     ],
   },
@@ -52,7 +52,18 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queues"],
     caughtBy: ["queue-exact"],
-    edits: [{ file: "features/queue/idle.ts", find: "notifyTakers(queue, context, REPLACEMENTS);", replace: "" }],
+    edits: [
+      {
+        file: "features/queue/idle.ts",
+        find: "if (available > 0) this.notify(available, context, REPLACEMENTS);",
+        replace: "",
+      },
+      {
+        file: "features/queue/settle.ts",
+        find: "Math.min(availableBefore, queue.idle.notifiedJobs)",
+        replace: "availableBefore",
+      },
+    ],
   },
   {
     name: "notification-leaves-with-taker",
@@ -60,7 +71,13 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queues"],
     caughtBy: ["queue-exact"],
-    edits: [{ file: "features/queue/state.ts", find: "} else notifyTakers(queue, context);", replace: "}" }],
+    edits: [
+      {
+        file: "features/queue/settle.ts",
+        find: "Math.min(availableBefore, queue.idle.notifiedJobs)",
+        replace: "availableBefore",
+      },
+    ],
   },
   {
     name: "taker-outlives-its-lease",
@@ -85,8 +102,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/take.ts",
-        find: "if (held === undefined) assign(",
-        replace: 'context.attach(taker, "leave", { queue: queue.name, taker });\n    if (held === undefined) assign(',
+        find: "const active = held === undefined",
+        replace: 'context.attach(taker, "leave", { queue: queue.name, taker });\n    const active = held === undefined',
       },
     ],
   },
@@ -98,9 +115,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released", "queue-exact"],
     edits: [
       {
-        file: "features/queue/state.ts",
-        find: "  enqueueAfter(queue, id, job, delayMs, context);\n  return job.state",
-        replace: "  if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);\n  return job.state",
+        file: "features/queue/attempts.ts",
+        find: "  enqueue(queue, isUnstarted ?",
+        replace: "  if (!isStalled) enqueue(queue, isUnstarted ?",
       },
     ],
   },
