@@ -19,6 +19,8 @@ import {
 } from "../../../../features/key-value/payloads.ts";
 import { RATE_LIMITS } from "../../../../features/key-value/spaces.ts";
 import { queues } from "../../../../features/queue/machine.ts";
+import type { NewJob } from "../../../../features/queue/producers.ts";
+import { otherKeysOf } from "../../../../features/queue/records.ts";
 import { FIELDS } from "../../../../features/rate-limit/machine.ts";
 import { type DeclaredSchema, fields } from "../../../../features/shared/arguments.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
@@ -28,7 +30,7 @@ import { MAX_TOPIC_LENGTH } from "../../../../platform/limits.ts";
 import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../transport/protocol/leases.ts";
 import { encodeCall } from "../../../../transport/protocol/machine-calls.ts";
 import { NODE_RIGHTS, type NodeMessage } from "../../../../transport/protocol/node.ts";
-import { readTarget, writeTarget } from "../../../../transport/protocol/target.ts";
+import { readTarget, type Target, writeTarget } from "../../../../transport/protocol/target.ts";
 import { MAX_MEMBER_BYTES, TOPIC_REQUESTS, type TopicRequest } from "../../../../transport/protocol/topics.ts";
 import type { Prng } from "../../engine/prng.ts";
 import { COUNTS, extremesOf } from "./extremes.ts";
@@ -92,7 +94,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, isPaused: true },
     ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, receipt: "a" }] },
-    ...{ round: 0, receipts: ["a"] },
+    ...{ round: 0, receipts: ["a"], serial: 1, lastSerial: null, group: "a", limits: { concurrency: 1 } },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{
       taker: "a",
@@ -121,6 +123,7 @@ function argsOf({ name: machine, key = "", args: schemas }: AnyMachine, name: st
     return result?.issues?.[0];
   };
   const args: Record<string, unknown> = { ...ARGS[machine], [key]: ADVERSARY };
+  if (machine === queues.name && name === "push") delete args["group"]; // It would need `otherKeys`.
   for (let issue = findIssue(args); issue !== undefined; issue = findIssue(args)) {
     const field = issue.path?.[0]?.key;
     if (field === undefined && findIssue(undefined) === undefined) return undefined;
@@ -148,9 +151,36 @@ export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string)
 /** Returns a command that adds a job with extreme options to the inbox. A worker can take the job at once. */
 export function createPush(prng: Prng, id: string): Uint8Array {
   const job = { queue: INBOX, id, data: "null", delayMs: 0, maxItems: 1_000, maxBytes: 1_000_000 };
-  const args = { ...createExtremeArgs(prng, queues, "push"), ...job };
+  const args = { ...createExtremeArgs(prng, queues, "push"), ...job, ...WITHOUT_OTHER_KEYS };
   return encodeCall(queues, { type: "command", name: "push", args });
 }
+
+const WITHOUT_OTHER_KEYS = { group: undefined, ordered: undefined, descendants: undefined, otherKeys: undefined };
+
+/** Returns a command that adds a flow in any queues and groups. Its `otherKeys` may be incomplete, or forged. */
+export function createFlow(prng: Prng): Uint8Array {
+  const createJob = () => ({
+    ...{ id: `${prng.below(1_000)}`, data: "null", delayMs: 0, removeOnFail: { count: 0 } },
+    ...prng.pick([{}, {}, { group: prng.pick(["a", ADVERSARY]) }, { ordered: true }]),
+  });
+  const bounds = { maxItems: 100, maxBytes: 10_000 };
+  const descendants = Array.from({ length: prng.below(3) }, (_, i) => ({
+    ...{ ...createJob(), ...bounds, queue: prng.pick([ADVERSARY, INBOX, pickName(prng)]) },
+    ...{ parent: prng.below(i + 1) - 1, isOptional: prng.chance(0.3) },
+  }));
+  const [queue, job]: [string, NewJob] = [prng.pick([ADVERSARY, INBOX]), { ...createJob(), descendants }];
+  const needed = otherKeysOf(queue, [job]);
+  const otherKeys = prng.pick([needed, needed, undefined, needed?.slice(0, -1), needed?.map(() => ADVERSARY)]);
+  const [name, jobs] = prng.pick([["push", job] as const, ["pushBulk", { jobs: [job] }] as const]);
+  const args = { ...bounds, ...jobs, queue, otherKeys };
+  return prng.chance(MUTATION_CHANCE)
+    ? withTarget({ type: "command", machine: queues.name, name, keys: [queue] }, args)
+    : encodeCall(queues, { type: "command", name, args });
+}
+
+/** Returns a call whose target may have other keys than its arguments. */
+const withTarget = (target: Target, args: unknown): Uint8Array =>
+  writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
 
 /** Returns a batch for each command that has a schema, with extreme arguments and a name that the adversary owns. */
 export function createOwnCommands(prng: Prng, key: string): Uint8Array[][] {
@@ -233,8 +263,7 @@ function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
   const args = given !== undefined && field in given ? { ...given, [field]: key } : given;
   if (!prng.chance(MUTATION_CHANCE)) return encodeCall(machine, { type, name, args });
   // The target has a key that is allowed, and the arguments have another one.
-  const target = { type, machine: machine.name, name, keys: [ADVERSARY] };
-  return writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
+  return withTarget({ type, machine: machine.name, name, keys: [ADVERSARY] }, args);
 }
 
 /** Sometimes replaces a part of the target, and keeps the arguments. */

@@ -56,9 +56,10 @@ function deriveExtremes(given: Schema, path: string): CreateExtreme {
       return extremesOfFields(schema.entries, path);
     case "optional":
     case "exact_optional":
+    case "nullish":
     case "nullable": {
       const create = ofPart(schema.wrapped);
-      return oneOf([create, create, create, () => (schema.type === "nullable" ? null : undefined)]);
+      return oneOf([create, create, create, () => (schema.type.startsWith("null") ? null : undefined)]);
     }
     case "array":
       return extremesOfList(ofPart(schema.item));

@@ -14,7 +14,7 @@ export const ADVERSARY = "user/1";
 export const VICTIMS = ["user/10", "user/2"];
 /** A key that the adversary may only read. */
 export const NEWS = "news";
-/** A queue and a topic to which the adversary may only write. */
+/** A queue and a topic to which the adversary may only write, without a group. */
 export const INBOX = "inbox";
 
 /** Whether the adversary owns a name, a key within it, or one of its locks. Does not use the code that checks rights. */
@@ -58,7 +58,7 @@ export function allowFor(subject: string) {
     ...Object.fromEntries(MACHINES.map(({ name }) => [name, own])),
     [KEY_VALUE_STORE]: { read: [NEWS], write: own },
     [TOPICS]: { read: own, write: [...own, INBOX] },
-    queues: { write: [...own, INBOX], take: own, manage: own },
+    queues: { write: [...own, INBOX], group: own, take: own, manage: own },
   };
 }
 

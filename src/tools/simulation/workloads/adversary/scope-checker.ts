@@ -3,7 +3,7 @@
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
 import { decodePage } from "../../../../features/key-value/answers.ts";
 import { encodeQuery, MAX_LIST_LIMIT } from "../../../../features/key-value/payloads.ts";
-import type { JobCounts, QueueStatus } from "../../../../features/queue/queries.ts";
+import type { JobCounts, JobView, QueueStatus } from "../../../../features/queue/queries.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import { decodeCallResult, encodeCall } from "../../../../transport/protocol/machine-calls.ts";
 import { describeCall } from "../../../../transport/protocol/target.ts";
@@ -68,6 +68,8 @@ function describeOthers(machines: StateMachine): string[] {
     return decodePage(page).entries.filter(({ key }) => !isOwn(key));
   });
   const inbox = query("queues", "status", { queue: INBOX }) as QueueStatus | undefined;
+  const selection = { queue: INBOX, state: "waiting", cursor: null, limit: PAGE.limit, isBrief: true };
+  const waiting = query("queues", "jobs", selection) as { readonly jobs: readonly JobView[] } | undefined;
   return [
     ...keys,
     list("locks").filter(({ name }) => !isOwn(name)),
@@ -77,6 +79,9 @@ function describeOthers(machines: StateMachine): string[] {
       inbox?.isPaused,
       (query("queues", "counts", { queue: INBOX }) as JobCounts | undefined)?.active,
       inbox?.idleWorkers,
+      query("queues", "limits", { queue: INBOX }) ?? {},
+      query("queues", "groups", { queue: INBOX, after: "", limit: 1 }) ?? [],
+      waiting?.jobs.some(({ waitingFor }) => waitingFor === "earlier-job") ?? false,
     ],
     (query("vault", "all", {}) as readonly [string][] | undefined)?.filter(([name]) => !isOwn(name)),
     query("actors", "hosts"),

@@ -27,6 +27,7 @@ import {
   callOf,
   createActorCall,
   createCommand,
+  createFlow,
   createNodeMessage,
   createOwnCommands,
   createPush,
@@ -201,6 +202,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const attacks = [
       () => adversary.submit(createCommand(prng, lease), prng.chance(0.1) ? forged : undefined),
       () => adversary.submit(createCommand(prng, lease)),
+      () => adversary.submit([createFlow(prng)]),
       () => Promise.all(Array.from({ length: QUERIES }, () => adversary.query(createQuery(prng)))),
       () => {
         const queries = encodeList([encodeQuery({ op: "get", key: NEWS }), createQuery(prng)]);

@@ -56,7 +56,7 @@ export class QueueLog implements GrantLog {
       if (args.queue !== this.#queue) return;
       if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
     } else {
-      // The job was not acknowledged in time, or its delay has passed.
+      // The job was not acknowledged in time.
       const start = `job ${joinNames(this.#queue, "")}`;
       if (event.id.startsWith(start)) {
         const id = event.id.slice(start.length);
