@@ -169,8 +169,9 @@ export function createFlow(prng: Prng): Uint8Array {
     ...{ parent: prng.below(i + 1) - 1, isOptional: prng.chance(0.3) },
   }));
   const [queue, job]: [string, NewJob] = [prng.pick([ADVERSARY, INBOX]), { ...createJob(), descendants }];
-  const needed = otherKeysOf(queue, [job]);
-  const otherKeys = prng.pick([needed, needed, undefined, needed?.slice(0, -1), needed?.map(() => ADVERSARY)]);
+  const needed = otherKeysOf(queue, [job]) ?? [];
+  const keys = prng.pick([needed, needed, [], needed.slice(0, -1), needed.map(() => ADVERSARY)]);
+  const otherKeys = keys.length > 0 ? keys : undefined;
   const [name, jobs] = prng.pick([["push", job] as const, ["pushBulk", { jobs: [job] }] as const]);
   const args = { ...bounds, ...jobs, queue, otherKeys };
   return prng.chance(MUTATION_CHANCE)
