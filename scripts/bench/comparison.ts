@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { ShortLivedMap } from "../../src/platform/runtime/collections.ts";
 import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
 import { failed } from "./failure.ts";
 import type { Figures } from "./job.ts";
@@ -155,7 +156,7 @@ async function measureRound(contender: Contender, { callers, clients }: Load, se
 
 /** The jobs for which callers wait. */
 export class PendingJobs {
-  readonly #waiting = new Map<string, () => void>();
+  readonly #waiting = new ShortLivedMap<string, () => void>();
   #added = 0;
 
   get added(): number {

@@ -10,6 +10,7 @@
 
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import { exposeSignal, linkAbort } from "../platform/runtime/abort.ts";
+import { ShortLivedSet } from "../platform/runtime/collections.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
 import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { Lease } from "./options.ts";
@@ -77,7 +78,7 @@ export const released: Reason = (what) => {
 export class SharedLease {
   readonly id: string;
   readonly ttlMs: number;
-  readonly handles: Set<LeaseHandle> = new Set();
+  readonly handles: ShortLivedSet<LeaseHandle> = new ShortLivedSet();
   readonly context: LeaseContext;
   #lastHandle = 0;
   #opened: Promise<void> | null = null;

@@ -145,7 +145,7 @@ export class Locks {
     const { ttlMs, reentrant } = options;
     return withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) => {
       if (reentrant === true) return this.#lockReentrant(name, { ttlMs, signal });
-      return toLock(await this.#acquire(keyOf("lock", name), 1, { ttlMs, signal }), name);
+      return new AcquiredLock(await this.#acquire(keyOf("lock", name), 1, { ttlMs, signal }), name);
     });
   }
 
@@ -153,13 +153,13 @@ export class Locks {
     const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
       this.#request(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal }, null, false),
     );
-    return held === null ? null : toLock(held, name);
+    return held === null ? null : new AcquiredLock(held, name);
   }
 
   async semaphore(name: string, { permits, ttlMs, ...options }: SemaphoreOptions): Promise<Lock> {
     const key = keyOf("semaphore", name);
     const acquire = (signal?: AbortSignal) => this.#acquire(key, permits, { ttlMs, signal });
-    return toLock(await withTimeout(this.#clock, options, `the semaphore "${name}"`, acquire), name);
+    return new AcquiredLock(await withTimeout(this.#clock, options, `the semaphore "${name}"`, acquire), name);
   }
 
   async elect(name: string, options: TimedElectOptions): Promise<Leadership> {
@@ -172,7 +172,7 @@ export class Locks {
     };
     const proclaim: Leadership["proclaim"] = (value, callOptions) =>
       rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions);
-    return Object.assign(toLock(held, name), { proclaim });
+    return Object.assign(new AcquiredLock(held, name), { proclaim });
   }
 
   #elect(name: string, { value = null, ttlMs }: ElectOptions, signal?: AbortSignal, what?: string): Promise<HeldLock> {
@@ -288,7 +288,7 @@ export class Locks {
       return this.#lockReentrant(name, options);
     }
     let isReleased = false;
-    return toLock(held, name, async () => {
+    return new AcquiredLock(held, name, async () => {
       if (isReleased) return;
       isReleased = true;
       if (leave()) await held.lease.release();
@@ -296,19 +296,31 @@ export class Locks {
   }
 }
 
-function toLock({ token, lease }: HeldLock, name: string, release = lease.release): Lock {
-  return {
-    name,
-    fencingToken: token,
-    get signal() {
-      return lease.signal;
-    },
-    get isHeld() {
-      return lease.isHeld;
-    },
-    release,
-    [Symbol.asyncDispose]: release,
-  };
+/** A class, because V8 keeps an object literal with getters until the next full garbage collection. */
+class AcquiredLock implements Lock {
+  readonly name: string;
+  readonly fencingToken: number;
+  readonly release: () => Promise<void>;
+  readonly #lease: LeaseHandle;
+
+  constructor({ token, lease }: HeldLock, name: string, release = lease.release) {
+    this.name = name;
+    this.fencingToken = token;
+    this.release = release;
+    this.#lease = lease;
+  }
+
+  get signal(): AbortSignal {
+    return this.#lease.signal;
+  }
+
+  get isHeld(): boolean {
+    return this.#lease.isHeld;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
 }
 
 /** Returns how errors call the lock with this key of the backend, such as `The semaphore "uploads"`. */

@@ -3,6 +3,7 @@
 import { waitAtMost } from "../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
+import { ShortLivedSet } from "../../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { queues } from "./machine.ts";
 import type { OfTaker } from "./records.ts";
@@ -15,7 +16,7 @@ export class OpenJobs {
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
   /** The jobs, and the takers that ask for some. */
-  readonly holders = new Set<{ release(): unknown }>();
+  readonly holders = new ShortLivedSet<{ release(): unknown }>();
   /** The takers to which further calls can be added, by queue and options. */
   readonly takers = new Map<string, { add(signal: AbortSignal | undefined): Promise<unknown> }>();
   /** The returns that the cluster has not confirmed yet. */
@@ -39,7 +40,7 @@ export class OpenJobs {
 
   /** Returns all jobs. Returns null if there is nothing to wait for. */
   close(): Promise<void> | null {
-    for (const holder of this.holders) holder.release();
+    for (const holder of [...this.holders]) holder.release();
     return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));
   }
 }

@@ -6,6 +6,7 @@ import { hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { bindCallbacks, bindContext } from "../../platform/runtime/async-context.ts";
+import { ShortLivedSet } from "../../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { formatStack } from "../../platform/stack.ts";
@@ -85,7 +86,7 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #run: ((job: TakenJob<T>) => unknown) | ThreadPool;
   readonly #options: WorkOptions<T>;
   readonly #closing = new AbortController();
-  readonly #running = new Set<TakenJob<T>>();
+  readonly #running = new ShortLivedSet<TakenJob<T>>();
   readonly #ended: Promise<unknown>;
   /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that takes too long. */
   readonly #turns: Turns;

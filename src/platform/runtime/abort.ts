@@ -1,10 +1,11 @@
 /** Listeners of abort signals, signals that are linked to others, and waits that a signal ends. */
 
 import { bindContext, withoutContext } from "./async-context.ts";
+import { ShortLivedSet } from "./collections.ts";
 import type { Clock } from "./environment.ts";
 
 interface SignalListeners {
-  readonly listeners: Set<{ readonly listener: () => void }>;
+  readonly listeners: ShortLivedSet<{ readonly listener: () => void }>;
   readonly onEvent: () => void;
 }
 
@@ -31,7 +32,7 @@ export function onAbort(signal: AbortSignal, listener: () => void): () => void {
 export const isAborted = (signal: AbortSignal | undefined): signal is AbortSignal => signal?.aborted === true;
 
 function register(signal: AbortSignal): SignalListeners {
-  const listeners: SignalListeners["listeners"] = new Set();
+  const listeners: SignalListeners["listeners"] = new ShortLivedSet();
   const onEvent = (): void => {
     registrations.delete(signal);
     for (const entry of [...listeners]) if (listeners.delete(entry)) entry.listener();
@@ -107,12 +108,18 @@ const EXPOSED: ThisType<ExposedSignal> = {
  * @param check runs before each read of the signal's state, and may abort it
  */
 export function exposeSignal(controller: AbortController, check: () => void): AbortSignal {
-  const { abort } = controller;
   const signal: ExposedSignal = Object.setPrototypeOf(controller.signal, EXPOSED);
   signal[CHECK] = check;
-  // For the listeners of derived signals, as from `AbortSignal.any`.
-  controller.abort = (reason) => withoutContext(() => abort.call(controller, reason));
+  controller.abort = abortWithoutContext;
   return signal;
+}
+
+/**
+ * For the listeners of derived signals, as from `AbortSignal.any`. It is no closure: V8 allocates one that is assigned to
+ * a property in the old generation, where it would keep its signal and its job until the next full garbage collection.
+ */
+function abortWithoutContext(this: AbortController, reason?: unknown): void {
+  withoutContext(() => AbortController.prototype.abort.call(this, reason));
 }
 
 /** Resolves after a delay, or as soon as one of the signals is aborted. Never rejects. */

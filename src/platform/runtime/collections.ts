@@ -108,3 +108,33 @@ export class ShortLivedMap<Key, Value> {
     this.#added = 0;
   }
 }
+
+/** Like a `Set`, with the same order of iteration. */
+export class ShortLivedSet<T> implements Iterable<T> {
+  readonly #map = new ShortLivedMap<T, T>();
+
+  get size(): number {
+    return this.#map.size;
+  }
+
+  has(item: T): boolean {
+    return this.#map.has(item);
+  }
+
+  add(item: T): void {
+    this.#map.set(item, item);
+  }
+
+  delete(item: T): boolean {
+    return this.#map.delete(item);
+  }
+
+  clear(): void {
+    this.#map.clear();
+  }
+
+  /** No item may be added during the iteration. */
+  [Symbol.iterator](): Iterator<T> {
+    return this.#map.values()[Symbol.iterator]();
+  }
+}

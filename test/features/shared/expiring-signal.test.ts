@@ -40,6 +40,25 @@ test("reading an expired signal aborts it and calls its listeners, even if its t
   assert.throws(() => expiry.signal.throwIfAborted(), "late");
 });
 
+test("a signal that is first read after its end is aborted with the reason of that end", () => {
+  const clock = new LateClock();
+  let ends = 0;
+  const [expired, released] = [0, 1].map(
+    () =>
+      new ExpiringSignal(
+        clock,
+        1_000,
+        () => new Error("late"),
+        () => ends++,
+      ),
+  );
+  released?.abort(() => new Error("released"));
+  clock.now = 1_000;
+  assert.equal([expired?.hasExpired, released?.hasExpired, ends], [true, true, 2]);
+  assert.throws(() => expired?.signal.throwIfAborted(), /late/);
+  assert.throws(() => released?.signal.throwIfAborted(), /released/);
+});
+
 test("a signal can be extended before it expires, but not after", () => {
   const { clock, expiry } = createSignal();
   clock.now = 900;
