@@ -100,6 +100,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     moveToDelayed: { ...taken, delayMs: 0 },
     jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true },
     counts: { queue: "q" },
+    summary: { queue: "q" },
     retry: job,
     changeDelay: { ...job, delayMs: 1 },
     ack: { ...taken, result: bytes, resultError: "why" },

@@ -31,8 +31,10 @@ import {
   type BulkJob,
   DRAIN_OPTIONS,
   type DrainOptions,
+  GET_FLOW_OPTIONS,
   GET_GROUPS_OPTIONS,
   GET_JOBS_OPTIONS,
+  type GetFlowOptions,
   type GetGroupsOptions,
   type GetJobsOptions,
   JOB_LIMITS,
@@ -136,8 +138,8 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#reader.getJobs(options);
   }
 
-  async getFlow(id: string | number, options: ReadOptions = {}): Promise<FlowNode | null> {
-    checkOptions("queue.getFlow", options, READ_OPTIONS);
+  async getFlow(id: string | number, options: GetFlowOptions = {}): Promise<FlowNode | null> {
+    checkOptions("queue.getFlow", options, GET_FLOW_OPTIONS);
     return this.#reader.getFlow(toId(id), options);
   }
 

@@ -77,6 +77,7 @@ export const queues = defineMachine({
     unschedule: "manage",
     status: { verb: ["read", "manage"] },
     counts: { verb: ["read", "manage"] },
+    summary: { verb: ["read", "manage"] },
     list: { verb: ["read", "manage"], touches: "prefix" },
     job: { verb: ANY_VERB },
     anyJob: "manage",

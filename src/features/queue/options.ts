@@ -231,6 +231,8 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
 
 /** Options of `getGroups`. */
 export interface GetGroupsOptions extends ReadOptions {
+  /** Only groups whose ids start with this text. The group with exactly this id comes first. */
+  readonly prefix?: string;
   /** The most groups to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
   /** The id of the last group of the page before. */
@@ -239,9 +241,18 @@ export interface GetGroupsOptions extends ReadOptions {
 
 export const GET_GROUPS_OPTIONS: OptionTypes<GetGroupsOptions> = {
   ...READ_OPTIONS,
+  prefix: "string?",
   limit: "number?",
   after: "string?",
 };
+
+/** Options of `getFlow`. */
+export interface GetFlowOptions extends ReadOptions {
+  /** Returns the tree of the job's highest ancestor that is kept and that the secret may read. Default false. */
+  readonly fromRoot?: boolean;
+}
+
+export const GET_FLOW_OPTIONS: OptionTypes<GetFlowOptions> = { ...READ_OPTIONS, fromRoot: "boolean?" };
 
 /** Options of `drain`. `timeoutMs` applies to each of its commands. */
 export interface DrainOptions extends CallOptions {

@@ -43,6 +43,17 @@ export interface QueueStatus {
 /** The number of jobs in each state. Of completed and failed jobs, only those count that are kept. */
 export type JobCounts = Readonly<Record<JobState, number>>;
 
+/** A queue as the prompt and the live page show it. */
+export interface QueueSummary extends QueueStatus {
+  readonly name: string;
+  readonly counts: JobCounts;
+  readonly limits: QueueLimits;
+  /** The number of its groups. */
+  readonly groups: number;
+  /** The number of its schedules. */
+  readonly schedules: number;
+}
+
 /** A job as clients get it. */
 export type JobView = ReturnType<typeof viewOf> & { readonly links?: ReturnType<typeof linksOf> };
 
@@ -70,6 +81,10 @@ export interface GroupInfo {
   readonly limits: JobLimits;
   /** The limit because of which none of its jobs may start now; null if there is none. */
   readonly limitedBy: "concurrency" | "rate-limit" | null;
+}
+
+interface GroupsRequest extends OfQueue, PageRequest {
+  readonly prefix?: string | undefined;
 }
 
 /** The jobs of a queue in one state, after a cursor. */
@@ -101,29 +116,25 @@ export const queueQueries = {
 
   limits: ({ queues }: State, { queue }: OfQueue): QueueLimits => limitsOfQueue(queues.get(queue)),
 
-  /** The status, the limits and the numbers of jobs, groups and schedules of each queue whose name starts with `queue`. */
+  summary: (state: State, { queue }: OfQueue): QueueSummary => summaryOf(state, queue),
+
+  /** The summary of each queue whose name starts with `queue`. */
   list(state: State, { queue: prefix, ...request }: OfQueue & PageRequest) {
     const all = { keys: () => namesOf(state), get: () => null };
-    return pageOf(all, prefix, request, (name) => ({
-      name,
-      ...statusOf(state, name),
-      counts: countsOf(state, name),
-      limits: limitsOfQueue(state.queues.get(name)),
-      groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
-      schedules: state.schedules.countOf(name),
-    }));
+    return pageOf(all, prefix, request, (name) => summaryOf(state, name));
   },
 
-  /** The groups whose ids follow `after`, in order. */
-  groups({ queues }: State, { queue: name, after, limit }: OfQueue & PageRequest): GroupInfo[] {
+  /** The groups whose ids start with `prefix` and follow `after`, in order. */
+  groups({ queues }: State, { queue: name, prefix = "", after, limit }: GroupsRequest): GroupInfo[] {
     const queue = queues.get(name);
+    if (queue === undefined) return [];
     const groups: GroupInfo[] = [];
-    for (let id = queue?.groupIds.nextHigherKey(after); queue !== undefined && id !== undefined; ) {
+    let id = after < prefix ? queue.groupIds.getPairOrNextHigher(prefix)?.[0] : queue.groupIds.nextHigherKey(after);
+    for (; id?.startsWith(prefix) && groups.length < limit; id = queue.groupIds.nextHigherKey(id)) {
       const { all, behind, ...counts } = queue.countsOf(id);
       const row = groupRow(queue, id);
       const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
       groups.push({ id, counts, limits: { concurrency, rateLimit }, limitedBy: limitOfGroup(queue, row) });
-      id = groups.length < limit ? queue.groupIds.nextHigherKey(id) : undefined;
     }
     return groups;
   },
@@ -270,6 +281,15 @@ function statusOf({ queues, idleClients }: State, name: string): QueueStatus {
     isPaused: queue?.row.isPaused ?? false,
   };
 }
+
+const summaryOf = (state: State, name: string): QueueSummary => ({
+  name,
+  ...statusOf(state, name),
+  counts: countsOf(state, name),
+  limits: limitsOfQueue(state.queues.get(name)),
+  groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
+  schedules: state.schedules.countOf(name),
+});
 
 function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
   const { group, ...limits } = queue?.row.limits ?? {};

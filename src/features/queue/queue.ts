@@ -7,6 +7,7 @@ import type { Job } from "./job.ts";
 import type {
   BulkJob,
   DrainOptions,
+  GetFlowOptions,
   GetGroupsOptions,
   GetJobsOptions,
   PushBulkOptions,
@@ -78,7 +79,7 @@ export interface Queue<T> {
    */
   getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;
   /** Returns a job and its descendants as a tree; null like `getJob`. The jobs are read one after the other. */
-  getFlow(id: string | number, options?: ReadOptions): Promise<FlowNode | null>;
+  getFlow(id: string | number, options?: GetFlowOptions): Promise<FlowNode | null>;
   /** Lists the groups that have jobs or limits, in the order of their ids. */
   getGroups(options?: GetGroupsOptions): Promise<GroupInfo[]>;
   /** Returns the number of jobs in each state. */

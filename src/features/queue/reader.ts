@@ -10,7 +10,7 @@ import { resultNotStored } from "./child-results.ts";
 import { decodeData, readData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
 import type { Cursor } from "./job-list.ts";
-import { type GetGroupsOptions, type GetJobsOptions, toId } from "./options.ts";
+import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toId } from "./options.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "./queries.ts";
 import { type JobData, type JobState, jobTopic, type WaitingFor } from "./records.ts";
 
@@ -102,26 +102,26 @@ export class JobReader<T> {
     return listed;
   }
 
-  async getGroups({ limit = 100, after = "", ...options }: GetGroupsOptions): Promise<GroupInfo[]> {
+  async getGroups({ prefix = "", limit = 100, after = "", ...options }: GetGroupsOptions): Promise<GroupInfo[]> {
     const groups: GroupInfo[] = [];
     for (;;) {
       const size = Math.min(limit - groups.length, MAX_PAGE_SIZE);
-      const request = { queue: this.#queue, after: groups.at(-1)?.id ?? after, limit: size };
+      const request = { queue: this.#queue, prefix, after: groups.at(-1)?.id ?? after, limit: size };
       const page = await this.#client.machine().groups(request, options);
       if (groups.push(...page) >= limit || page.length < size) return groups;
     }
   }
 
   /** Reads each job by itself, so that the rights to each queue apply. */
-  async getFlow(id: string, options: ReadOptions): Promise<FlowNode | null> {
+  async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
     const read = async (queue: string, id: string): Promise<JobView | null> =>
       (await this.#read("job", { queue, id, isBrief: true, isForFlow: true }, options)).job;
+    const readIfAllowed = (queue: string, id: string): Promise<JobView | null> =>
+      read(queue, id).catch((error) => (hasCode(error, "FORBIDDEN") ? null : Promise.reject(error)));
     const toNode = async (queue: string, job: JobView, optional: boolean): Promise<FlowNode> => {
       const { id, name = "", state, waitingFor, reason = null, links = [] } = job;
       const children = links.map(async ({ queue, id, name = "", isOptional, state: known }): Promise<FlowNode> => {
-        const child = await read(queue, id).catch((error) =>
-          hasCode(error, "FORBIDDEN") ? null : Promise.reject(error),
-        );
+        const child = await readIfAllowed(queue, id);
         if (child !== null && child.parent?.key === job.children?.key) return toNode(queue, child, isOptional);
         const end = known ?? (state === "completed" && !isOptional ? state : null);
         return {
@@ -146,8 +146,13 @@ export class JobReader<T> {
         children: await Promise.all(children),
       };
     };
-    const root = isJobId(id) ? await read(this.#queue, id) : null;
-    return root && toNode(this.#queue, root, false);
+    let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
+    while (fromRoot && root?.parent !== undefined) {
+      const parent = await readIfAllowed(root.parent.queue, root.parent.id);
+      if (parent?.children?.key !== root.parent.key) break; // Another job may have taken the id.
+      [queue, root] = [root.parent.queue, parent];
+    }
+    return root && toNode(queue, root, false);
   }
 
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
