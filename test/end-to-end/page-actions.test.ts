@@ -147,6 +147,51 @@ inBrowser(
     }),
 );
 
+inBrowser("an operator sees why the jobs of a group wait, a flow and a stack, and empties the group", (browser) =>
+  withSecureCluster(async (cluster) => {
+    const mails = (await cluster.client()).queue("mails");
+    const group = "--<b>big</b>";
+    await mails.setGroupLimits(group, { concurrency: 0 });
+    await mails.schedule("<b>news</b>", "", { cron: "0 9 1 1 *" });
+    await mails.push("", { id: "other", delayMs: 3_600_000 });
+    const children = [
+      { id: "<b>held</b>", data: "", group },
+      { id: "broken", data: "", attempts: 1, optional: true },
+    ];
+    await mails.push("", { id: "letter", children });
+    const worker = mails.work(() => Promise.reject(new Error("<b>full</b>")), { onError() {} });
+    await mails.result("broken").catch(() => worker.close());
+    await withPage(["ui", "--config", cluster.configFile], {}, async (url) => {
+      const page = await browser.newPage();
+      const open = (name: string) => page.locator("#tables").getByRole("link", { name }).first().click();
+      const see = (name: string | RegExp) => page.getByRole("row", { name }).waitFor();
+      await page.goto(`${url}#schedules/mails`);
+      await see("<b>news</b> 0 9 1 1 * (UTC)");
+      await page.goto(`${url}#groups/mails`);
+      await see(`${group} 0 1 0 0 at a time its concurrency`);
+      await open(group);
+      await see(/^<b>held<\/b> .* its group is at its concurrency limit/);
+      await open("<b>held</b>");
+      await open("child of job letter");
+      await see("letter mails waiting-children");
+      await page.locator('th:has([data-branch="├"])', { hasText: "<b>held</b> (this job)" }).waitFor();
+      await open("broken");
+      assert.match(String(await page.locator("#tables code").textContent()), /^Error: <b>full<\/b>\n +at /);
+      assert.is(await page.locator("#tables b").count(), 0);
+
+      await page.goto(`${url}#groups/mails`);
+      await page.getByRole("button", { name: "Empty group" }).click();
+      const dialog = page.getByRole("dialog", { name: `Empty the group ${group} of mails?` });
+      await dialog.getByText("There are 1 now.").waitFor();
+      assert.is((await mails.getJobCounts()).waiting, 1);
+      await dialog.getByRole("button", { name: "Empty group" }).click();
+      await page.getByText("removed 1 job of the group").waitFor();
+      const { waiting, delayed, failed } = await mails.getJobCounts();
+      assert.equal([waiting, delayed, failed], [0, 1, 2]);
+    });
+  }),
+);
+
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {
   const cluster = await Cluster.prepare(3);
   const args = ["start", "--no-prompt", "--config", cluster.configFile, "--data-dir", cluster.dataDir];

@@ -34,6 +34,10 @@ export interface Cell {
   readonly link?: CommandWords;
   /** It needs the attention of an operator. */
   readonly isBad?: boolean;
+  /** Its line breaks and its indentation are kept, as for a stack. */
+  readonly hasLines?: boolean;
+  /** The lines of a tree before the text: for each level, one of "│", "├", "└" and a space. */
+  readonly branch?: string;
 }
 
 /** Runs a command that changes something, after a question. */

@@ -11,8 +11,11 @@ export type View = (typeof VIEWS)[number];
 /** The link at the top of the page to which each listing belongs. */
 const TABS = new Map([
   ["queues", "queues"],
+  ["groups", "queues"],
+  ["schedules", "queues"],
   ["jobs", "queues"],
   ["job", "queues"],
+  ["flow", "queues"],
   ["locks", "locks"],
   ["holders", "locks"],
   ["actors", "actors"],

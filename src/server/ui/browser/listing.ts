@@ -92,8 +92,12 @@ function drawTable(described: Table, press: (button: Button) => void): TemplateR
   </section>`;
 }
 
-const drawCell = ({ text, link, isBad }: Cell): TemplateResult =>
-  html`<span class="${isBad === true ? "bad" : ""}">${link === undefined ? text : drawLink(text, link)}</span>`;
+function drawCell({ text, link, isBad, hasLines, branch = "" }: Cell): TemplateResult {
+  const content = link === undefined ? text : drawLink(text, link);
+  const span = html`<span class="${isBad === true ? "bad" : ""}">${hasLines ? html`<code>${content}</code>` : content}</span>`;
+  if (branch === "") return span;
+  return html`<div class="tree">${[...branch].map((char) => html`<i data-branch="${char}"></i>`)}${span}</div>`;
+}
 
 const drawLink = (text: string, command: CommandWords): TemplateResult =>
   html`<a href="${addressOf(command)}">${text}</a>`;

@@ -9,6 +9,7 @@ import { mayHaveSecret, REDACTED } from "../../../platform/security/redact.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
 import { type ConsoleCommand, type ConsoleContext, findCommand, parseArguments } from "./command.ts";
+import { JOB_LISTINGS } from "./job-listings.ts";
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
 import type { ListingCommand } from "./listing.ts";
 import { LOCK_LISTINGS } from "./lock-commands.ts";
@@ -18,13 +19,19 @@ import { QUEUE_LISTINGS } from "./queue-listings.ts";
 import { colours, errorColours } from "./text.ts";
 
 /** The live page shows these, too. */
-export const LISTINGS: readonly ListingCommand[] = [...QUEUE_LISTINGS, ...LOCK_LISTINGS, ...ACTOR_LISTINGS];
+export const LISTINGS: readonly ListingCommand[] = [
+  ...QUEUE_LISTINGS,
+  ...JOB_LISTINGS,
+  ...LOCK_LISTINGS,
+  ...ACTOR_LISTINGS,
+];
 /** The only commands that the buttons of the live page can run. */
 export const BUTTON_COMMANDS: readonly ConsoleCommand[] = [...QUEUE_COMMANDS, ...ACTOR_COMMANDS];
 
 export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [
   ...KEY_VALUE_COMMANDS,
   ...QUEUE_LISTINGS,
+  ...JOB_LISTINGS,
   ...QUEUE_COMMANDS,
   ...LOCK_LISTINGS,
   ...ACTOR_LISTINGS,

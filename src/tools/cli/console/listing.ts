@@ -25,15 +25,24 @@ export const listingCommand = (command: Omit<ListingCommand, "run">): ListingCom
 });
 
 function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolean): string {
-  const texts = rows.map(({ cells }) =>
-    cells.map(({ text, isBad }) => (isBad ? colours.red : String)(onOneLine(text))),
-  );
+  const texts = rows.flatMap(({ cells }) => {
+    const lines = cells.map(linesOf);
+    const length = Math.max(...lines.map((ofCell) => ofCell.length));
+    return Array.from({ length }, (_, i) => lines.map((ofCell) => ofCell[i] ?? ""));
+  });
   const notes = [note, next && `The next ones: ${joinLine(next)}`].filter((text) => text !== undefined);
   return [
     ...(hasTitle ? [colours.bold(onOneLine(title))] : []),
     ...(rows.length > 0 ? [table([columns, ...texts])] : []),
     ...notes.map((text) => colours.dim(onOneLine(text))),
   ].join("\n");
+}
+
+function linesOf({ text, isBad, hasLines, branch = "" }: Cell): string[] {
+  const tree = branch.replace(/./g, (char) => (char === "├" || char === "└" ? `${char}─ ` : `${char}  `));
+  return (hasLines ? text.split(/\r?\n/) : [text]).map(
+    (line) => tree + (isBad ? colours.red : String)(onOneLine(line)),
+  );
 }
 
 /** A client can send data that is nested too deeply for the stack. */
@@ -70,6 +79,16 @@ export const row = (cells: readonly (Cell | string | number)[], buttons: Row["bu
 
 export const NOTHING = "–";
 const MAX_CELL_LENGTH = 80;
+
+/** Leaves out each of these columns that has only zeros and dashes, because its feature is not in use. */
+export function withoutEmpty(optional: readonly string[], described: Table): Table {
+  const { columns, rows } = described;
+  const hasValue = (i: number): boolean =>
+    rows.some(({ cells }) => cells[i]?.link || !["0", NOTHING].includes(cells[i]?.text ?? ""));
+  const isShown = columns.map((column, i) => !optional.includes(column) || hasValue(i));
+  const shown = <T>(all: readonly T[]): T[] => all.filter((_, i) => isShown[i]);
+  return { ...described, columns: shown(columns), rows: rows.map((one) => ({ ...one, cells: shown(one.cells) })) };
+}
 
 /** Returns a value as a short text: bytes as hexadecimal digits, objects as JavaScript shows them. */
 export function textOf(value: unknown, maxLength = MAX_CELL_LENGTH): string {

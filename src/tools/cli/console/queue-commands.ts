@@ -1,14 +1,29 @@
-/** Commands that retry and remove jobs, and pause queues. */
+/** Commands that retry and remove jobs, and empty, pause and limit queues. */
 
+import { isDeepStrictEqual } from "node:util";
+import type { JobLimits, RateLimit } from "../../../features/queue/records.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
-import type { ConsoleCommand, ConsoleContext } from "./command.ts";
-import { completeJob, completeQueue, isUnused, readQueue } from "./queue-listings.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
+import { type ConsoleCommand, type ConsoleContext, parseInteger } from "./command.ts";
+import { completeJob, parseState } from "./job-listings.ts";
+import {
+  completeQueue,
+  GROUP_OPTION,
+  isUnused,
+  limitsText,
+  nameOfJobs,
+  readGroup,
+  readQueue,
+  STATES,
+} from "./queue-listings.ts";
 
 /** The jobs that are retried at the same time. */
 const BATCH = 200;
+const REMOVABLE_STATES = STATES.filter((state) => state !== "active");
 
-interface JobChange extends Pick<ConsoleCommand, "name" | "aliases" | "help" | "complete"> {
+const jobsText = (count: number): string => `${count} ${count === 1 ? "job" : "jobs"}`;
+
+interface JobChange extends Pick<ConsoleCommand, "name" | "help" | "complete"> {
   /** The word for the result, such as "removed". */
   readonly done: string;
   /** Says which jobs the command can change. */
@@ -42,28 +57,33 @@ const retryJob = jobCommand({
 
 const retryJobs: ConsoleCommand = {
   name: "retry-jobs",
-  usage: "retry-jobs QUEUE [--name NAME]",
-  help: "retry all failed jobs of a queue, or those with this name",
+  usage: "retry-jobs QUEUE [--name NAME] [--group ID]",
+  help: "retry all failed jobs of a queue, or those with this name or in this group",
   words: [1, 1],
-  options: { "--name": "the name of jobs" },
+  options: { "--name": "the name of jobs", ...GROUP_OPTION },
   complete: completeQueue,
   run: async ({ words: [queue = ""], options }, { client, signal, print }) => {
     const jobs = client.queue(queue);
-    const name = options.get("--name");
-    const request = { limit: Number.POSITIVE_INFINITY, isBrief: true, signal, ...(name !== undefined && { name }) };
+    const [name, group] = [options.get("--name"), options.get("--group")];
+    const filter = { ...(name !== undefined && { name }), ...(group !== undefined && { group }) };
+    const request = { limit: Number.POSITIVE_INFINITY, isBrief: true, signal, ...filter };
     // They are all listed first, so that a job that fails again is not retried again. The oldest is the last.
     const ids = (await jobs.getJobs({ state: "failed", ...request })).map(({ id }) => id).reverse();
-    let retried = 0;
+    let [retried, skipped] = [0, 0];
     for (let i = 0; i < ids.length; i += BATCH) {
       const results = await Promise.allSettled(ids.slice(i, i + BATCH).map((id) => jobs.retry(id, { signal })));
       retried += results.filter((one) => one.status === "fulfilled" && one.value).length;
-      const error = results.find((one) => one.status === "rejected")?.reason;
+      const errors = results.flatMap((one) => (one.status === "rejected" ? [one.reason] : []));
+      const error = errors.find((one) => !hasCode(one, "JOB_NOT_FOUND"));
+      skipped += errors.length;
       if (error === undefined) continue;
       if (!(error instanceof ConclaveError)) throw error;
       throw new ConclaveError(error.code, `Stopped after ${retried} of ${ids.length} jobs. ${error.message}`);
     }
-    print(onOneLine(`retried ${retried} ${retried === 1 ? "job" : "jobs"} of ${queue}`));
-    return { queue, retried };
+    const rest =
+      skipped === 0 ? "" : `, but not ${jobsText(skipped)} with a child that was removed or is no longer kept`;
+    print(onOneLine(`retried ${jobsText(retried)} of ${nameOfJobs(queue, group)}${rest}`));
+    return { queue, retried, skipped };
   },
 };
 
@@ -78,13 +98,109 @@ const promoteJob = jobCommand({
 
 const removeJob = jobCommand({
   name: "remove-job",
-  aliases: ["remove-job"],
   help: "delete a job that is not active",
-  complete: completeJob(["failed", "waiting", "delayed", "completed"]),
+  complete: completeJob(REMOVABLE_STATES),
   done: "removed",
   rule: "A job can't be removed while a worker has it, or while it is the next one of a schedule.",
   change: (queue, id, { client, signal }) => client.queue(queue).remove(id, { signal }),
 });
+
+const drainQueue: ConsoleCommand = {
+  name: "drain-queue",
+  aliases: ["empty-queue"],
+  usage: "drain-queue QUEUE [STATE] [--group ID]",
+  help: "delete all jobs of a queue or a group that wait or are delayed, or all in STATE",
+  words: [1, 2],
+  options: GROUP_OPTION,
+  complete: async (words, context) => (words.length === 2 ? REMOVABLE_STATES : completeQueue(words, context)),
+  run: async ({ words: [queue = "", state], options }, { client, signal, print }) => {
+    const group = options.get("--group");
+    const removed = await client.queue(queue).drain({
+      ...(state !== undefined && { states: [parseState(state, REMOVABLE_STATES, "Active jobs can't be removed.")] }),
+      ...(group !== undefined && { group }),
+      signal,
+    });
+    print(onOneLine(`removed ${jobsText(removed)} of ${nameOfJobs(queue, group)}`));
+    return { queue, removed };
+  },
+};
+
+const removeSchedule: ConsoleCommand = {
+  name: "remove-schedule",
+  usage: "remove-schedule QUEUE ID",
+  help: "delete a schedule; the jobs that it has added stay",
+  words: [2, 2],
+  complete: async (words, context) => {
+    if (words.length !== 2) return completeQueue(words, context);
+    return (await context.client.queue(words[0] ?? "").schedules({ signal: context.signal })).map(({ id }) => id);
+  },
+  run: async ({ words: [queue = "", id = ""] }, { client, signal, print }) => {
+    if (!(await client.queue(queue).unschedule(id, { signal })))
+      throw invalidArgument(`"${queue}" has no schedule "${id}".`);
+    print(onOneLine(`removed schedule ${id} of ${queue}`));
+    return { queue, id };
+  },
+};
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function parseRate(text: string): RateLimit {
+  const [, max, durationMs] = /^(\d+)\/(\d+)$/.exec(text) ?? [];
+  if (max !== undefined) return { max: Number(max), durationMs: Number(durationMs) };
+  throw invalidArgument(
+    `--rate has to be jobs per milliseconds, such as 100/1000, or none, or default. It is "${text}".`,
+  );
+}
+
+/** Returns only the limits that the options name. @throws ConclaveError `INVALID_ARGUMENT` */
+function parseLimits(options: ReadonlyMap<string, string>): JobLimits {
+  const parse = <T>(text: string, parseValue: (text: string) => T) =>
+    text === "default" ? undefined : text === "none" ? null : parseValue(text);
+  const [concurrency, rate] = [options.get("--concurrency"), options.get("--rate")];
+  if ((concurrency ?? rate) === undefined) throw invalidArgument("Give --concurrency, --rate, or both.");
+  return {
+    ...(concurrency !== undefined && {
+      concurrency: parse(concurrency, (text) => parseInteger(text, "--concurrency")),
+    }),
+    ...(rate !== undefined && { rateLimit: parse(rate, parseRate) }),
+  };
+}
+
+/** Returns the limits in which a group differs from the defaults. */
+function ownLimits({ concurrency, rateLimit }: JobLimits, defaults: JobLimits = {}): JobLimits {
+  return {
+    ...(concurrency !== (defaults.concurrency ?? null) && { concurrency }),
+    ...(!isDeepStrictEqual(rateLimit, defaults.rateLimit ?? null) && { rateLimit }),
+  };
+}
+
+const limitQueue: ConsoleCommand = {
+  name: "limit-queue",
+  usage: "limit-queue QUEUE [--group ID | --each-group] [--concurrency N] [--rate N/MS]",
+  help: 'change a limit; "none" lifts it, and "default" gives a group the default again',
+  words: [1, 1],
+  options: { ...GROUP_OPTION, "--each-group": null, "--concurrency": "a number", "--rate": "jobs per milliseconds" },
+  complete: completeQueue,
+  run: async ({ words: [name = ""], options }, context) => {
+    const { client, signal, print } = context;
+    const [queue, group, changed] = [client.queue(name), options.get("--group"), parseLimits(options)];
+    const isForEach = options.has("--each-group");
+    if (group !== undefined && isForEach) throw invalidArgument("Give either --group or --each-group.");
+    let limits = await queue.getLimits({ signal });
+    if (group === undefined) {
+      await queue.setLimits(
+        { ...limits, ...(isForEach ? { group: { ...limits.group, ...changed } } : changed) },
+        { signal },
+      );
+      limits = await queue.getLimits({ signal });
+    } else {
+      const own = ownLimits((await readGroup(name, group, context))?.limits ?? {}, limits.group);
+      await queue.setGroupLimits(group, { ...own, ...changed }, { signal });
+      limits = (await readGroup(name, group, context))?.limits ?? limits.group ?? {};
+    }
+    print(onOneLine(`limits of ${nameOfJobs(name, group)}: ${limitsText(limits) || "none"}`));
+    return { queue: name, limits };
+  },
+};
 
 const pauseCommand = (method: "pause" | "resume", help: string): ConsoleCommand => ({
   name: `${method}-queue`,
@@ -106,6 +222,9 @@ export const QUEUE_COMMANDS: readonly ConsoleCommand[] = [
   retryJobs,
   promoteJob,
   removeJob,
+  drainQueue,
+  removeSchedule,
+  limitQueue,
   pauseCommand("pause", "give workers no further jobs of a queue; jobs can still be added"),
   pauseCommand("resume", "give workers the jobs of a paused queue again"),
 ];

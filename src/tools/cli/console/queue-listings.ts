@@ -1,15 +1,11 @@
-/** Commands that show queues and their jobs. */
+/** Commands that show queues, with their groups, limits and schedules. */
 
 import { queues } from "../../../features/queue/machine.ts";
-import type { JobCounts, QueueStatus } from "../../../features/queue/queries.ts";
-import type { JobInfo } from "../../../features/queue/reader.ts";
-import type { JobState } from "../../../features/queue/records.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
-import { suggestName } from "../../../platform/options.ts";
-import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
+import type { GroupInfo, QueueSummary } from "../../../features/queue/queries.ts";
+import type { JobLimits, JobState, QueueLimits } from "../../../features/queue/records.ts";
+import type { Button, Cell, CommandWords, Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
-  agoText,
   commandOf,
   type ListingCommand,
   limitOf,
@@ -19,21 +15,15 @@ import {
   readNames,
   row,
   startingWith,
-  textOf,
   timeText,
+  withoutEmpty,
 } from "./listing.ts";
 import { byteSize } from "./text.ts";
 
+const OPEN_STATES = ["active", "waiting", "delayed", "waiting-children"] as const;
 /** The most urgent first. */
-const STATES: readonly JobState[] = ["failed", "active", "waiting", "delayed", "completed"];
-/** The jobs of each state, if all states are shown. */
-const OVERVIEW_LIMIT = 10;
-const MAX_DATA_LENGTH = 10_000;
-
-interface QueueItem extends QueueStatus {
-  readonly name: string;
-  readonly counts: JobCounts;
-}
+export const STATES: readonly JobState[] = ["failed", ...OPEN_STATES, "completed"];
+export const GROUP_OPTION = { "--group": "the id of a group" } as const;
 
 const readQueues = (args: Arguments, context: ConsoleContext) =>
   readNames(args, context, {
@@ -42,14 +32,17 @@ const readQueues = (args: Arguments, context: ConsoleContext) =>
     read: (queue, page) => context.client.machine(queues).list({ queue, ...page }, { signal: context.signal }),
   });
 
-export async function readQueue(name: string, { client, signal }: ConsoleContext): Promise<QueueItem> {
-  const queue = client.queue(name);
-  const [status, counts] = await Promise.all([queue.status({ signal }), queue.getJobCounts({ signal })]);
-  return { name, ...status, counts };
+export const readQueue = (queue: string, { client, signal }: ConsoleContext): Promise<QueueSummary> =>
+  client.machine(queues).summary({ queue }, { signal });
+
+/** Returns undefined if the group has neither jobs nor limits. */
+export async function readGroup(queue: string, id: string, context: ConsoleContext): Promise<GroupInfo | undefined> {
+  const [first] = await context.client.queue(queue).getGroups({ prefix: id, limit: 1, signal: context.signal });
+  return first?.id === id ? first : undefined;
 }
 
 /** The cluster does not know a queue without jobs and workers, so its name may be wrong. */
-export const isUnused = ({ counts, idleWorkers }: QueueItem): boolean =>
+export const isUnused = ({ counts, idleWorkers }: QueueSummary): boolean =>
   idleWorkers === 0 && STATES.every((state) => counts[state] === 0);
 
 export async function completeQueue(words: readonly string[], context: ConsoleContext): Promise<readonly string[]> {
@@ -57,33 +50,64 @@ export async function completeQueue(words: readonly string[], context: ConsoleCo
   return (await readQueues(startingWith(words[0] ?? ""), context)).items.map(({ name }) => name);
 }
 
-/** Completes a queue, and then the id of one of its first jobs in these states. */
-export const completeJob =
-  (states: readonly JobState[] = STATES) =>
-  async (words: readonly string[], context: ConsoleContext): Promise<readonly string[]> => {
-    if (words.length !== 2) return completeQueue(words, context);
-    const queue = context.client.queue(words[0] ?? "");
-    const pages = states.map((state) => queue.getJobs({ state, isBrief: true, signal: context.signal }));
-    return (await Promise.all(pages)).flat().map(({ id }) => id);
-  };
+/** Returns a period in the largest unit that keeps it exact. */
+function periodText(ms: number): string {
+  const units = Object.entries({ h: 3_600_000, min: 60_000, s: 1_000 });
+  const [unit, size] = units.find(([, size]) => ms % size === 0) ?? ["ms", 1];
+  return `${ms / size} ${unit}`;
+}
 
-function queueTable(title: string, items: readonly QueueItem[]): Table {
-  const rows = items.map(({ name, counts, idleWorkers, bytes, isPaused }) => {
-    const numbers = STATES.map((state): Cell => {
-      const text = String(counts[state]);
-      return text === "0" ? { text } : { text, link: commandOf("jobs", [name, state]), isBad: state === "failed" };
-    });
-    const cells = [{ text: name, link: commandOf("jobs", [name]) }, ...numbers, byteSize(bytes), idleWorkers];
-    const retryAll: Button = {
-      label: "Retry failed",
-      question: `Retry all failed jobs of ${name}?`,
-      consequence: `Each of them runs again, with all of its attempts. There are ${counts.failed} now.`,
-      command: commandOf("retry-jobs", [name]),
-    };
-    const buttons = [...(counts.failed > 0 ? [retryAll] : []), pauseButton(name, isPaused)];
-    return row([...cells, isPaused ? { text: "yes", isBad: true } : "no"], buttons);
-  });
-  return { title, columns: ["queue", ...STATES, "size", "idle workers", "paused"], rows };
+/** Returns, for example, `5 at a time, 100 per 1 s`; "" if there are no limits. */
+export function limitsText({ concurrency, rateLimit, group }: QueueLimits): string {
+  const ofJobs = [
+    ...(typeof concurrency === "number" ? [`${concurrency} at a time`] : []),
+    ...(rateLimit ? [`${rateLimit.max} per ${periodText(rateLimit.durationMs)}`] : []),
+  ];
+  return [ofJobs.join(", "), group && `each group: ${limitsText(group)}`].filter(Boolean).join("; ");
+}
+
+const limitsCell = (limits: JobLimits): string => limitsText(limits) || NOTHING;
+
+const countCell = (count: number, link: CommandWords, isBad = false): Cell =>
+  count === 0 ? { text: "0" } : { text: String(count), link, isBad };
+
+export const nameOfJobs = (queue: string, group: string | undefined): string =>
+  group === undefined ? queue : `the group ${group} of ${queue}`;
+
+/** Returns the button that removes the jobs that have not started, if there are any. */
+function emptyButtons(queue: string, counts: GroupInfo["counts"], group?: string): Button[] {
+  const count = counts.waiting + counts.delayed + counts["waiting-children"];
+  const button = {
+    label: group === undefined ? "Empty" : "Empty group",
+    question: `Empty ${nameOfJobs(queue, group)}?`,
+    consequence:
+      `All of its jobs that wait or are delayed are deleted. There are ${count} now. Active and finished jobs stay. ` +
+      `${FLOW_CONSEQUENCE} This can't be undone.`,
+    command: commandOf("drain-queue", [queue], { "--group": group }),
+  };
+  return count === 0 ? [] : [button];
+}
+
+export const FLOW_CONSEQUENCE =
+  "In a flow, the children that have not started are deleted too, and a parent that needs a deleted job fails.";
+
+/** Returns the buttons for all failed jobs of a queue or of a group. */
+export function failedButtons(queue: string, group: string | undefined): Button[] {
+  const [jobs, options] = [`all failed jobs of ${nameOfJobs(queue, group)}`, { "--group": group }];
+  return [
+    {
+      label: "Retry all",
+      question: `Retry ${jobs}?`,
+      consequence: "Each of them runs again, with all of its attempts.",
+      command: commandOf("retry-jobs", [queue], options),
+    },
+    {
+      label: "Remove all",
+      question: `Remove ${jobs}?`,
+      consequence: "They are deleted, and their flows can't be resumed. This can't be undone.",
+      command: commandOf("drain-queue", [queue, "failed"], options),
+    },
+  ];
 }
 
 function pauseButton(queue: string, isPaused: boolean): Button {
@@ -94,58 +118,47 @@ function pauseButton(queue: string, isPaused: boolean): Button {
   return { label, question: `${label} the queue ${queue}?`, consequence, command };
 }
 
-function jobButtons(queue: string, { id, state }: JobInfo<unknown>): Button[] {
-  const button = (label: string, name: string, consequence: string): Button => {
-    return { label, question: `${label} job ${id} of ${queue}?`, consequence, command: commandOf(name, [queue, id]) };
-  };
-  return [
-    ...(state === "failed" ? [button("Retry", "retry-job", "It runs again, with all of its attempts.")] : []),
-    ...(state === "delayed" ? [button("Promote", "promote-job", "Its delay ends now.")] : []),
-    ...(state === "active" ? [] : [button("Remove", "remove-job", "It is deleted. This can't be undone.")]),
-  ];
-}
-
-const dataText = (value: unknown, maxLength?: number): string =>
-  value === undefined ? NOTHING : textOf(value, maxLength);
-
-const reasonCell = (reason: string | null, maxLength?: number): Cell =>
-  reason === null ? { text: NOTHING } : { text: textOf(reason, maxLength), isBad: true };
-
-/** The time that a list shows: its column, and its field. */
-const TIMES = {
-  failed: ["finished", "finishedAt"],
-  active: ["started", "processedAt"],
-  waiting: ["created", "createdAt"],
-  "waiting-children": ["created", "createdAt"],
-  delayed: ["due", "dueAt"],
-  completed: ["finished", "finishedAt"],
-} as const;
-
-function jobTable(queue: string, state: JobState, jobs: readonly JobInfo<unknown>[], context: ConsoleContext): Table {
-  const [time, field] = TIMES[state];
-  const last = state === "active" ? "progress" : state === "completed" ? "result" : "reason";
-  const rows = jobs.map((job) => {
-    const { id, name, attemptsMade, data, failedReason } = job;
+export function queueTable(title: string, items: readonly QueueSummary[]): Table {
+  const rows = items.map(({ name, counts, groups, schedules, limits, idleWorkers, bytes, isPaused }) => {
     const cells = [
-      { text: id, link: commandOf("job", [queue, id]) },
-      textOf(name || NOTHING),
-      attemptsMade,
-      agoText(job[field] ?? job.createdAt, context),
-      data === undefined ? "…" : textOf(data),
-      last === "reason" ? reasonCell(failedReason) : dataText(job[last]),
+      { text: name, link: commandOf("jobs", [name]) },
+      ...STATES.map((state) => countCell(counts[state], commandOf("jobs", [name, state]), state === "failed")),
+      countCell(groups, commandOf("groups", [name])),
+      countCell(schedules, commandOf("schedules", [name])),
+      byteSize(bytes),
+      idleWorkers,
+      isPaused ? { text: "yes", isBad: true } : "no",
+      limitsCell(limits),
     ];
-    return row(cells, jobButtons(queue, job));
+    const retryAll: Button = {
+      label: "Retry failed",
+      question: `Retry all failed jobs of ${name}?`,
+      consequence: `Each of them runs again, with all of its attempts. There are ${counts.failed} now.`,
+      command: commandOf("retry-jobs", [name]),
+    };
+    return row(cells, [
+      ...(counts.failed > 0 ? [retryAll] : []),
+      ...emptyButtons(name, counts),
+      pauseButton(name, isPaused),
+    ]);
   });
-  const title = `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
-  return { title, columns: ["id", "name", "attempts", time, "data", last], rows };
+  const columns = ["queue", ...STATES, "groups", "schedules", "size", "idle workers", "paused", "limits"];
+  return withoutEmpty(["waiting-children", "groups", "schedules", "limits"], { title, columns, rows });
 }
 
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-function parseState(text: string): JobState {
-  const state = STATES.find((one) => one === text);
-  if (state !== undefined) return state;
-  const hint = suggestName(text, STATES, "To find a job, use --find.");
-  throw invalidArgument(`STATE has to be one of ${STATES.join(", ")}, not "${text}". ${hint}`);
+export function groupTable(title: string, queue: string, groups: readonly GroupInfo[]): Table {
+  const rows = groups.map(({ id, counts, limits, limitedBy }) => {
+    const jobsIn = (...state: JobState[]) => commandOf("jobs", [queue, ...state], { "--group": id });
+    const cells = [
+      { text: id, link: jobsIn() },
+      ...OPEN_STATES.map((state) => countCell(counts[state], jobsIn(state))),
+      limitsCell(limits),
+      limitedBy === null ? NOTHING : limitedBy === "concurrency" ? "its concurrency" : "its rate limit",
+    ];
+    return row(cells, emptyButtons(queue, counts, id));
+  });
+  const columns = ["group", ...OPEN_STATES, "limits", "limited by"];
+  return withoutEmpty(["waiting-children"], { title, columns, rows });
 }
 
 const list = listingCommand({
@@ -162,78 +175,57 @@ const list = listingCommand({
   },
 });
 
-const jobs = listingCommand({
-  name: "jobs",
-  usage: "jobs QUEUE [STATE] [--find ID-OR-NAME] [--limit N]",
-  help: `show the jobs of a queue; STATE is ${STATES.slice(0, -1).join(", ")} or ${STATES.at(-1)}`,
+const groups = listingCommand({
+  name: "groups",
+  usage: "groups QUEUE [PREFIX] [--limit N]",
+  help: "show the groups of a queue, with their jobs and limits",
   words: [1, 2],
-  options: { ...PAGE_OPTIONS, "--find": "the id or the name of a job" },
-  complete: async (words, context) => (words.length === 2 ? STATES : completeQueue(words, context)),
+  options: PAGE_OPTIONS,
+  complete: async (words, context) => {
+    const [queue = "", prefix] = words;
+    if (prefix === undefined) return completeQueue(words, context);
+    return (await context.client.queue(queue).getGroups({ prefix, signal: context.signal })).map(({ id }) => id);
+  },
   read: async (args, context) => {
-    const { client, signal } = context;
     const { words, options } = args;
-    const [name = "", stateText] = words;
-    const states = stateText === undefined ? STATES : [parseState(stateText)];
-    const [text, after] = [options.get("--find") || undefined, options.get("--after")];
-    if (after !== undefined && stateText === undefined) throw invalidArgument("--after needs a STATE.");
-    const limit = stateText === undefined && !options.has("--limit") ? OVERVIEW_LIMIT : limitOf(args);
-    const queue = client.queue(name);
-    const summary = await readQueue(name, context);
-    const byId = text === undefined || after !== undefined ? null : await queue.getJob(text, { signal });
-    const request = { limit: limit + 1, isBrief: true, signal, ...(text && { name: text }), ...(after && { after }) };
-    const tables = [queueTable("Queue", [summary])];
-    const result = { jobs: [] as JobInfo<unknown>[], more: false };
-    for (const state of states) {
-      const page = summary.counts[state] === 0 ? [] : await queue.getJobs({ state, ...request });
-      const listed = page.slice(0, limit);
-      const found = byId?.state === state && byId.name !== text ? [byId, ...listed] : listed;
-      const rest = { "--find": text, "--limit": options.get("--limit"), "--after": listed.at(-1)?.cursor };
-      const next = page.length > limit ? commandOf("jobs", [name, state], rest) : undefined;
-      if (found.length > 0) tables.push({ ...jobTable(name, state, found, context), next });
-      result.jobs.push(...found);
-      result.more ||= next !== undefined;
-    }
-    const none = `No ${stateText ?? "such"} jobs${text === undefined ? "" : ` with the id or name "${text}"`}.`;
-    const note = isUnused(summary) ? 'The queue has no jobs and no workers. "queues" lists the others.' : none;
-    if (result.jobs.length === 0) tables.push({ title: "Jobs", columns: [], rows: [], note });
-    const search = { label: "Id or name of a job", text: text ?? "", command: ["jobs", "--find", null, "--", name] };
-    return { tables, search, result };
+    const [name = "", prefix = ""] = words;
+    const limit = limitOf(args);
+    const request = { prefix, after: options.get("--after") ?? "", limit: limit + 1, signal: context.signal };
+    const page = await context.client.queue(name).getGroups(request);
+    const [listed, more] = [page.slice(0, limit), page.length > limit];
+    const rest = { "--limit": options.get("--limit"), "--after": listed.at(-1)?.id };
+    const next = more ? commandOf("groups", words, rest) : undefined;
+    const none = prefix === "" ? "No groups." : `No groups start with "${prefix}".`;
+    const table = { ...groupTable("Groups", name, listed), note: page.length === 0 ? none : undefined, next };
+    const search = { label: "Start of the id of a group", text: prefix, command: ["groups", "--", name, null] };
+    const tables = [queueTable("Queue", [await readQueue(name, context)]), table];
+    return { tables, search, result: { groups: listed, more } };
   },
 });
 
-const job = listingCommand({
-  name: "job",
-  usage: "job QUEUE ID",
-  help: "show the data, attempts, progress, result and times of a job",
-  words: [2, 2],
-  complete: completeJob(),
-  read: async ({ words: [queue = "", id = ""] }, context) => {
-    const found = await context.client.queue(queue).getJob(id, { signal: context.signal });
-    const title = `Job ${id}`;
-    const queueRow = row(["queue", { text: queue, link: commandOf("jobs", [queue]) }]);
-    if (found === null) {
-      return { tables: [{ title, columns: [], rows: [queueRow], note: `It has no job "${id}".` }], result: null };
-    }
-    const { state, resultError } = found;
-    const time = (name: string, atMs: number | null): Row[] =>
-      atMs === null ? [] : [row([name, timeText(atMs, context)])];
-    const rows = [
-      queueRow,
-      row(["name", found.name || NOTHING]),
-      row(["state", { text: state, isBad: state === "failed" }]),
-      row(["attempts", found.attemptsMade]),
-      row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
-      row(["priority", found.priority]),
-      ...time("created", found.createdAt),
-      ...time("due", found.dueAt),
-      ...time("started", found.processedAt),
-      ...time("finished", found.finishedAt),
-      row(["progress", dataText(found.progress, MAX_DATA_LENGTH)]),
-      row(["result", resultError === null ? dataText(found.result, MAX_DATA_LENGTH) : reasonCell(resultError)]),
-      row(["data", dataText(found.data, MAX_DATA_LENGTH)]),
-    ];
-    return { tables: [{ title, columns: [], rows, buttons: jobButtons(queue, found) }], result: found };
+const schedules = listingCommand({
+  name: "schedules",
+  usage: "schedules QUEUE",
+  help: "show the schedules of a queue, and when each adds its next job",
+  words: [1, 1],
+  complete: completeQueue,
+  read: async ({ words: [name = ""] }, context) => {
+    const found = await context.client.queue(name).schedules({ signal: context.signal });
+    const sorted = found.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+    const rows = sorted.map(({ id, cron, timeZone, everyMs, nextAt }) => {
+      const remove: Button = {
+        label: "Remove",
+        question: `Remove the schedule ${id} of ${name}?`,
+        consequence: "It adds no further jobs, until a program calls schedule for it again. Its jobs stay.",
+        command: commandOf("remove-schedule", [name, id]),
+      };
+      const times = everyMs === undefined ? `${cron} (${timeZone})` : `every ${periodText(everyMs)}`;
+      return row([id, times, nextAt === null ? "after its last job has started" : timeText(nextAt, context)], [remove]);
+    });
+    const note = rows.length === 0 ? "No schedules." : undefined;
+    const table = { title: "Schedules", columns: ["schedule", "times", "next job"], rows, note };
+    return { tables: [queueTable("Queue", [await readQueue(name, context)]), table], result: { schedules: sorted } };
   },
 });
 
-export const QUEUE_LISTINGS: readonly ListingCommand[] = [list, jobs, job];
+export const QUEUE_LISTINGS: readonly ListingCommand[] = [list, groups, schedules];

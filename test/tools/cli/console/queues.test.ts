@@ -1,7 +1,7 @@
 /** The commands of the prompt for queues and jobs. */
 
 import * as assert from "uvu/assert";
-import type { Queue } from "../../../../src/client.ts";
+import type { ChildJob, Queue } from "../../../../src/client.ts";
 import { codeOf } from "../../../support/network.ts";
 import { tokenFor } from "../../../support/secure-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
@@ -10,6 +10,8 @@ import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
 
 const test = virtualSuite("console: queues");
 const QUEUE_COLUMNS = "queue | failed | active | waiting | delayed | completed | size | idle workers | paused";
+const FOR_WORKER = "it needs its turn and a free worker";
+const NO_WORKER = "no worker takes jobs from the queue";
 
 /** Adds jobs to an empty queue, and lets them fail. */
 async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welcome"): Promise<void> {
@@ -38,7 +40,10 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
         "id | name | attempts | finished | data | reason",
         "ann | welcome | 1 | 5 s ago | { to: 'ann' } | no mailbox",
         ...["id | name | attempts | started | data | progress", "cem | – | 0 | 5 s ago | c | 40"],
-        ...["id | name | attempts | created | data | reason", "dan | – | 0 | 5 s ago | d | –"],
+        ...[
+          "id | name | attempts | created | waits because | data | reason",
+          `dan | – | 0 | 5 s ago | ${FOR_WORKER} | d | –`,
+        ],
         ...["id | name | attempts | due | data | reason", "eve | – | 0 | in 1 min 0 s | e | –"],
         ...["id | name | attempts | finished | data | result", "bob | – | 1 | 5 s ago | b | 250"],
       ],
@@ -114,6 +119,212 @@ test("retry-jobs retries each failed job once, the oldest first, although they f
     assert.equal(started, ids);
   }));
 
+test("job says why a job is not running", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    const why = async (id: string) =>
+      (await run(`job mails ${id}`)).find((line) => line.startsWith("waits because"))?.split(" | ")[1];
+    await mails.pushBulk(["first", "second"].map((id) => ({ data: "", id, group: "a", ordered: true })));
+    assert.equal([await why("first"), await why("second")], [NO_WORKER, "an earlier ordered job has not finished"]);
+    const rateLimit = { max: 1, durationMs: 60_000 };
+    await mails.setLimits({ rateLimit, group: { rateLimit } });
+    await mails.take();
+    assert.is(await why("first"), undefined);
+    await mails.push("", { id: "parent", children: [{ id: "child", data: "", delayMs: 60_000 }] });
+    assert.is(await why("parent"), "not all of its children have finished");
+    assert.is(await why("child"), "its delay or back-off has not ended");
+    await mails.push("", { id: "third", group: "a" });
+    for (const [limits, reason] of [
+      [{ group: { rateLimit }, rateLimit }, "its group is at its rate limit"],
+      [{ rateLimit }, "the queue is at its rate limit"],
+      [{ group: { concurrency: 1 } }, "its group is at its concurrency limit"],
+      [{ concurrency: 1 }, "the queue is at its concurrency limit"],
+      [{}, FOR_WORKER],
+    ] as const) {
+      await mails.setLimits(limits);
+      assert.is(await why("third"), reason);
+    }
+    await mails.pause();
+    assert.is(await why("third"), "the queue is paused");
+  }));
+
+test("job shows the stack of an error line by line, and no line can control the terminal or pass for a field", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    const error = Object.assign(new Error("full"), { stack: `Error: full\n    at send (${ESCAPES})\nstate` });
+    await using _worker = mails.work(() => Promise.reject(error), { onError() {} });
+    await mails.result(await mails.push("", { id: "ann", attempts: 1 })).catch(() => {});
+    const lines = await run("job mails ann");
+    const first = lines.indexOf("stack | Error: full");
+    assert.equal(lines.slice(first + 1, first + 4), [" | at send (\\x1b]0;x\\x07\\x9b2J", " | \\u202e)", " | state"]);
+  }));
+
+test("groups lists the groups of a queue with their limits in pages, and jobs lists the jobs of one", () =>
+  withPrompt(async ({ client, run, json, complete }) => {
+    const mails = client.queue("mails");
+    assert.is((await run("groups mails")).at(-1), "No groups.");
+    await mails.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { max: 5, durationMs: 60_000 } } });
+    await mails.pushBulk(["a", "b", "b1", "b2", "c", "a"].map((group, i) => ({ data: "", id: i, group })));
+    await mails.take();
+    assert.equal(await run("groups mails --limit 2"), [
+      "Queue",
+      "queue | failed | active | waiting | delayed | completed | groups | size | idle workers | paused | limits",
+      "mails | 0 | 1 | 5 | 0 | 0 | 5 | 0.0 KiB | 0 | no | 9 at a time; each group: 1 at a time, 5 per 1 min",
+      "",
+      "Groups",
+      "group | active | waiting | delayed | limits | limited by",
+      "a | 1 | 1 | 0 | 1 at a time, 5 per 1 min | its concurrency",
+      "b | 0 | 1 | 0 | 1 at a time, 5 per 1 min | –",
+      "The next ones: groups mails --limit 2 --after b",
+    ]);
+    const ids = async (line: string) =>
+      Object.values((await json(line)) as object)[0].map(({ id }: { id: string }) => id);
+    assert.equal(await ids("groups mails b"), ["b", "b1", "b2"]);
+    assert.equal(await ids("groups mails b --after b"), ["b1", "b2"]);
+    assert.equal(await complete("groups mails b"), ["b ", "b1 ", "b2 "]);
+    assert.equal(await ids("jobs mails --group a"), ["0", "5"]);
+    assert.equal(await ids("jobs mails --group b --find 5"), []);
+    assert.is(
+      (await run("jobs mails waiting --group a")).at(-1),
+      "5 | – | a | 0 | now | its group is at its concurrency limit | –",
+    );
+    assert.is((await run("jobs mails --group d")).at(-1), 'No such jobs in the group "d".');
+  }));
+
+test("limit-queue changes only the limits that it names", () =>
+  withPrompt(async ({ run }) => {
+    for (const [options, limits] of [
+      ["--concurrency 5 --rate 10/1500", "5 at a time, 10 per 1500 ms"],
+      ["--each-group --concurrency 2", "5 at a time, 10 per 1500 ms; each group: 2 at a time"],
+      ["--rate none", "5 at a time; each group: 2 at a time"],
+      ["--group a --rate 1/1000", "2 at a time, 1 per 1 s"],
+      ["--each-group --concurrency 3", "5 at a time; each group: 3 at a time"],
+      ["--group a --rate 2/1000", "3 at a time, 2 per 1 s"],
+      ["--group a --concurrency none", "2 per 1 s"],
+      ["--group a --rate default", "none"],
+      ["--group a --concurrency default", "3 at a time"],
+    ]) {
+      const of = options?.startsWith("--group") ? "the group a of mails" : "mails";
+      assert.equal(await run(`limit-queue mails ${options}`), [`limits of ${of}: ${limits}`]);
+    }
+    for (const options of ["", "--rate 5", "--rate 0/1", "--concurrency -1", "--group a --each-group --rate none"]) {
+      assert.match((await run(`limit-queue mails ${options}`))[0] ?? "", /^INVALID_ARGUMENT /, options);
+    }
+  }));
+
+test("drain-queue empties a group, a queue, or one state, and leaves active jobs", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    await fail(mails, ["ann", "bob"]);
+    await mails.pushBulk(["a", "a", "b"].map((group) => ({ data: "", group })));
+    await mails.take();
+    await mails.push("", { children: [{ data: "", delayMs: 60_000 }] });
+    for (const rest of ["active", "fialed", '--group ""']) {
+      assert.match((await run(`drain-queue mails ${rest}`))[0] ?? "", /^INVALID_ARGUMENT /, rest);
+    }
+    assert.equal(await run("drain-queue mails --group a"), ["removed 1 job of the group a of mails"]);
+    assert.equal(await run("drain-queue mails"), ["removed 3 jobs of mails"]);
+    assert.equal(await run("drain-queue mails failed"), ["removed 2 jobs of mails"]);
+    assert.is((await run("queues"))[1], "mails | 0 | 1 | 0 | 0 | 0 | 1 | 0.0 KiB | 0 | no");
+  }));
+
+test("schedules lists the schedules of a queue, and remove-schedule deletes one", () =>
+  withPrompt(async ({ client, run, complete }) => {
+    const mails = client.queue("mails");
+    await mails.schedule("news", "", { cron: "0 9 1 1 *", timeZone: "Asia/Tokyo" });
+    await mails.schedule("bounces", "", { everyMs: 2_000 });
+    await sleep(3_000);
+    assert.match((await run("queues"))[0] ?? "", "| schedules |");
+    const [bounces, news = ""] = (await run("schedules mails")).slice(-2);
+    assert.is(bounces, "bounces | every 2 s | after its last job has started");
+    assert.match(news, /^news \| 0 9 1 1 \* \(Asia\/Tokyo\) \| \d+-01-01T00:00:00.000Z \(in /);
+    assert.equal(await complete("remove-schedule mails n"), ["news "]);
+    assert.equal(await run("remove-schedule mails news"), ["removed schedule news of mails"]);
+    assert.equal(await run("remove-schedule mails news"), ['INVALID_ARGUMENT "mails" has no schedule "news".']);
+  }));
+
+test("flow shows the whole tree from any of its jobs, as far as the secret may read it", () =>
+  withPrompt(async ({ client, run }, connect) => {
+    const photos = [
+      { id: "beach", data: "", optional: true, attempts: 1 },
+      { id: "hotel", data: "" },
+    ];
+    const children = [
+      { queue: "photos", id: "page", data: "", children: photos },
+      { id: "cover", data: "" },
+    ];
+    await client.queue("albums").push("", { id: "holiday", children });
+    await (await client.queue("photos").take()).nack({ reason: "too dark" });
+    const forChildren = "waiting-children | not all of its children have finished | –";
+    assert.equal(await run("flow photos hotel"), [
+      "job | queue | state | waits because | reason",
+      `holiday | albums | ${forChildren}`,
+      `├─ page | photos | ${forChildren}`,
+      "│ | ├─ beach (optional) | photos | failed | – | too dark",
+      `│ | └─ hotel (this job) | photos | waiting | ${FOR_WORKER} | –`,
+      `└─ cover | albums | waiting | ${FOR_WORKER} | –`,
+      "Jobs: 1 failed, 2 waiting, 2 waiting-children.",
+    ]);
+    assert.ok(
+      (await run("job photos page")).includes("flow | child of job holiday of albums; 1 of its 2 children finished"),
+    );
+    assert.match((await run("jobs albums waiting-children")).at(-1) ?? "", /^holiday /);
+    assert.is((await run("flow photos pool")).at(-1), 'It has no job "pool".');
+
+    const limitedTo = (queue: string) => connect({ secret: tokenFor("ann", { queues: { manage: [queue] } }) });
+    assert.match((await (await limitedTo("photos")).run("flow photos hotel"))[1] ?? "", /^page /);
+    assert.is((await (await limitedTo("albums")).run("flow albums cover"))[2], "├─ page | photos | unknown | –");
+
+    await client.queue("albums").remove("holiday");
+    await client.queue("albums").push("", { id: "holiday", children: [{ data: "" }] });
+    assert.match((await run("flow photos beach"))[1] ?? "", /^beach \(this job\)/);
+    await client.queue("photos").push("", { id: "page", children: [{ data: "" }] });
+    assert.match(
+      (await run("flow photos beach"))[1] ?? "",
+      /^beach \(this job\)/,
+      "another job has the id of its parent",
+    );
+  }));
+
+test.slow("flow shows 1,000 levels in short lines", () =>
+  withPrompt(async ({ client, run, json }) => {
+    let children: ChildJob[] = [];
+    for (let id = 999; id > 0; id--) children = [{ id, data: "", children }];
+    await client.queue("steps").push("", { id: 0, children });
+    const lines = await run("flow steps 999");
+    assert.is(lines.length, 1_002);
+    assert.match(lines.at(-2) ?? "", "└─ 999 (level 999, this job) | steps | waiting");
+    assert.is(((await json("flow steps 0")) as { jobs: { level: number }[] }).jobs.at(-1)?.level, 999);
+  }),
+);
+
+test("retry-jobs goes on after a parent whose child was removed, and can be limited to a group", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    await mails.push("", { children: [{ id: "child", data: "" }] });
+    await mails.remove("child");
+    await fail(mails, ["ann"]);
+    assert.equal(await run("retry-jobs mails --group a"), ["retried 0 jobs of the group a of mails"]);
+    assert.equal(await run("retry-jobs mails"), [
+      "retried 1 job of mails, but not 1 job with a child that was removed or is no longer kept",
+    ]);
+  }));
+
+test("the ids of groups, schedules and the jobs of a flow never control the terminal", () =>
+  withPrompt(async ({ client, run }) => {
+    const queue = client.queue(ESCAPES);
+    await queue.push("", { group: ESCAPES, children: [{ data: "", id: ESCAPES, name: ESCAPES, group: ESCAPES }] });
+    await queue.schedule(ESCAPES, "", { everyMs: 60_000 });
+    for (const line of [
+      ...["groups X", "jobs X --group X", "job X X", "flow X X", "schedules X", "remove-schedule X X"],
+      ...["limit-queue X --group X --rate none", "retry-jobs X --group X", "drain-queue X --group X"],
+    ]) {
+      const text = (await run(line.replaceAll("X", `'${ESCAPES}'`))).join(" ");
+      assert.ok(text.split(ESCAPED).length > 2, text);
+      assert.not.match(text, /[\p{Cc}\u202e]/u);
+    }
+  }));
+
 test("names, data and reasons never control the terminal, and a list leaves out large data", () =>
   withPrompt(async ({ client, run, json }) => {
     const queue = client.queue(ESCAPES);
@@ -130,7 +341,7 @@ test("names, data and reasons never control the terminal, and a list leaves out 
       assert.not.match(text, /[\p{Cc}\u202e]/u);
     }
     assert.is((await run(`jobs ${name} --find nothing`)).length, 6);
-    assert.ok((await run(`jobs ${name} waiting`)).includes("large | – | 0 | now | … | –"));
+    assert.ok((await run(`jobs ${name} waiting`)).includes(`large | – | 0 | now | ${NO_WORKER} | … | –`));
     assert.match((await run(`job ${name} large`)).at(-1) ?? "", /^data \| x{10000}…$/);
   }));
 
@@ -142,7 +353,17 @@ test("a token lists only its queues, and changes jobs only with the verb manage"
       (await run("queues")).map((line) => line.split(" ")[0]),
       ["queue", "a/1", "b/1"],
     );
-    for (const line of ["jobs a/1", "retry-job a/1 ann", "retry-jobs a/1", "remove-job a/1 ann", "pause-queue a/1"]) {
+    for (const line of [
+      "jobs a/1",
+      "retry-job a/1 ann",
+      "retry-jobs a/1",
+      "remove-job a/1 ann",
+      "pause-queue a/1",
+      "drain-queue a/1",
+      "limit-queue a/1 --rate none",
+      "groups a/1",
+      "schedules a/1",
+    ]) {
       assert.match((await run(line))[0] ?? "", /^FORBIDDEN .*"manage"/, line);
     }
     assert.equal(await run("retry-jobs b/1"), ["retried 1 job of b/1"]);

@@ -1,0 +1,301 @@
+/** Commands that show jobs and their flows. */
+
+import type { QueueSummary } from "../../../features/queue/queries.ts";
+import type { FlowNode, JobInfo } from "../../../features/queue/reader.ts";
+import type { JobState, WaitingFor } from "../../../features/queue/records.ts";
+import { hasCode, invalidArgument } from "../../../platform/errors.ts";
+import { suggestName } from "../../../platform/options.ts";
+import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
+import type { ConsoleContext } from "./command.ts";
+import {
+  agoText,
+  commandOf,
+  type ListingCommand,
+  limitOf,
+  listingCommand,
+  NOTHING,
+  PAGE_OPTIONS,
+  row,
+  textOf,
+  timeText,
+  withoutEmpty,
+} from "./listing.ts";
+import {
+  completeQueue,
+  FLOW_CONSEQUENCE,
+  failedButtons,
+  GROUP_OPTION,
+  groupTable,
+  isUnused,
+  queueTable,
+  readGroup,
+  readQueue,
+  STATES,
+} from "./queue-listings.ts";
+
+/** The jobs of each state, if all states are shown. */
+const OVERVIEW_LIMIT = 10;
+const MAX_DATA_LENGTH = 10_000;
+/** Deeper jobs of a flow are not indented further, and state their level. */
+const MAX_INDENT = 12;
+const NO_OPEN_JOBS = { active: 0, waiting: 0, delayed: 0, "waiting-children": 0 };
+
+/** Completes a queue, and then the id of one of its first jobs in these states. */
+export const completeJob =
+  (states: readonly JobState[] = STATES) =>
+  async (words: readonly string[], context: ConsoleContext): Promise<readonly string[]> => {
+    if (words.length !== 2) return completeQueue(words, context);
+    const queue = context.client.queue(words[0] ?? "");
+    const pages = states.map((state) => queue.getJobs({ state, isBrief: true, signal: context.signal }));
+    return (await Promise.all(pages)).flat().map(({ id }) => id);
+  };
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function parseState<State extends JobState>(text: string, states: readonly State[], advice: string): State {
+  const state = states.find((one) => one === text);
+  if (state !== undefined) return state;
+  throw invalidArgument(
+    `STATE has to be one of ${states.join(", ")}, not "${text}". ${suggestName(text, states, advice)}`,
+  );
+}
+
+const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
+  worker: "it needs its turn and a free worker",
+  delay: "its delay or back-off has not ended",
+  children: "not all of its children have finished",
+  "earlier-job": "an earlier ordered job has not finished",
+  resume: "the queue is paused",
+  "group-concurrency": "its group is at its concurrency limit",
+  "group-rate-limit": "its group is at its rate limit",
+  "queue-concurrency": "the queue is at its concurrency limit",
+  "queue-rate-limit": "the queue is at its rate limit",
+};
+
+/** Returns why a job is not running. A queue with neither an idle worker nor an active job has no worker at all. */
+function waitText({ waitingFor }: Pick<FlowNode, "waitingFor">, summary?: QueueSummary): string {
+  if (waitingFor === null) return NOTHING;
+  const hasNoWorker = summary?.idleWorkers === 0 && summary.counts.active === 0;
+  return waitingFor === "worker" && hasNoWorker ? "no worker takes jobs from the queue" : WAITS_BECAUSE[waitingFor];
+}
+
+function jobButtons(queue: string, { id, state, parent, children }: JobInfo<unknown>): Button[] {
+  const button = (label: string, name: string, consequence: string): Button => {
+    return { label, question: `${label} job ${id} of ${queue}?`, consequence, command: commandOf(name, [queue, id]) };
+  };
+  const isInFlow = (parent ?? children) !== null;
+  const retry = `It runs again, with all of its attempts.${children === null ? "" : " Children that have made it fail run first."}`;
+  const remove = `It is deleted. ${isInFlow ? `${FLOW_CONSEQUENCE} ` : ""}This can't be undone.`;
+  return [
+    ...(state === "failed" ? [button("Retry", "retry-job", retry)] : []),
+    ...(state === "delayed" ? [button("Promote", "promote-job", "Its delay ends now.")] : []),
+    ...(state === "active" ? [] : [button("Remove", "remove-job", remove)]),
+  ];
+}
+
+const dataText = (value: unknown, maxLength?: number): string =>
+  value === undefined ? NOTHING : textOf(value, maxLength);
+
+const reasonCell = (reason: string | null, maxLength?: number): Cell =>
+  reason === null ? { text: NOTHING } : { text: textOf(reason, maxLength), isBad: true };
+
+const groupCell = (queue: string, group: string | null): Cell =>
+  group === null ? { text: NOTHING } : { text: textOf(group), link: commandOf("jobs", [queue], { "--group": group }) };
+
+/** The time that a list shows: its column, and its field. */
+const TIMES = {
+  failed: ["finished", "finishedAt"],
+  active: ["started", "processedAt"],
+  waiting: ["created", "createdAt"],
+  "waiting-children": ["created", "createdAt"],
+  delayed: ["due", "dueAt"],
+  completed: ["finished", "finishedAt"],
+} as const;
+
+function jobTable(
+  summary: QueueSummary,
+  state: JobState,
+  jobs: readonly JobInfo<unknown>[],
+  context: ConsoleContext,
+): Table {
+  const queue = summary.name;
+  const [time, field] = TIMES[state];
+  const last = state === "active" ? "progress" : state === "completed" ? "result" : "reason";
+  const rows = jobs.map((job) => {
+    const { id, name, group, attemptsMade, data, failedReason } = job;
+    const cells = [
+      { text: id, link: commandOf("job", [queue, id]) },
+      textOf(name || NOTHING),
+      groupCell(queue, group),
+      attemptsMade,
+      agoText(job[field] ?? job.createdAt, context),
+      state === "waiting" ? waitText(job, summary) : NOTHING,
+      data === undefined ? "…" : textOf(data),
+      last === "reason" ? reasonCell(failedReason) : dataText(job[last]),
+    ];
+    return row(cells, jobButtons(queue, job));
+  });
+  const title =
+    state === "waiting-children"
+      ? "Jobs that wait for children"
+      : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
+  const columns = ["id", "name", "group", "attempts", time, "waits because", "data", last];
+  return withoutEmpty(["group", "waits because"], { title, columns, rows });
+}
+
+const jobs = listingCommand({
+  name: "jobs",
+  usage: "jobs QUEUE [STATE] [--group ID] [--find ID-OR-NAME] [--limit N]",
+  help: `show jobs; STATE is ${STATES.slice(0, -1).join(", ")} or ${STATES.at(-1)}`,
+  words: [1, 2],
+  options: { ...PAGE_OPTIONS, ...GROUP_OPTION, "--find": "the id or the name of a job" },
+  complete: async (words, context) => (words.length === 2 ? STATES : completeQueue(words, context)),
+  read: async (args, context) => {
+    const { client, signal } = context;
+    const { words, options } = args;
+    const [name = "", stateText] = words;
+    const states = stateText === undefined ? STATES : [parseState(stateText, STATES, "To find a job, use --find.")];
+    const [text, group, after] = [options.get("--find") || undefined, options.get("--group"), options.get("--after")];
+    if (after !== undefined && stateText === undefined) throw invalidArgument("--after needs a STATE.");
+    const limit = stateText === undefined && !options.has("--limit") ? OVERVIEW_LIMIT : limitOf(args);
+    const queue = client.queue(name);
+    const summary = await readQueue(name, context);
+    const ofGroup = group === undefined ? undefined : await readGroup(name, group, context);
+    // The jobs of a group are found by a search through the queue, so a state in which it has none is skipped.
+    const counts = group === undefined ? summary.counts : { ...summary.counts, ...(ofGroup?.counts ?? NO_OPEN_JOBS) };
+    const byId = text === undefined || after !== undefined ? null : await queue.getJob(text, { signal });
+    const isMatch = byId !== null && byId.name !== text && (group === undefined || group === byId.group);
+    const filter = { ...(text && { name: text }), ...(group !== undefined && { group }), ...(after && { after }) };
+    const tables = [queueTable("Queue", [summary]), ...(ofGroup ? [groupTable("Group", name, [ofGroup])] : [])];
+    const result = { jobs: [] as JobInfo<unknown>[], more: false };
+    for (const state of states) {
+      const request = { state, limit: limit + 1, isBrief: true, signal, ...filter };
+      const page = counts[state] === 0 ? [] : await queue.getJobs(request);
+      const listed = page.slice(0, limit);
+      const found = isMatch && byId.state === state ? [byId, ...listed] : listed;
+      const rest = {
+        "--group": group,
+        "--find": text,
+        "--limit": options.get("--limit"),
+        "--after": listed.at(-1)?.cursor,
+      };
+      const next = page.length > limit ? commandOf("jobs", [name, state], rest) : undefined;
+      const buttons = state === "failed" && text === undefined ? failedButtons(name, group) : [];
+      if (found.length > 0) tables.push({ ...jobTable(summary, state, found, context), buttons, next });
+      result.jobs.push(...found);
+      result.more ||= next !== undefined;
+    }
+    const inGroup = group === undefined ? "" : ` in the group "${group}"`;
+    const none = `No ${stateText ?? "such"} jobs${inGroup}${text === undefined ? "" : ` with the id or name "${text}"`}.`;
+    const note = isUnused(summary) ? 'The queue has no jobs and no workers. "queues" lists the others.' : none;
+    if (result.jobs.length === 0) tables.push({ title: "Jobs", columns: [], rows: [], note });
+    const command = ["jobs", ...(group === undefined ? [] : ["--group", group]), "--find", null, "--", name];
+    return { tables, search: { label: "Id or name of a job", text: text ?? "", command }, result };
+  },
+});
+
+const queueRow = (queue: string): Row => row(["queue", { text: queue, link: commandOf("jobs", [queue]) }]);
+
+const noSuchJob = (queue: string, id: string) => ({
+  tables: [{ title: `Job ${id}`, columns: [], rows: [queueRow(queue)], note: `It has no job "${id}".` }],
+  result: null,
+});
+
+const job = listingCommand({
+  name: "job",
+  usage: "job QUEUE ID",
+  help: "show why a job waits or has failed, and its data, attempts, progress, result and times",
+  words: [2, 2],
+  complete: completeJob(),
+  read: async ({ words: [queue = "", id = ""] }, context) => {
+    const found = await context.client.queue(queue).getJob(id, { signal: context.signal });
+    if (found === null) return noSuchJob(queue, id);
+    const { state, group, waitingFor, parent, children, resultError, stacktrace } = found;
+    // A secret may be allowed to read its job, but not the queue.
+    const summary = await readQueue(queue, context).catch((error) =>
+      hasCode(error, "FORBIDDEN") ? undefined : Promise.reject(error),
+    );
+    const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
+      value === null ? [] : [row([name, toCell(value)])];
+    const time = (name: string, atMs: number | null): Row[] => field(name, atMs, (ms) => timeText(ms, context));
+    const flowText = [
+      parent && `child of job ${parent.id} of ${parent.queue}`,
+      children && `${children.count - children.pending} of its ${children.count} children finished`,
+    ]
+      .filter(Boolean)
+      .join("; ");
+    const rows = [
+      queueRow(queue),
+      row(["name", found.name || NOTHING]),
+      ...field("group", group, () => groupCell(queue, group)),
+      row(["state", { text: state, isBad: state === "failed" }]),
+      ...field("waits because", waitingFor, () => waitText(found, summary)),
+      ...field("flow", flowText || null, (text) => ({ text, link: commandOf("flow", [queue, id]) })),
+      row(["attempts", found.attemptsMade]),
+      row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
+      ...stacktrace.map((text) => row(["stack", { text, hasLines: true }])),
+      row(["priority", found.priority]),
+      ...time("created", found.createdAt),
+      ...time("due", found.dueAt),
+      ...time("started", found.processedAt),
+      ...time("finished", found.finishedAt),
+      row(["progress", dataText(found.progress, MAX_DATA_LENGTH)]),
+      row(["result", resultError === null ? dataText(found.result, MAX_DATA_LENGTH) : reasonCell(resultError)]),
+      row(["data", dataText(found.data, MAX_DATA_LENGTH)]),
+    ];
+    return { tables: [{ title: `Job ${id}`, columns: [], rows, buttons: jobButtons(queue, found) }], result: found };
+  },
+});
+
+/** A job of a flow. `branch` is that of its `Cell`, and has a character for each level. */
+type FlowRow = Omit<FlowNode, "children"> & { readonly branch: string };
+
+/** Lists each job before its descendants. */
+function flatten({ children, ...job }: FlowNode, branch = "", rows: FlowRow[] = []): FlowRow[] {
+  rows.push({ ...job, branch });
+  const above = branch.replace(/├$/, "│").replace(/└$/, " ");
+  for (const [i, child] of children.entries()) flatten(child, above + (i < children.length - 1 ? "├" : "└"), rows);
+  return rows;
+}
+
+function flowRow(job: FlowRow, isAskedFor: boolean): Row {
+  const { queue, id, name, state, optional, failedReason, branch } = job;
+  const isDeep = branch.length > MAX_INDENT;
+  const marks = [isDeep && `level ${branch.length}`, optional && "optional", isAskedFor && "this job"].filter(Boolean);
+  return row([
+    {
+      text: marks.length === 0 ? id : `${id} (${marks.join(", ")})`,
+      branch: isDeep ? branch.slice(0, MAX_INDENT - 1) + branch.at(-1) : branch,
+      ...(state !== null && { link: commandOf("job", [queue, id]) }),
+    },
+    textOf(name || NOTHING),
+    { text: queue, link: commandOf("jobs", [queue]) },
+    { text: state ?? "unknown", isBad: state === "failed" },
+    waitText(job),
+    reasonCell(failedReason),
+  ]);
+}
+
+const flow = listingCommand({
+  name: "flow",
+  usage: "flow QUEUE ID",
+  help: "show the whole flow of a job as a tree",
+  words: [2, 2],
+  complete: completeJob(),
+  read: async ({ words: [queue = "", id = ""] }, { client, signal }) => {
+    const root = await client.queue(queue).getFlow(id, { fromRoot: true, signal });
+    if (root === null) return noSuchJob(queue, id);
+    const all = flatten(root);
+    const rows = all.map((job) => flowRow(job, job.queue === queue && job.id === id));
+    const counts = [...STATES, null].flatMap((state) => {
+      const count = all.filter((job) => job.state === state).length;
+      return count === 0 ? [] : [`${count} ${state ?? "unknown (no longer kept, or hidden from this secret)"}`];
+    });
+    const columns = ["job", "name", "queue", "state", "waits because", "reason"];
+    const table = { title: `Flow of job ${id}`, columns, rows, note: `Jobs: ${counts.join(", ")}.` };
+    // A flat list, because parsers of JSON limit the depth.
+    const result = { jobs: all.map(({ branch, ...job }) => ({ ...job, level: branch.length })) };
+    return { tables: [withoutEmpty(["name", "waits because", "reason"], table)], result };
+  },
+});
+
+export const JOB_LISTINGS: readonly ListingCommand[] = [jobs, job, flow];
