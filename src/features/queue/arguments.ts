@@ -30,6 +30,7 @@ import {
   MAX_PRIORITY,
   MAX_TEXT_LENGTH,
   SCHEDULED,
+  type SimilarJob,
 } from "./records.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
@@ -49,16 +50,24 @@ const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER)
 
 export const isJobId = (id: unknown): id is string => isName(id, MAX_JOB_ID_LENGTH);
 
+const isOwnId = (id: unknown): boolean => isName(id) && !id.startsWith(SCHEDULED);
+const isData = (data: unknown): boolean =>
+  data instanceof Uint8Array || (typeof data === "string" && data.length <= MAX_TEXT_LENGTH);
+
+function isSimilarJob(job: unknown): job is SimilarJob {
+  const [id, data, delayMs] = Array.isArray(job) && job.length === 3 ? job : [];
+  return (
+    isOwnId(id) && isData(data) && typeof delayMs === "number" && delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER
+  );
+}
+
 const oneOf = <const Names extends readonly string[]>(names: Names) =>
   v.picklist(names, `must be one of ${names.join(", ")}`);
 
 const DURATION = number(0, Number.MAX_SAFE_INTEGER);
 const POSITIVE = integer(1, Number.MAX_SAFE_INTEGER);
 const PRIORITY = integer(0, MAX_PRIORITY);
-const DATA = matching<JobData>(
-  (data) => data instanceof Uint8Array || (typeof data === "string" && data.length <= MAX_TEXT_LENGTH),
-  `a Uint8Array, or a string with at most ${MAX_TEXT_LENGTH} characters`,
-);
+const DATA = matching<JobData>(isData, `a Uint8Array, or a string with at most ${MAX_TEXT_LENGTH} characters`);
 const REASON = v.optional(text(MAX_REASON_LENGTH));
 /** For fields that are all optional. An object without properties, such as a Date, would pass as one without limits. */
 const plain = <T>(schema: v.GenericSchema<T>): v.GenericSchema<T> =>
@@ -82,10 +91,7 @@ const JOB_OPTIONS = {
 };
 const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
 const SENT_JOB = {
-  id: matching<string>(
-    (id) => isName(id) && !id.startsWith(SCHEDULED),
-    `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
-  ),
+  id: matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}"`),
   data: DATA,
   delayMs: DURATION,
   ...JOB_OPTIONS,
@@ -103,6 +109,7 @@ const NEW_JOB = {
   ),
   descendants: v.optional(list(fields(DESCENDANT), MAX_FLOW_SIZE - 1)),
 };
+const SIMILAR = list(matching<SimilarJob>(isSimilarJob, "the id, the data and the delay of a job"), MAX_BULK_SIZE);
 const TARGET = {
   queue: NAME,
   ...BOUNDS,
@@ -131,7 +138,7 @@ const SELECTION = { queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CU
 
 export const QUEUE_ARGS = {
   push: args({ ...TARGET, ...NEW_JOB }),
-  pushBulk: args({ ...TARGET, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
+  pushBulk: args({ ...TARGET, jobs: list(fields({ ...NEW_JOB, similar: v.optional(SIMILAR) }), MAX_BULK_SIZE) }),
   pushFromOutbox: args({
     queue: NAME,
     round: COUNT,

@@ -141,8 +141,9 @@ function causesOf(state: State, of: OfJob): OfJob[] {
 /** Adds a failed job again. Its parent waits again as soon as none of its children has failed. */
 function addAgain(state: State, of: OfJob, context: Context): void {
   const { id, data, options, traceparent, parent: link, children } = state.history.find(of) as FinishedJob;
-  const added = { id, data: data as JobData, delayMs: 0, settings: options, traceparent, parent: link, children };
-  addJob(openQueue(state, of.queue, context), added, context);
+  const queue = openQueue(state, of.queue, context);
+  const added = { id, data: data as JobData, delayMs: 0, traceparent, parent: link, children };
+  addJob(queue, { ...added, options: queue.optionsOf(options, context.loggedAt) }, context);
   const parent = link && findParent(state, link);
   if (link === undefined || parent === undefined || parent.children.jobs[link.index]?.isOptional) return;
   const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);

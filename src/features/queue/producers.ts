@@ -3,7 +3,6 @@
 import { Rejection } from "../../machine/typed/definition.ts";
 import { full, invalid, joinNames } from "../shared/checks.ts";
 import { newChildren } from "./children.ts";
-import { toOptionsText } from "./job-rows.ts";
 import {
   createdAtOf,
   DEFAULT_MAX_BYTES,
@@ -15,6 +14,8 @@ import {
   otherKeysOf,
   type ParentLink,
   type SentOptions,
+  type SimilarJob,
+  type StoredOptions,
 } from "./records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -47,6 +48,12 @@ export interface NewJob extends SentJob {
   readonly descendants?: readonly Descendant[] | undefined;
 }
 
+/** A job of `pushBulk`. */
+export interface BulkEntry extends NewJob {
+  /** The jobs that follow it, and have its options. A node applies these three times as fast, also when it restarts. */
+  readonly similar?: readonly SimilarJob[] | undefined;
+}
+
 export interface Descendant extends SentJob, Bounds {
   readonly queue: string;
   /** The position of its parent among the descendants; -1 for the root. */
@@ -76,7 +83,7 @@ export const producerCommands = {
   push: (state: State, request: PushTarget & NewJob, context: Context): Pushed =>
     pushAll(state, request.queue, request, checkKeys(request, [request]), context)[0] as Pushed,
 
-  pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly NewJob[] }, context: Context) =>
+  pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly BulkEntry[] }, context: Context) =>
     pushAll(state, request.queue, request, checkKeys(request, request.jobs), context),
 
   /** The `ttlMs` of a deduplication has passed. */
@@ -97,15 +104,18 @@ export function pushAll(
   state: State,
   name: string,
   bounds: Bounds,
-  jobs: readonly NewJob[],
+  jobs: readonly BulkEntry[],
   context: Context,
 ): readonly Pushed[] {
-  const count = jobs.reduce((sum, { descendants }) => sum + 1 + (descendants?.length ?? 0), 0);
+  const count = jobs.reduce(
+    (sum, { descendants = [], similar = [] }) => sum + 1 + descendants.length + similar.length,
+    0,
+  );
   if (count > MAX_FLOW_SIZE) {
     throw new Rejection("TOO_LARGE", undefined, `A command can add ${MAX_FLOW_SIZE} jobs, and this one has ${count}.`);
   }
   const queue = openQueue(state, name, context);
-  const pushed = withinBounds(queue, bounds, context, () => jobs.map((job) => pushOne(queue, job, context)));
+  const pushed = withinBounds(queue, bounds, context, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
   state.history.makeRoom(context);
   return pushed;
 }
@@ -122,18 +132,29 @@ function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, cont
   return result;
 }
 
-function toAddedJob(job: SentJob, { account, traceparent }: Context, deduplicationId?: string): AddedJob {
+const optionsOf = (queue: QueueState, job: SentOptions, { account, loggedAt }: Context): StoredOptions =>
+  queue.optionsOf(account === null ? job : { ...job, account }, loggedAt);
+
+function toAddedJob(job: SentJob, options: StoredOptions, context: Context, deduplicationId?: string): AddedJob {
   const { id, data, delayMs } = job;
   checkBytes("data", data);
-  return { id, data, delayMs, settings: account === null ? job : { ...job, account }, deduplicationId, traceparent };
+  return { id, data, delayMs, options, deduplicationId, traceparent: context.traceparent };
 }
 
-function pushOne(queue: QueueState, job: NewJob, context: Context): Pushed {
+function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushed[] {
+  const options = optionsOf(queue, entry, context);
+  const pushed = [pushOne(queue, entry, options, context)];
+  for (const [id, data, delayMs] of entry.similar ?? [])
+    pushed.push(pushOne(queue, { id, data, delayMs }, options, context));
+  return pushed;
+}
+
+function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context: Context): Pushed {
   const { id, deduplication, descendants = [] } = job;
   const { account } = context;
   // Each account has its own ids, so that a user can neither prevent nor change the jobs of others.
   const key = deduplication && (account === null ? deduplication.id : joinNames(deduplication.id, account));
-  const added = toAddedJob(job, context, key);
+  const added = toAddedJob(job, options, context, key);
   if (descendants.length > 0 && deduplication?.replace) throw invalid("A job with children can't replace another.");
   if (queue.job(id) !== undefined) return { id, isDuplicate: true };
   const other = deduplication && deduplicate(queue, added, key as string, deduplication, context);
@@ -158,7 +179,8 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
       const { queue: name, id, isOptional } = child;
       const of = openQueue(queue.state, name, context);
       const link = { queue: queue.name, id: job.id, key, index };
-      withinBounds(of, child, context, () => add(of, toAddedJob(child, context), at, link));
+      const added = toAddedJob(child, optionsOf(of, child, context), context);
+      withinBounds(of, child, context, () => add(of, added, at, link));
       return { queue: name, id, name: child.name, isOptional };
     });
     if (queue.job(job.id) !== undefined) {
@@ -167,7 +189,8 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
       );
     }
     const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;
-    addJob(queue, { ...job, parent, children }, context);
+    // A descendant may have stored equal options since.
+    addJob(queue, { ...job, options: queue.optionsOf(job.options, context.loggedAt), parent, children }, context);
   };
   add(rootQueue, root, -1);
 }
@@ -208,9 +231,9 @@ const NOT_STARTED = {
 
 /** The job stays in its group, and ordered or not: otherwise it could start beside an ordered job that runs. */
 function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
-  const { data, delayMs, settings, traceparent } = added;
+  const { data, delayMs, traceparent } = added;
   const { group, ordered } = old.options;
-  const options = queue.optionsOf(toOptionsText({ ...settings, group, ordered }, createdAtOf(old)));
+  const options = queue.optionsOf({ ...added.options, group, ordered }, createdAtOf(old));
   const started = old.attempts !== undefined && NOT_STARTED;
   const job = { ...old, ...started, data, options, traceparent, isWatched: isWatched(old) || undefined };
   // A job that is due keeps its position: otherwise it would never run in a long queue with frequent changes.

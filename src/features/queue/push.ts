@@ -27,7 +27,7 @@ import {
   toSentOptions,
   withoutUndefined,
 } from "./options.ts";
-import type { Descendant, NewJob, Pushed, PushTarget } from "./producers.ts";
+import type { BulkEntry, Descendant, NewJob, Pushed, PushTarget } from "./producers.ts";
 import {
   byteLengthOf,
   DEFAULT_MAX_BYTES,
@@ -35,6 +35,7 @@ import {
   type JobData,
   MAX_FLOW_SIZE,
   otherKeysOf,
+  type SimilarJob,
 } from "./records.ts";
 
 /** The most bytes of jobs in one command, unless it has only one. Fits the lowest limit that nodes can have. */
@@ -90,7 +91,7 @@ export class Pusher {
     for (const batch of batches) {
       const pushing = this.#client
         .machine()
-        .pushBulk({ ...this.#targetOf(batch), jobs: batch }, callOptionsOf(options));
+        .pushBulk({ ...this.#targetOf(batch), jobs: toEntries(batch) }, callOptionsOf(options));
       const pushed = await translateRejections(pushing).catch((error: unknown) => {
         if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
         const message = `${error.message} The first ${ids.length} jobs were added before: see \`details.ids\`.`;
@@ -203,6 +204,21 @@ export class Pusher {
   #toJobId(id: string | number | undefined): string {
     return id === undefined ? this.#client.environment.random.id().slice(-ID_LENGTH) : toId(id);
   }
+}
+
+/** Sends the options of consecutive jobs only once, if they are equal. */
+function toEntries(jobs: readonly NewJob[]): BulkEntry[] {
+  const entries: (NewJob & { similar?: SimilarJob[] })[] = [];
+  let lastOptions: string | null = null;
+  for (const job of jobs) {
+    const { id, data, delayMs, ...options } = job;
+    const text = (job.deduplication ?? job.descendants) === undefined ? JSON.stringify(options) : null;
+    const last = text !== null && text === lastOptions ? entries.at(-1) : undefined;
+    if (last === undefined) entries.push({ ...job });
+    else if (last.similar?.push([id, data, delayMs]) === undefined) last.similar = [[id, data, delayMs]];
+    lastOptions = text;
+  }
+  return entries;
 }
 
 /** Runs a function that checks one of several jobs. Its error then says which. */

@@ -84,6 +84,9 @@ export type WaitingFor =
 /** The data of a job, see `data.ts`. Short JSON stays text: a `Uint8Array` takes over 200 bytes beside its content. */
 export type JobData = string | Uint8Array;
 
+/** A job that has the options of another. */
+export type SimilarJob = readonly [id: string, data: JobData, delayMs: number];
+
 export const byteLengthOf = (data: JobData): number => (typeof data === "string" ? textBytes(data) : data.byteLength);
 
 /** The options of a request for a job. */

@@ -120,6 +120,6 @@ function addJobWhenDue(queue: QueueState, id: string, context: Context, minDelay
   state.schedules.put(name, { ...schedule, isAdded: true });
   state.lastRuns.record(joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
-  const settings = { ...options, schedule: id, account: creator?.account };
-  if (queue.job(job) === undefined) addJob(queue, { id: job, data, delayMs: 0, settings }, context);
+  const stored = queue.optionsOf({ ...options, schedule: id, account: creator?.account }, context.loggedAt);
+  if (queue.job(job) === undefined) addJob(queue, { id: job, data, delayMs: 0, options: stored }, context);
 }

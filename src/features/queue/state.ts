@@ -1,6 +1,6 @@
 /** The state of the queue machine: its tables, and the indexes of each queue that follow from them. */
 
-import { sizeOf } from "../../machine/size.ts";
+import { sizeOf, sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { type Row, type Table, Tables } from "../../machine/typed/tables.ts";
 import { emptyTree } from "../../platform/runtime/tree.ts";
@@ -8,7 +8,7 @@ import { LastRuns, type MissedRuns } from "../schedule/last-runs.ts";
 import { History } from "./history.ts";
 import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
 import { JobList, ORDERS } from "./job-list.ts";
-import { newJobFormat, parseOptions, sizeOfJob, sizeOfOptions } from "./job-rows.ts";
+import { type JobSettings, newJobFormat, parseOptions, sizeOfJob, sizeOfOptions, toOptionsText } from "./job-rows.ts";
 import type { Starts } from "./limits.ts";
 import {
   byteLengthOf,
@@ -86,15 +86,18 @@ export type GroupCounts = Record<OpenState | "behind" | "all", number>;
 const newCounts = (): GroupCounts => ({ all: 0, waiting: 0, behind: 0, delayed: 0, "waiting-children": 0, active: 0 });
 const NO_JOBS: Readonly<GroupCounts> = newCounts();
 
-/** The memory of a `QueueState` without entries, and that of the indexes of a group and of any other row. */
-const QUEUE_BYTES = 2_400;
-const GROUP_BYTES = 220;
+/** The memory of rows with their indexes, without their texts. These rows change too often to be measured. */
+const QUEUE_BYTES = 3_000;
+const GROUP_BYTES = 400;
+const LIMITS_BYTES = 180;
+const START_BYTES = 96;
+const IDLE_BYTES = 200;
+/** The entry of any other row in its table. */
 const ENTRY_BYTES = 56;
 
-const sizeWith =
-  (indexBytes: number) =>
-  (row: Row): number =>
-    indexBytes + sizeOf(row);
+const sizeOfRow = (row: Row): number => ENTRY_BYTES + sizeOf(row);
+const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
+  GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
 
 /** The name of each row is that of its queue. */
 export class State extends Tables {
@@ -104,7 +107,7 @@ export class State extends Tables {
   readonly opened = new Map<QueueState, number>();
 
   readonly queueRows: Table<QueueRow> = this.addTable({
-    sizeOf: sizeWith(QUEUE_BYTES),
+    sizeOf: ({ starts }) => QUEUE_BYTES + START_BYTES * starts.length,
     onChange: (name, before, after) => {
       if (after === undefined) this.queues.delete(name);
       else if (before === undefined) this.queues.set(name, new QueueState(this, name, after));
@@ -118,26 +121,26 @@ export class State extends Tables {
     onChange: (name, before, after) => this.#queue(name).indexJob(before, after),
   });
   readonly groups: Table<GroupRow> = this.addTable({
-    sizeOf: sizeWith(GROUP_BYTES),
+    sizeOf: sizeOfGroup,
     onChange: (name, before, after) => this.#queue(name).indexGroup(before, after),
   });
   readonly idleTakers: Table<IdleTaker> = this.addTable({
-    sizeOf: sizeWith(ENTRY_BYTES),
+    sizeOf: ({ id, client }) => IDLE_BYTES + sizeOfText(id) + sizeOfText(client),
     onChange: (name, before, after) => this.#queue(name).idle.indexTaker(before, after),
   });
   readonly idleClients: Table<IdleClient> = this.addTable({
-    sizeOf: sizeWith(ENTRY_BYTES),
+    sizeOf: ({ id }) => IDLE_BYTES + sizeOfText(id),
     onChange: (name, before, after) => this.#queue(name).idle.indexClient(before, after),
   });
-  readonly deduplications: Table<DeduplicationRow> = this.addTable({ sizeOf: sizeWith(ENTRY_BYTES) });
-  readonly schedules: Table<ScheduleRow> = this.addTable({ sizeOf: sizeWith(ENTRY_BYTES) });
+  readonly deduplications: Table<DeduplicationRow> = this.addTable({ sizeOf: sizeOfRow });
+  readonly schedules: Table<ScheduleRow> = this.addTable({ sizeOf: sizeOfRow });
   /** In the queue of the parent, see `children.ts`. Their memory counts as that of the parent. */
   readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isUncharged: true });
   readonly history = new History(this);
   /** The last jobs of schedules, also of deleted ones, by queue and id. */
   readonly lastRuns = new LastRuns(this);
   /** These two have the name "". See `receipts.ts`. */
-  readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeWith(ENTRY_BYTES), isUncharged: true });
+  readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeOfRow, isUncharged: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isUncharged: true });
 
   #queue(name: string): QueueState {
@@ -195,8 +198,9 @@ export class QueueState {
     return this.counts.get(group) ?? NO_JOBS;
   }
 
-  /** Returns the options with this text that other jobs have, or else new ones. */
-  optionsOf(text: string): StoredOptions {
+  /** Returns the equal options that other jobs have, or else new ones. @param createdAt that of the job */
+  optionsOf(settings: JobSettings, createdAt: number): StoredOptions {
+    const text = toOptionsText(settings, createdAt);
     return this.#options.get(text)?.options ?? parseOptions(text);
   }
 

@@ -5,7 +5,7 @@ import { joinNames } from "../shared/checks.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { dropOutcomes, setOutcome } from "./children.ts";
 import { groupRow, updateGroup } from "./groups.ts";
-import { type JobSettings, newJob, toOptionsText } from "./job-rows.ts";
+import { newJob } from "./job-rows.ts";
 import {
   byteLengthOf,
   type ChildOutcome,
@@ -28,10 +28,10 @@ import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 
 /** A job that is about to be added. */
-export interface AddedJob extends Pick<JobRecord, "id" | "deduplicationId" | "traceparent" | "parent" | "children"> {
+export interface AddedJob
+  extends Pick<JobRecord, "id" | "options" | "deduplicationId" | "traceparent" | "parent" | "children"> {
   readonly data: JobData;
   readonly delayMs: number;
-  readonly settings: JobSettings;
 }
 
 export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA_BYTES): void {
@@ -65,13 +65,13 @@ export function moveJob(queue: QueueState, job: OpenJob, context: Context): void
 
 /** Adds a job whose id no job in the queue has. */
 export function addJob(queue: QueueState, added: AddedJob, context: Context): void {
-  const { id, data, delayMs, deduplicationId, traceparent, parent, children } = added;
+  const { id, data, options, delayMs, deduplicationId, traceparent, parent, children } = added;
   const { loggedAt, elapsedMs } = context;
   queue.state.history.freeId(queue.name, id, children?.key, context);
-  const options = queue.optionsOf(toOptionsText(added.settings, loggedAt));
   const dueAfterMs = delayMs > 0 && children === undefined ? Math.ceil(delayMs) : undefined;
   const dueMs = dueAfterMs && toDueMs(elapsedMs, dueAfterMs);
-  const job = newJob(id, data, options, context.fencingToken(), loggedAt - options.epochMs, dueMs, dueAfterMs);
+  const createdMs = Math.floor(loggedAt - options.epochMs); // Otherwise V8 treats it as a fraction, which takes more memory.
+  const job = newJob(id, data, options, context.fencingToken(), createdMs, dueMs, dueAfterMs);
   if (deduplicationId !== undefined) job.deduplicationId = deduplicationId;
   if (traceparent !== undefined) job.traceparent = traceparent;
   if (parent !== undefined) job.parent = parent;
