@@ -10,14 +10,15 @@ import { barriers, elections, locks, once, runSingleton } from "./features/locks
 import { actors, machines, stateMachine } from "./features/machines.ts";
 import { presence, socketIo, topics } from "./features/messages.ts";
 import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
-import { queueSchedules, queues } from "./features/queues.ts";
+import { queueFlows, queueGroups, queueSchedules, queues } from "./features/queues.ts";
 import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } from "./features/rate-limits.ts";
 
 /** In the order of the table. */
 export const FEATURES: readonly Feature[] = [
   ...[keys, transactions, watches, expiry, counters, settings],
   ...[locks, elections, runSingleton, leases, registry, once, rateLimits],
-  ...[queues, queueSchedules, barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
+  ...[queues, queueGroups, queueFlows, queueSchedules],
+  ...[barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
   ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
   ...[redlock, socketIo, lockSpans, commandSpans],
 ];
@@ -35,7 +36,8 @@ export const POSTGRES: Backend = { title: "[PostgreSQL](../adapters/postgres)", 
 export const ETCD: Backend = {
   title: "[etcd](../adapters/etcd)",
   lacks: [
-    ...[queues, queueSchedules, barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
+    ...[queues, queueGroups, queueFlows, queueSchedules],
+    ...[barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
     ...[socketIo, commandSpans],
   ],
 };

@@ -1,4 +1,4 @@
-/** Work queues, with workers, delays and schedules. */
+/** Work queues, with workers, delays, groups, flows and schedules. */
 
 import * as assert from "uvu/assert";
 import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
@@ -14,6 +14,25 @@ async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> 
 const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promise<void> => {
   for (const data of items) await queue.push(data, { id: data });
 };
+
+/** Takes jobs one after the other, completes them, and returns their data. */
+async function completeJobs(queue: Queue<string>, count: number): Promise<string[]> {
+  const taken: string[] = [];
+  while (taken.length < count) {
+    const job = await queue.take();
+    taken.push(job.data);
+    await job.ack({ result: job.data.toUpperCase() });
+  }
+  return taken;
+}
+
+const waitingFor = async (queue: Queue<string>, id: string) => (await queue.getJob(id))?.waitingFor;
+
+/** Returns a job for `pushBulk`. Its group is the first letter of its id. */
+const inGroup = (id: string) => ({ id, data: id, group: id.slice(0, 1) });
+
+const HOUR_MS = 3_600_000;
+const NO_JOBS = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 };
 
 export const queues: Feature = {
   title: "[`queue`](queue), with workers and delays",
@@ -41,14 +60,7 @@ export const queues: Feature = {
         done.toSorted((a, b) => a - b),
         Array.from({ length: 30 }, (_, n) => n),
       );
-      assert.equal(await queue.getJobCounts(), {
-        waiting: 0,
-        delayed: 0,
-        "waiting-children": 0,
-        active: 0,
-        completed: 30,
-        failed: 0,
-      });
+      assert.equal(await queue.getJobCounts(), { ...NO_JOBS, completed: 30 });
     });
 
     test("a job that fails too often is kept, and can be retried or removed", async ([a, b]) => {
@@ -187,6 +199,34 @@ export const queues: Feature = {
       assert.is(await codeOf(c.queue("work").result("unknown")), "JOB_NOT_FOUND");
     });
 
+    test("a wait for a result ends after timeoutMs, and the job goes on", async ([a, b]) => {
+      const queue = a.queue<string>("work");
+      const id = await queue.push("data");
+      assert.is(await codeOf(queue.result(id, { timeoutMs: 50 })), "TIMEOUT");
+      await (await b.queue("work").take()).ack({ result: 7 });
+      assert.is(await queue.result(id, { timeoutMs: HOUR_MS }), 7);
+    });
+
+    test("drain removes the waiting and the delayed jobs of a group or of the queue, and no active job", async ([
+      a,
+      b,
+    ]) => {
+      const queue = a.queue<string>("work");
+      await queue.push("active");
+      const active = await b.queue("work").take();
+      await queue.pushBulk([
+        { data: "waiting", group: "a" },
+        { data: "delayed", group: "a", delayMs: HOUR_MS },
+        { data: "other", group: "b" },
+        { data: "parent", children: [{ data: "child", queue: "other" }] },
+      ]);
+      assert.is(await queue.drain({ group: "a" }), 2);
+      assert.is(await queue.drain(), 3);
+      assert.equal(await queue.getJobCounts(), { ...NO_JOBS, active: 1 });
+      assert.equal(await a.queue("other").getJobCounts(), NO_JOBS);
+      await active.ack();
+    });
+
     test("subscribers of a queue get the progress of its jobs, and how each attempt has ended", async ([a, b]) => {
       const events: QueueEvent[] = [];
       let onLast = (): void => {};
@@ -212,6 +252,148 @@ export const queues: Feature = {
         { type: "progress", id: "data", attempt: 2, progress: 50 },
         { type: "completed", id: "data", attempt: 2, result: undefined, hasResult: true },
       ]);
+    });
+  },
+};
+
+export const queueGroups: Feature = {
+  title: "[groups and limits of a queue](queue/groups.md)",
+  ifMissing: notSupported((client) => client.queue("work").setLimits({ concurrency: 1 })),
+  addTests(test) {
+    test("groups take turns, and keep their places when the leader is killed", async ([a, b], { killLeader }) => {
+      await a.queue<string>("work").pushBulk(["a1", "a2", "a3", "a4", "b1", "b2", "c1"].map(inGroup));
+      const queue = b.queue<string>("work");
+      assert.equal(await completeJobs(queue, 2), ["a1", "b1"]);
+      await killLeader();
+      assert.equal(await completeJobs(queue, 5), ["c1", "a2", "b2", "a3", "a4"]);
+      assert.equal(await queue.getGroups(), []);
+    });
+
+    test("the concurrency of a group and of the queue holds for all clients, also after a change of leader", async ([
+      a,
+      b,
+      c,
+    ], { killLeader }) => {
+      const queue = a.queue<string>("work");
+      await queue.setLimits({ concurrency: 3, group: { concurrency: 1 } });
+      await queue.setGroupLimits("b", { concurrency: 5 });
+      await queue.pushBulk(["a1", "a2", "b1", "b2", "b3"].map(inGroup));
+      const active = [await queue.take(), await b.queue("work").take(), await c.queue("work").take()];
+      assert.equal(
+        active.map(({ id }) => id),
+        ["a1", "b1", "b2"],
+      );
+      await killLeader();
+      assert.equal(await queue.getLimits(), { concurrency: 3, group: { concurrency: 1 } });
+      const next = c.queue("work").take();
+      await whenWaiting(queue, 1);
+      assert.is(await waitingFor(queue, "a2"), "group-concurrency");
+      assert.is(await waitingFor(queue, "b3"), "queue-concurrency");
+      await active[1]?.ack();
+      assert.equal([(await next).id, (await next).attempt], ["b3", 1]);
+    });
+
+    test("a group that has reached its rate limit holds up no other, and stays limited under a new leader", async ([
+      a,
+      b,
+    ], { killLeader }) => {
+      const queue = a.queue<string>("work");
+      await queue.setGroupLimits("a", { rateLimit: { max: 2, durationMs: HOUR_MS } });
+      await queue.pushBulk(["a1", "a2", "a3"].map(inGroup));
+      assert.equal(await completeJobs(queue, 2), ["a1", "a2"]);
+      await killLeader();
+      await queue.pushBulk(["b1", "b2"].map(inGroup));
+      assert.equal(await completeJobs(queue, 2), ["b1", "b2"]);
+      const next = b.queue("work").take();
+      await whenWaiting(queue, 1);
+      assert.is(await waitingFor(queue, "a3"), "group-rate-limit");
+      await queue.setGroupLimits("a", {});
+      assert.equal([(await next).id, (await next).attempt], ["a3", 1]);
+    });
+
+    test("a worker that waits gets a job when the rate limit of the queue has room again", async ([a, b]) => {
+      const queue = a.queue<string>("work");
+      await queue.setLimits({ rateLimit: { max: 2, durationMs: 200 } });
+      await queue.pushBulk(["a1", "b1", "c1"].map(inGroup));
+      const startMs = performance.now();
+      assert.equal(await completeJobs(b.queue("work"), 3), ["a1", "b1", "c1"]);
+      assert.ok(performance.now() - startMs >= 199);
+    });
+
+    test("ordered jobs keep their order through a retry, a stall and a change of leader, and go on after a failure", async ([
+      a,
+      b,
+    ], { killLeader }) => {
+      const queue = a.queue<string>("work", { defaultJobOptions: { ordered: true } });
+      await queue.pushBulk(["a1", "a2", "a3"].map(inGroup));
+      await (await queue.take()).nack({ delayMs: 50 });
+      assert.is(await waitingFor(queue, "a2"), "earlier-job");
+      assert.is((await b.queue("work", { visibilityTimeoutMs: 1_000 }).take()).id, "a1");
+      await killLeader();
+      const last = await queue.take();
+      assert.equal([last.id, last.attempt], ["a1", 3]);
+      await last.nack({ isUnrecoverable: true });
+      assert.ok(await queue.retry("a1"));
+      assert.equal(await completeJobs(queue, 3), ["a2", "a3", "a1"]);
+    });
+  },
+};
+
+export const queueFlows: Feature = {
+  title: "[flows of jobs](queue/flows.md)",
+  ifMissing: notSupported((client) => client.queue("work").push("parent", { children: [{ data: "child" }] })),
+  addTests(test) {
+    test("a parent gets the results of children that are not kept, also after a change of leader", async ([a, b, c], {
+      killLeader,
+    }) => {
+      const [albums, photos] = [a.queue<string>("albums"), b.queue<string>("photos")];
+      const children = ["beach", "hotel"].map((data) => ({ data, queue: "photos", removeOnComplete: true }));
+      const id = await albums.push("holiday", { children });
+      await using _worker = c.queue("albums").work((job) => job.getChildrenValues());
+      await completeJobs(photos, 1);
+      await killLeader();
+      assert.is(await waitingFor(albums, id), "children");
+      await completeJobs(photos, 1);
+      assert.equal(await albums.result(id), ["BEACH", "HOTEL"]);
+    });
+
+    test("a child that fails makes its ancestors fail, and a retry resumes the flow", async ([a, b], {
+      killLeader,
+    }) => {
+      const queue = a.queue<string>("work");
+      const leaves = ["good", "bad"].map((id) => ({ id, data: id }));
+      await queue.push("root", { id: "root", children: [{ id: "middle", data: "middle", children: leaves }] });
+      await completeJobs(queue, 1);
+      await (await queue.take()).nack({ reason: "out of paper", isUnrecoverable: true });
+      assert.is(await codeOf(queue.result("root")), "JOB_FAILED");
+      await killLeader();
+      const flow = await b.queue("work").getFlow("root");
+      assert.match(flow?.failedReason ?? "", /"bad".*out of paper/);
+      assert.equal(
+        flow?.children[0]?.children.map(({ state }) => state),
+        ["completed", "failed"],
+      );
+      assert.ok(await queue.retry("root"));
+      assert.equal(await completeJobs(queue, 3), ["bad", "middle", "root"]);
+    });
+
+    test("a child that is removed fails its parent, unless it is optional", async ([a]) => {
+      const queue = a.queue<string>("work");
+      await queue.push("strict", { id: "strict", children: [{ id: "needed", data: "" }] });
+      await queue.push("lenient", { children: [{ id: "optional", data: "", optional: true }] });
+      for (const id of ["needed", "optional"]) assert.ok(await queue.remove(id));
+      assert.is(await codeOf(queue.result("strict")), "JOB_FAILED");
+      assert.is(await codeOf(queue.retry("strict")), "JOB_NOT_FOUND");
+      const job = await queue.take();
+      assert.equal([job.data, (await job.getChildren())[0]?.state], ["lenient", "failed"]);
+    });
+
+    test("a flow whose last child is rejected adds no job", async ([a]) => {
+      const [queue, other] = [a.queue<string>("work"), a.queue<string>("other")];
+      await pushAll(other, "taken");
+      const children = [{ data: "first" }, { data: "second", queue: other }, { data: "", queue: other, id: "taken" }];
+      assert.is(await codeOf(queue.push("root", { children })), "INVALID_ARGUMENT");
+      assert.equal([await queue.getJobCounts(), await other.getJobCounts()], [NO_JOBS, { ...NO_JOBS, waiting: 1 }]);
     });
   },
 };
