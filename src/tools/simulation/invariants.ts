@@ -97,6 +97,13 @@ export const INVARIANTS = {
   "queue-exact": "A job stays in its queue until it has finished, once, or is discarded.",
   "jobs-exact":
     "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
+  "group-order":
+    "An ordered job starts only when the earlier ones of its group have finished, and no job before a more urgent one of its group.",
+  "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
+  "groups-fair": "A group with a job that may start waits for at most one job of each other group.",
+  "jobs-start": "If a job may start, a worker that asks gets a job, and one of the workers that wait is notified.",
+  "flows-exact":
+    "Jobs change their states as the guides say. A flow is added as a whole, and a parent runs after its children, with their results.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and one that fails never does. Only the owner of an actor saves it.",
   "once-exact": "Only the caller that has claimed it marks a job of `runOnce` as done, and only that caller gets true.",

@@ -32,6 +32,7 @@ import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
 import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
 import { createOldProgram, createProgram } from "./features/programs.ts";
+import { createQueueFlowWorkload, createQueueGroupWorkload } from "./features/queue-group-workload.ts";
 import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
 import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
@@ -71,6 +72,8 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   "new-clusters": createNewClusterWorkload,
   once: createOnceWorkload,
   presence: createPresenceWorkload,
+  "queue-flows": createQueueFlowWorkload,
+  "queue-groups": createQueueGroupWorkload,
   "queue-jobs": createQueueJobWorkload,
   "queue-schedules": createQueueScheduleWorkload,
   "queue-workers": createQueueWorkerWorkload,

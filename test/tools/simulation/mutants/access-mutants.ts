@@ -255,6 +255,32 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/queue/attempts.ts", find: " || (isLastOfTaker && isLimited(job))", replace: "" }],
   },
   {
+    name: "flow-leaves-scope",
+    rule: "A flow needs the verb `write` for each of its queues, whatever its `otherKeys` say.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "features/queue/producers.ts",
+        find: "needed.every((key, i) => key === otherKeys?.[i])",
+        replace: "needed.length <= (otherKeys?.length ?? 0)",
+      },
+    ],
+  },
+  {
+    name: "user-chooses-group",
+    rule: "A limited secret needs the verb `group` to add a job to a group.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "features/queue/machine.ts",
+        find: '{ verb: "group", name: key.replace(SEPARATOR, "/") }',
+        replace: '{ verb: "write", name: nameOf(key) }',
+      },
+    ],
+  },
+  {
     name: "longest-delay-fails",
     rule: "A timer accepts every delay that the arguments of a command allow.",
     ...ADVERSARY,

@@ -7,6 +7,8 @@ import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
+import { FLOW_MUTANTS } from "./flow-mutants.ts";
+import { GROUP_MUTANTS } from "./group-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
 import { JOB_MUTANTS } from "./job-mutants.ts";
 import { LEASE_MUTANTS } from "./lease-mutants.ts";
@@ -47,6 +49,8 @@ export const MUTANTS: readonly Mutant[] = [
   ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...JOB_MUTANTS,
+  ...GROUP_MUTANTS,
+  ...FLOW_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
   ...ACTOR_HOST_MUTANTS,

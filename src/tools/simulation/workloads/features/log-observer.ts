@@ -31,6 +31,8 @@ export type ObservedMachineEvent =
 export interface MachineReader {
   query(name: string, args?: unknown): unknown;
   getChanges<Change>(fromRevision: number): Emission<Change>[];
+  /** Returns true if a client that waits for a change of a topic is woken: by a change, or because some are not kept. */
+  hasChanged(topic: string, fromRevision: number): boolean;
 }
 
 type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
@@ -200,6 +202,10 @@ export class LogObserver {
   }
 
   #report(machines: StateMachine, machine: string, event: ObservedMachineEvent): void {
+    const readChanges = (topic: string | null, fromRevision: number) => {
+      const query = { type: "changes", topic, fromRevision, limit: MAX_CHANGES } as const;
+      return decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
+    };
     const reader: MachineReader = {
       query: (name, args) => {
         const result = decodeCallResult(
@@ -209,10 +215,13 @@ export class LogObserver {
         return result.value;
       },
       getChanges: <Change>(fromRevision: number) => {
-        const query = { type: "changes", topic: null, fromRevision, limit: MAX_CHANGES } as const;
-        const page = decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
+        const page = readChanges(null, fromRevision);
         if (page.type !== "changes") throw new RangeError(`the changes of ${machine} are ${page.type}`);
         return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) as Change }));
+      },
+      hasChanged: (topic, fromRevision) => {
+        const page = readChanges(topic, fromRevision);
+        return page.type !== "changes" || page.changes.length > 0;
       },
     };
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);

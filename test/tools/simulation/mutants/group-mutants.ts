@@ -1,0 +1,239 @@
+/** Mutants of the groups of queues: their order, their turns and their limits. */
+
+import type { Mutant } from "./mutant.ts";
+
+const GROUPS = { profile: "calm", features: ["queue-groups"] } as const;
+
+export const GROUP_MUTANTS: readonly Mutant[] = [
+  {
+    name: "ordered-jobs-overlap",
+    rule: "An ordered job waits for the earlier ones of its group.",
+    ...GROUPS,
+    caughtBy: ["group-order"],
+    edits: [{ file: "features/queue/steps.ts", find: "job.isBehind = true;", replace: "void 0;" }],
+  },
+  {
+    name: "ordered-job-overtakes-retry",
+    rule: "The later jobs of an ordered group wait while a job waits for its next attempt.",
+    ...GROUPS,
+    caughtBy: ["group-order"],
+    edits: [
+      {
+        file: "features/queue/job-list.ts",
+        find: "compareGroups(a, b) || a.serial - b.serial",
+        replace: "compareGroups(a, b) || positionOf(a) - positionOf(b)",
+      },
+    ],
+  },
+  {
+    name: "ordered-group-stops",
+    rule: "An ordered group goes on after a job has failed for good, or was removed.",
+    ...GROUPS,
+    caughtBy: ["jobs-start"],
+    edits: [
+      {
+        file: "features/queue/steps.ts",
+        find: "if (next?.isBehind) moveJob",
+        replace: "if (next?.isBehind && job.taken !== undefined) moveJob",
+      },
+    ],
+  },
+  {
+    name: "order-lost-in-snapshot",
+    rule: "A snapshot says which ordered jobs have to wait.",
+    ...GROUPS,
+    profile: "faulty",
+    faultKinds: ["kill", "power-loss"],
+    caughtBy: ["snapshot-exact", "state-machine-safety", "group-order"],
+    edits: [
+      {
+        file: "features/queue/job-rows.ts",
+        find: "      return job as unknown as Job;",
+        replace: "      delete job.isBehind;\n      return job as unknown as Job;",
+      },
+    ],
+  },
+  {
+    name: "starts-lost-in-snapshot",
+    rule: "A snapshot has the starts that count for rate limits.",
+    ...GROUPS,
+    profile: "faulty",
+    faultKinds: ["kill", "power-loss"],
+    caughtBy: ["snapshot-exact", "state-machine-safety", "queue-limits"],
+    edits: [
+      {
+        file: "machine/typed/tables.ts",
+        find: "const row = format.read(reader);",
+        replace: 'const row = format.read(reader);\n        if ("starts" in row) row.starts = [];',
+      },
+    ],
+  },
+  {
+    name: "group-keeps-its-turn",
+    rule: "A group that has started a job goes behind the other groups.",
+    ...GROUPS,
+    caughtBy: ["groups-fair"],
+    edits: [
+      { file: "features/queue/groups.ts", find: "starts: groupStarts, turn: null }", replace: "starts: groupStarts }" },
+    ],
+  },
+  {
+    name: "new-job-ends-turn",
+    rule: "A group keeps its place among the others when it gets another job.",
+    ...GROUPS,
+    caughtBy: ["groups-fair"],
+    edits: [
+      {
+        file: "features/queue/groups.ts",
+        find: "(group.turn ?? context.fencingToken())",
+        replace: "context.fencingToken()",
+      },
+    ],
+  },
+  {
+    name: "group-concurrency-ignored",
+    rule: "A group has no more active jobs than its concurrency.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [
+      {
+        file: "features/queue/groups.ts",
+        find: "roomOf(limits, active, starts));",
+        replace: "roomOf(limits, 0, starts));",
+      },
+    ],
+  },
+  {
+    name: "queue-concurrency-ignored",
+    rule: "A queue has no more active jobs than its concurrency.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [
+      {
+        file: "features/queue/groups.ts",
+        find: "roomOf(limits, queue.lists.active.size,",
+        replace: "roomOf(limits, 0,",
+      },
+    ],
+  },
+  {
+    name: "queue-rate-ignored",
+    rule: "The starts of all groups count for the rate limit of their queue.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [
+      {
+        file: "features/queue/groups.ts",
+        find: "if (limits.rateLimit) queue.update(",
+        replace: "if (false) queue.update(",
+      },
+    ],
+  },
+  {
+    name: "rate-window-fixed",
+    rule: "The period of a rate limit slides.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [
+      {
+        file: "features/queue/limits.ts",
+        find: "atMs + durationMs + 1;",
+        replace: "atMs - (atMs % durationMs) + durationMs + 1;",
+      },
+    ],
+  },
+  {
+    name: "empty-group-forgets-starts",
+    rule: "The starts of a group count for its rate limit also while it has no jobs.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [{ file: "features/queue/groups.ts", find: "all === 0 && starts.length === 0 &&", replace: "all === 0 &&" }],
+  },
+  {
+    name: "new-limits-forget-starts",
+    rule: "A change of a rate limit does not reset the starts that count for it.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [
+      {
+        file: "features/queue/manage.ts",
+        find: "recentStarts(row.starts, limits, context.elapsedMs);",
+        replace: "[];",
+      },
+    ],
+  },
+  {
+    name: "groups-keep-old-limits",
+    rule: "Changed default limits apply to the groups that exist.",
+    ...GROUPS,
+    caughtBy: ["queue-limits", "jobs-start"],
+    edits: [{ file: "features/queue/manage.ts", find: 'hasChanged ? "" : row.staleAfter', replace: "row.staleAfter" }],
+  },
+  {
+    name: "own-limits-replace-defaults",
+    rule: "A group with a concurrency of its own keeps the default rate limit.",
+    ...GROUPS,
+    caughtBy: ["queue-limits"],
+    edits: [{ file: "features/queue/groups.ts", find: "rateLimit = defaults.rateLimit }", replace: "rateLimit }" }],
+  },
+  {
+    name: "limited-job-uses-attempt",
+    rule: "A job that a limit holds back uses no attempt.",
+    ...GROUPS,
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/take.ts",
+        find: "    if (job === undefined) return {",
+        replace:
+          "    const next = job === undefined ? queue.lists.waiting.first : undefined;\n    if (next) queue.state.jobs.put(queue.name, { ...next, attempts: (next.attempts ?? 0) + 1 });\n    if (job === undefined) return {",
+      },
+    ],
+  },
+  {
+    name: "limited-group-never-wakes",
+    rule: "A group that has reached its rate limit goes on when time has passed.",
+    ...GROUPS,
+    caughtBy: ["jobs-start", "resources-released"],
+    edits: [
+      {
+        file: "features/queue/groups.ts",
+        find: ": nextRoomMs(limits, starts);",
+        replace: ": Number.POSITIVE_INFINITY;",
+      },
+    ],
+  },
+  {
+    name: "limited-queue-never-wakes",
+    rule: "Workers that wait are notified when the rate limit of the queue has room again.",
+    ...GROUPS,
+    caughtBy: ["jobs-start", "resources-released"],
+    edits: [{ file: "features/queue/settle.ts", find: "?? NEVER, roomMs);", replace: "?? NEVER);" }],
+  },
+  {
+    name: "end-of-job-wakes-no-worker",
+    rule: "Workers that wait are notified when the end of a job makes room within a concurrency.",
+    ...GROUPS,
+    caughtBy: ["jobs-start"],
+    edits: [
+      {
+        file: "features/queue/settle.ts",
+        find: "if (available > Math.min(",
+        replace: "if (available === queue.ready && available > Math.min(",
+      },
+    ],
+  },
+  {
+    name: "empty-group-stays",
+    rule: "A group without jobs, limits and recent starts takes no memory.",
+    ...GROUPS,
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/queue/groups.ts",
+        find: "    queue.state.groups.delete(queue.name, id);\n    return;\n",
+        replace: "",
+      },
+    ],
+  },
+];
