@@ -87,8 +87,9 @@ export const queues: Feature = {
       assert.ok(await queue.retry("2"));
       const job = await queue.take();
       assert.equal([job.data, job.attempt], ["worse", 1]);
-      await job.nack({ delayMs: 50 });
+      await job.nack({ delayMs: HOUR_MS });
       assert.is((await queue.getJobCounts()).delayed, 1);
+      assert.ok(await queue.promote("2"));
       await (await queue.take()).ack();
     });
 
