@@ -14,4 +14,11 @@ export const tasks = {
     }
     return texts;
   },
+
+  /** Runs when its children have completed. They are reports, see web.mjs. */
+  async book(job) {
+    const chapters = await job.getChildrenValues();
+    await job.progress(100);
+    return chapters.flat();
+  },
 };

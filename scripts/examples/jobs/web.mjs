@@ -1,10 +1,12 @@
 /**
  * The role `web`: adds jobs, and reports their state. It stores nothing, so each web process answers for all jobs.
  *
- *     curl localhost:3000/jobs --json '{"name": "report", "title": "Sales", "pages": 20}'    # {"id":"ID"}
- *     curl localhost:3000/jobs/ID                                                            # {"state":"active",...}
+ *     curl localhost:3000/jobs --json '{"tenant": "Acme", "name": "book", "title": "Sales", "pages": 20}'  # {"id":"ID"}
+ *     curl localhost:3000/jobs/ID                                                      # {"state":"waiting-children",...}
  *
- * Ids are random, and each request that has one can read its job. With logins, also check who has added the job.
+ * Ids are random, and each request that has one can read its job. With logins, take the tenant from the login and not
+ * from the request, because a user who chooses it gets any number of turns. Also check that `job.group` is that tenant.
+ * A browser that adds jobs itself needs a token with the verb `group`, see src/features/queue/groups.md.
  */
 
 import { readFileSync } from "node:fs";
@@ -18,8 +20,9 @@ const schema = {
   headers: { type: "object", properties: { "idempotency-key": TEXT } },
   body: {
     type: "object",
-    required: ["name", "title", "pages"],
+    required: ["tenant", "name", "title", "pages"],
     properties: {
+      tenant: TEXT,
       name: { enum: Object.keys(tasks) },
       title: TEXT,
       pages: { type: "integer", minimum: 1, maximum: 100 },
@@ -32,19 +35,23 @@ export async function start(queue) {
   app.get("/", (_request, reply) => reply.type("text/html").send(PAGE));
 
   app.post("/jobs", { schema }, async (request, reply) => {
-    const { name, title, pages } = request.body;
+    const { tenant, name, title, pages } = request.body;
     // A request without an answer, or with 503, may have added its job. With the same key, it is safe to repeat.
     const key = request.headers["idempotency-key"];
-    const deduplication = key === undefined ? undefined : { id: key, ttlMs: 600_000 };
-    const id = await queue.push({ title, pages }, { name, deduplication });
+    const deduplication = key === undefined ? undefined : { id: JSON.stringify([tenant, key]), ttlMs: 600_000 };
+    // A child gets no options from its parent, so each names the group.
+    const chapter = (number) => ({ name: "report", group: tenant, data: { title: `${title} ${number}`, pages } });
+    const children = name === "book" ? [1, 2, 3].map(chapter) : [];
+    const id = await queue.push({ title, pages }, { name, group: tenant, children, deduplication });
     return reply.code(202).header("location", `/jobs/${id}`).send({ id });
   });
 
   app.get("/jobs/:id", async (request, reply) => {
     const job = await queue.getJob(request.params.id);
     if (job === null) return reply.code(404).send({ message: "There is no such job, or it has expired." });
-    const { state, progress = 0, result } = job; // Not `failedReason`: the texts of errors are not for users.
-    return { state, progress, result };
+    const flow = job.children === null ? null : await queue.getFlow(job.id);
+    const { data, state, progress = 0, result } = job; // Not `failedReason`: the texts of errors are not for users.
+    return { title: data.title, state, progress, result, children: flow?.children.map(({ id }) => id) };
   });
 
   app.setErrorHandler((error, _request, reply) => {

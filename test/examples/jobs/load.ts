@@ -7,6 +7,7 @@ import { type Application, type Instance, NEW_KIND, originOf } from "./applicati
 import { type Renderer, textOf } from "./renderer.ts";
 
 export const PAGES = 2;
+const TENANTS = 10;
 const PAUSE_MS = 200;
 const POLL_MS = 250;
 /** On a busy host, the load waits for the workers. It is more than the jobs that failed workers can have. */
@@ -82,7 +83,7 @@ export class Load {
           const worker = healthy[0] ?? runs.find((one) => String(body["result"]).includes(one)) ?? "none";
           const texts = Array.from({ length: PAGES }, (_, i) => textOf({ title, page: i + 1, worker }));
           const result = name === NEW_KIND ? texts.reverse() : texts;
-          assert.equal(body, { state: "completed", progress: 100, result }, `${title} on ${web.name}`);
+          assert.equal(body, { title, state: "completed", progress: 100, result }, `${title} on ${web.name}`);
         }
       }
     };
@@ -102,7 +103,8 @@ export class Load {
     this.jobs.push(job);
     this.open.add(job);
     const headers = { "content-type": "application/json", "idempotency-key": title };
-    const post = { method: "POST", headers, body: JSON.stringify({ name, title, pages: PAGES }) };
+    const tenant = `tenant ${this.jobs.length % TENANTS}`;
+    const post = { method: "POST", headers, body: JSON.stringify({ tenant, name, title, pages: PAGES }) };
     job.id = String((await this.#request("/jobs", post))["id"]);
     for (; ; await sleep(POLL_MS)) {
       const { state } = await this.#request(`/jobs/${job.id}`);

@@ -24,10 +24,13 @@ export class Renderer {
   /** For each title, the workers that have started its job, in order. */
   readonly runs = new Map<string, string[]>();
   readonly #holds = new Map<(request: PageRequest) => boolean, (held: HeldRequest) => void>();
+  /** For each title that is blocked, resolves when its requests may be answered. */
+  readonly #blocks = new Map<string, Promise<void>>();
   readonly #server = createServer(async ({ url = "" }, response) => {
     const request: PageRequest = JSON.parse(decodeURIComponent(url.slice(1)));
     const { title, page, worker } = request;
     if (page === 1) this.runs.set(title, [...(this.runs.get(title) ?? []), worker]);
+    await this.#blocks.get(title);
     const hold = [...this.#holds].find(([matches]) => matches(request));
     if (hold === undefined) await sleep(PAGE_MS);
     else {
@@ -50,6 +53,18 @@ export class Renderer {
   /** Resolves with the next request that matches. It is answered when it is released. */
   hold(matches: (request: PageRequest) => boolean): Promise<HeldRequest> {
     return new Promise((resolve) => void this.#holds.set(matches, resolve));
+  }
+
+  /** Answers no request for a title until the returned function is called. */
+  block(title: string): () => void {
+    let unblock = (): void => {};
+    this.#blocks.set(
+      title,
+      new Promise((resolve) => {
+        unblock = resolve;
+      }),
+    );
+    return unblock;
   }
 
   close(): void {
