@@ -165,7 +165,7 @@ const jobs = listingCommand({
     const byId = text === undefined || after !== undefined ? null : await queue.getJob(text, { signal });
     const isMatch = byId !== null && byId.name !== text && (group === undefined || group === byId.group);
     const filter = { ...(text && { name: text }), ...(group !== undefined && { group }), ...(after && { after }) };
-    const tables = [queueTable("Queue", [summary]), ...(ofGroup ? [groupTable("Group", name, [ofGroup])] : [])];
+    const tables = [queueTable(summary), ...(ofGroup ? [groupTable("Group", name, [ofGroup])] : [])];
     const result = { jobs: [] as JobInfo<unknown>[], more: false };
     for (const state of states) {
       const request = { state, limit: limit + 1, isBrief: true, signal, ...filter };

@@ -2,7 +2,7 @@
 
 import { queues } from "../../../features/queue/machine.ts";
 import type { GroupInfo, QueueSummary } from "../../../features/queue/queries.ts";
-import type { JobLimits, JobState, QueueLimits } from "../../../features/queue/records.ts";
+import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
@@ -66,8 +66,6 @@ export function limitsText({ concurrency, rateLimit, group }: QueueLimits): stri
   return [ofJobs.join(", "), group && `each group: ${limitsText(group)}`].filter(Boolean).join("; ");
 }
 
-const limitsCell = (limits: JobLimits): string => limitsText(limits) || NOTHING;
-
 const countCell = (count: number, link: CommandWords, isBad = false): Cell =>
   count === 0 ? { text: "0" } : { text: String(count), link, isBad };
 
@@ -118,8 +116,8 @@ function pauseButton(queue: string, isPaused: boolean): Button {
   return { label, question: `${label} the queue ${queue}?`, consequence, command };
 }
 
-export function queueTable(title: string, items: readonly QueueSummary[]): Table {
-  const rows = items.map(({ name, counts, groups, schedules, limits, idleWorkers, bytes, isPaused }) => {
+function queuesTable(items: readonly QueueSummary[]): Table {
+  const rows = items.map(({ name, counts, groups, schedules, idleWorkers, bytes, isPaused }) => {
     const cells = [
       { text: name, link: commandOf("jobs", [name]) },
       ...STATES.map((state) => countCell(counts[state], commandOf("jobs", [name, state]), state === "failed")),
@@ -128,7 +126,6 @@ export function queueTable(title: string, items: readonly QueueSummary[]): Table
       byteSize(bytes),
       idleWorkers,
       isPaused ? { text: "yes", isBad: true } : "no",
-      limitsCell(limits),
     ];
     const retryAll: Button = {
       label: "Retry failed",
@@ -142,8 +139,14 @@ export function queueTable(title: string, items: readonly QueueSummary[]): Table
       pauseButton(name, isPaused),
     ]);
   });
-  const columns = ["queue", ...STATES, "groups", "schedules", "size", "idle workers", "paused", "limits"];
-  return withoutEmpty(["waiting-children", "groups", "schedules", "limits"], { title, columns, rows });
+  const columns = ["queue", ...STATES, "groups", "schedules", "size", "idle workers", "paused"];
+  return withoutEmpty(["waiting-children", "groups", "schedules"], { title: "Queues", columns, rows });
+}
+
+/** Returns the table of one queue, with its limits. */
+export function queueTable(summary: QueueSummary): Table {
+  const limits = limitsText(summary.limits);
+  return { ...queuesTable([summary]), title: "Queue", note: limits === "" ? undefined : `Limits: ${limits}.` };
 }
 
 export function groupTable(title: string, queue: string, groups: readonly GroupInfo[]): Table {
@@ -152,7 +155,7 @@ export function groupTable(title: string, queue: string, groups: readonly GroupI
     const cells = [
       { text: id, link: jobsIn() },
       ...OPEN_STATES.map((state) => countCell(counts[state], jobsIn(state))),
-      limitsCell(limits),
+      limitsText(limits) || NOTHING,
       limitedBy === null ? NOTHING : limitedBy === "concurrency" ? "its concurrency" : "its rate limit",
     ];
     return row(cells, emptyButtons(queue, counts, id));
@@ -171,7 +174,7 @@ const list = listingCommand({
   read: async (args, context) => {
     const { items, more, next, search } = await readQueues(args, context);
     const note = items.length === 0 ? "No queues." : undefined;
-    return { tables: [{ ...queueTable("Queues", items), note, next }], search, result: { queues: items, more } };
+    return { tables: [{ ...queuesTable(items), note, next }], search, result: { queues: items, more } };
   },
 });
 
@@ -198,7 +201,7 @@ const groups = listingCommand({
     const none = prefix === "" ? "No groups." : `No groups start with "${prefix}".`;
     const table = { ...groupTable("Groups", name, listed), note: page.length === 0 ? none : undefined, next };
     const search = { label: "Start of the id of a group", text: prefix, command: ["groups", "--", name, null] };
-    const tables = [queueTable("Queue", [await readQueue(name, context)]), table];
+    const tables = [queueTable(await readQueue(name, context)), table];
     return { tables, search, result: { groups: listed, more } };
   },
 });
@@ -224,7 +227,7 @@ const schedules = listingCommand({
     });
     const note = rows.length === 0 ? "No schedules." : undefined;
     const table = { title: "Schedules", columns: ["schedule", "times", "next job"], rows, note };
-    return { tables: [queueTable("Queue", [await readQueue(name, context)]), table], result: { schedules: sorted } };
+    return { tables: [queueTable(await readQueue(name, context)), table], result: { schedules: sorted } };
   },
 });
 

@@ -168,8 +168,9 @@ test("groups lists the groups of a queue with their limits in pages, and jobs li
     await mails.take();
     assert.equal(await run("groups mails --limit 2"), [
       "Queue",
-      "queue | failed | active | waiting | delayed | completed | groups | size | idle workers | paused | limits",
-      "mails | 0 | 1 | 5 | 0 | 0 | 5 | 0.0 KiB | 0 | no | 9 at a time; each group: 1 at a time, 5 per 1 min",
+      "queue | failed | active | waiting | delayed | completed | groups | size | idle workers | paused",
+      "mails | 0 | 1 | 5 | 0 | 0 | 5 | 0.0 KiB | 0 | no",
+      "Limits: 9 at a time; each group: 1 at a time, 5 per 1 min.",
       "",
       "Groups",
       "group | active | waiting | delayed | limits | limited by",
