@@ -98,7 +98,8 @@ export interface NewJobOptions extends JobOptions {
   onDuplicate?(id: string): void;
   /**
    * Makes the job the parent of a flow, which is added as a whole or not at all. The job runs when its children have
-   * completed, and `delayMs` counts from then on. A flow has at most 1,000 jobs, and its children have at most 1 MB.
+   * completed, and `delayMs` counts from then on. A flow has at most 1,000 jobs in 100 levels, and its children
+   * have at most 1 MB.
    */
   readonly children?: readonly ChildJob[];
 }

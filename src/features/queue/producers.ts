@@ -7,7 +7,9 @@ import {
   createdAtOf,
   DEFAULT_MAX_BYTES,
   DEFAULT_MAX_ITEMS,
+  depthOf,
   type JobData,
+  MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
   type OfJob,
   type OpenJob,
@@ -16,6 +18,7 @@ import {
   type SentOptions,
   type SimilarJob,
   type StoredOptions,
+  TOO_DEEP,
 } from "./records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -166,6 +169,7 @@ function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context
 
 /** Adds children before their parent. So in an ordered group, no child waits for a job that waits for it. */
 function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly Descendant[], context: Context): void {
+  if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
   const byParent = new Map<number, (readonly [Descendant, position: number])[]>();
   for (const [position, child] of descendants.entries()) {
     if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");

@@ -32,10 +32,13 @@ import {
   byteLengthOf,
   DEFAULT_MAX_BYTES,
   DEFAULT_MAX_ITEMS,
+  depthOf,
   type JobData,
+  MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
   otherKeysOf,
   type SimilarJob,
+  TOO_DEEP,
 } from "./records.ts";
 
 /** The most bytes of jobs in one command, unless it has only one. Fits the lowest limit that nodes can have. */
@@ -167,6 +170,7 @@ export class Pusher {
     if (children.length === 0) return job;
     const descendants: Descendant[] = [];
     this.#addChildren(descendants, children, -1, "children");
+    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
     checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
     return { ...job, descendants };
   }

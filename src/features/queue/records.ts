@@ -341,6 +341,13 @@ export function otherKeysOf(
   return keys && [...keys];
 }
 
+/** Returns the number of levels of a flow. @param descendants each after its parent, see `Descendant` */
+export function depthOf(descendants: readonly { readonly parent: number }[]): number {
+  const depths: number[] = [];
+  for (const { parent } of descendants) depths.push((depths[parent] ?? 1) + 1);
+  return Math.max(1, ...depths);
+}
+
 /** Begins the ids of the jobs of schedules, and no others: a producer could stop a schedule by taking its next id. */
 export const SCHEDULED = "schedule:";
 
@@ -357,5 +364,8 @@ export const MAX_PROGRESS_BYTES = 64 * 1024;
 export const MAX_TEXT_LENGTH = 1_024;
 /** The most jobs of a flow, and of all flows in one command. */
 export const MAX_FLOW_SIZE = 1_000;
+/** The most levels of a flow. Commands pass through them recursively, and must not overflow the stack of any replica. */
+export const MAX_FLOW_DEPTH = 100;
+export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;
 /** The same as in BullMQ. */
 export const MAX_PRIORITY = 2 ** 21;
