@@ -13,6 +13,7 @@ import {
   encodeCall,
   type MachineCall,
 } from "../../src/transport/protocol/machine-calls.ts";
+import { fromDisk } from "../support/pieces.ts";
 
 type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
@@ -42,6 +43,11 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   /** Changes to a newer version of the machine. */
   activate(version: number): void {
     this.#machines.activate({ name: this.#definition.name, version });
+  }
+
+  /** Continues with the state that a snapshot gives. */
+  restart(): Promise<void> {
+    return this.#machines.restore(fromDisk([...this.#machines.snapshot()]));
   }
 
   /** Applies a command, with the lease of that name if one is given. @throws Error with the code of the rejection as its message */
@@ -110,6 +116,11 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   /** The size of a snapshot, and so of the whole state. */
   get bytes(): number {
     return [...this.#machines.snapshot()].reduce((sum, piece) => sum + piece.byteLength, 0);
+  }
+
+  /** The memory that counts for the quota. */
+  get quotaBytes(): number {
+    return this.#machines.bytes;
   }
 
   /** The whole state with its timers and attachments, to compare it with an earlier one. */

@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
-import { connect, join, type Queue, type StorageOptions } from "../../../src/index.ts";
+import { type ChildJob, connect, join, type Queue, type StorageOptions } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
@@ -281,5 +281,21 @@ slow("other calls go on while the outbox is locked, and its readers do not pile 
   const pushed = await transact((transaction) => client.queue("mails").push("ann", { transaction }));
   await eventually("the job is moved", async () => (await client.queue("mails").getJob(pushed)) !== null);
 });
+
+slow(
+  "a flow with groups and binary data is added by a commit, and one that can never fit is rejected before",
+  async () => {
+    const { client, transact, whenLeft } = await start();
+    const [albums, photos] = [client.queue("albums"), client.queue("photos", { maxItems: 2 })];
+    const child = { queue: photos, data: new Uint8Array(450_000), group: 7, ordered: true };
+    const add = (children: ChildJob[]) => transact((transaction) => albums.push("a", { children, transaction }));
+    assert.is(await codeOf(add([child, child, { ...child, data: 1 }])), "TOO_LARGE");
+    const id = await add([child, child]);
+    await using _photos = photos.work(({ group, data }) => `${group} ${(data as Uint8Array).length}`);
+    await using _albums = albums.work((job) => job.getChildrenValues());
+    assert.equal(await albums.result(id), ["7 450000", "7 450000"]);
+    await whenLeft("");
+  },
+);
 
 test.run();

@@ -112,17 +112,9 @@ test("a delayed job is ready after its delay, however long that is", () => {
 
 test("jobs with a lower priority number are taken first, and those with the same one in order", () => {
   const machine = new TestQueues();
-  const takeAll = (): string[] => {
-    const taken: string[] = [];
-    for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
-      taken.push(job.id);
-      machine.ack(job);
-    }
-    return taken;
-  };
   for (const [id, priority] of Object.entries({ e: 100, c: 7, a: 0, d: 7, b: 0 }))
     machine.pushWithPriority(id, priority);
-  assert.equal(takeAll(), ["a", "b", "c", "d", "e"]);
+  assert.equal(machine.runAll(), ["a", "b", "c", "d", "e"]);
   for (const [id, priority] of Object.entries({ h: 2, g: 1, i: 2, f: 0 })) machine.pushWithPriority(id, priority, 50);
   machine.advance(50);
   // A failed job keeps its priority, and a returned one also its position.
@@ -132,7 +124,7 @@ test("jobs with a lower priority number are taken first, and those with the same
   machine.takeReady("4");
   machine.giveBack("4");
   machine.advance(10);
-  assert.equal(takeAll(), ["g", "h", "i"]);
+  assert.equal(machine.runAll(), ["g", "h", "i"]);
   assert.throws(() => machine.pushWithPriority("j", 2 ** 21 + 1), /INVALID_ARGUMENT/);
   assert.throws(() => machine.pushWithPriority("j", 0.5), /INVALID_ARGUMENT/);
 });

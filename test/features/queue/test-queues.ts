@@ -4,7 +4,7 @@ import type { Cursor } from "../../../src/features/queue/job-list.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
 import type { NewJob } from "../../../src/features/queue/producers.ts";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
-import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
+import { type JobState, otherKeysOf, takerOf } from "../../../src/features/queue/records.ts";
 import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -27,7 +27,8 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   pushWith(id: string, options: Partial<NewJob>, queue = "q") {
-    return this.command("push", { queue, id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...LIMITS, ...options });
+    const job = { id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...options };
+    return this.command("push", { queue, ...LIMITS, ...job, otherKeys: otherKeysOf(queue, [job]) });
   }
 
   pushWithPriority(id: string, priority: number, delayMs = 0): void {
@@ -44,6 +45,22 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     const job = this.take(taker, false);
     if (job === null) throw new Error("no job waits");
     return job;
+  }
+
+  /** Takes all jobs that may start, each with a taker of its own. */
+  takeAll(): AssignedJob[] {
+    const job = this.take(`taker ${this.#takers.size}`, false);
+    return job === null ? [] : [job, ...this.takeAll()];
+  }
+
+  /** Completes one job after the other, as long as any may start. Returns their ids. */
+  runAll(): string[] {
+    const ids: string[] = [];
+    for (let job = this.take("runner", false); job !== null; job = this.take("runner", false)) {
+      ids.push(job.id);
+      this.ack(job);
+    }
+    return ids;
   }
 
   /** Returns the job of a taker. */

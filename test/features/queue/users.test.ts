@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine.ts";
+import type { PushOptions } from "../../../src/index.ts";
 import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -143,6 +144,35 @@ test("the schedules of a user add two jobs a second, with bounded attempts, unti
       completed: 0,
       failed: 10,
     });
+  }));
+
+test("a producer adds jobs only to the groups that its token names, and flows only to its queues", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail");
+    const eve = await connect({ secret: tokenFor("eve", { queues: { write: ["mail", "pdf"], group: ["mail/a"] } }) });
+    const outcomesOf = (...all: PushOptions[]) =>
+      Promise.all(all.map((one) => outcomeOf(eve.queue("mail").push(0, one))));
+    const denied = await outcomesOf(
+      { group: "b" },
+      { ordered: true },
+      { children: [{ data: 0 }, { data: 0, children: [{ data: 0, queue: "payments" }] }] },
+      { children: [{ data: 0, queue: "pdf", group: "a" }] },
+    );
+    assert.equal(denied, Array(4).fill("FORBIDDEN"));
+    const withoutKeys = { queue: "mail", id: "x", data: "0", delayMs: 0, maxItems: 9, maxBytes: 99, group: "b" };
+    assert.match(await eve.machine(queues).push(withoutKeys).then(String, String), /otherKeys/);
+    assert.equal(Object.values(await mail.getJobCounts()), [0, 0, 0, 0, 0, 0]);
+    const allowed = await outcomesOf({}, { group: "a", ordered: true }, { children: [{ data: 0, queue: "pdf" }] });
+    assert.equal(allowed, Array(3).fill("done"));
+  }));
+
+test("a producer that may use all groups adds thousands of them at once", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail");
+    const eve = await connect({ secret: tokenFor("eve", { queues: { write: ["mail"], group: ["mail/"] } }) });
+    const jobsOf = (call: number) => Array.from({ length: 500 }, (_, i) => ({ data: 0, group: `${call} ${i}` }));
+    await Promise.all([0, 1, 2, 3, 4].map((call) => eve.queue("mail").pushBulk(jobsOf(call))));
+    assert.is((await mail.getGroups({ limit: Number.POSITIVE_INFINITY })).length, 2_500);
   }));
 
 test.run();

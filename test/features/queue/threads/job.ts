@@ -17,6 +17,11 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     for (let step = 1; step <= 2_000; step++) void progress(step);
     return { id, name, data, attempt, url: new URL("http://localhost/") };
   },
+  children: async (job) => ({
+    group: job.group,
+    data: (await job.getChildrenValues<Job<unknown> | undefined>()).map((value) => value?.data),
+    states: (await job.getChildren()).map(({ state }) => state),
+  }),
   cycle() {
     const cycle: unknown[] = [];
     cycle.push(cycle);

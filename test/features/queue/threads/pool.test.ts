@@ -57,6 +57,17 @@ test("a job has the same data, progress, result and errors in a thread, and one 
     assert.equal([postponed?.state, postponed?.attemptsMade], ["delayed", 0]);
   }));
 
+test("a parent in a thread has its group, and the results of its children", () =>
+  withQueue(async ({ queue, onError }) => {
+    await using _worker = queue.work(MODULE, { onError });
+    const children = [
+      { name: "echo", data: 1n },
+      { name: "unrecoverable", data: null, optional: true },
+    ];
+    const id = await queue.push(null, { name: "children", group: "g", children });
+    assert.equal(await queue.result(id), { group: "g", data: [1n, null], states: ["completed", "failed"] });
+  }));
+
 test("a thread that crashes or exits fails only its attempt, and is replaced", () =>
   withQueue(async ({ client, onError }) => {
     const queue = client.queue("pdf", { maxAttempts: 1 });

@@ -1,0 +1,227 @@
+/** Groups of jobs: their turns, their limits, and ordered jobs. */
+
+import * as assert from "uvu/assert";
+import type { AssignedJob, JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
+import { joinNames } from "../../../src/features/shared/checks.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
+
+const test = suite("queue: groups");
+
+/** The first letter of an id is the group of its job, and "-" stands for none. */
+class Groups extends TestQueues {
+  add(ids: string, options: Parameters<TestQueues["pushWith"]>[1] = {}): void {
+    for (const id of ids.split(" ")) this.pushWith(id, { ...(id[0] !== "-" && { group: id[0] }), ...options });
+  }
+
+  setLimits(limits: QueueLimits): void {
+    this.command("setLimits", { queue: "q", limits });
+  }
+
+  setGroupLimits(group: string, limits: JobLimits): void {
+    this.command("setGroupLimits", { queue: "q", group, limits });
+  }
+
+  /** Returns how often a taker was notified. */
+  notifications(taker: string): number {
+    return this.changes(joinNames("q", taker)).length;
+  }
+}
+
+const idsOf = (jobs: readonly AssignedJob[]): string => jobs.map(({ id }) => id).join(" ");
+const ORDERED = { ordered: true };
+
+test("groups and the jobs without one take turns, and a priority counts only within a group", () => {
+  const machine = new Groups();
+  machine.add("a1 a2 a3 -1 -2", { priority: 9 });
+  machine.add("b1 b2 b3 b4 a0");
+  assert.is(machine.runAll().join(" "), "a0 -1 b1 a1 -2 b2 a2 b3 a3 b4");
+});
+
+test("a group that has emptied gets its next turn after the others", () => {
+  const machine = new Groups();
+  machine.add("a1 b1 b2 c1");
+  machine.ack(machine.takeReady("t"));
+  machine.add("a2");
+  assert.is(machine.runAll().join(" "), "b1 c1 a2 b2");
+});
+
+test("a group at its concurrency holds up no other, and goes on however its attempt ends", () => {
+  const ends: Record<string, (machine: Groups, job: AssignedJob) => unknown> = {
+    completed: (machine, job) => machine.ack(job),
+    "back-off": (machine, job) => machine.nack(job, 5_000),
+    postponed: (machine, job) => machine.command("moveToDelayed", { ...machine.taken(job), delayMs: 5_000 }),
+    failed: (machine, job) => machine.command("nack", { ...machine.taken(job), delayMs: 0, isUnrecoverable: true }),
+    stalled: (machine) => machine.advance(VISIBILITY_TIMEOUT_MS),
+  };
+  for (const [name, end] of Object.entries(ends)) {
+    for (const limits of [{ group: { concurrency: 1 } }, { concurrency: 1 }]) {
+      const machine = new Groups();
+      machine.setLimits(limits);
+      machine.add("a1 a2");
+      const first = machine.takeReady("1");
+      assert.equal([machine.take("idle"), machine.notifications("idle")], [null, 0]);
+      assert.is(machine.job("a2")?.waitingFor, "group" in limits ? "group-concurrency" : "queue-concurrency");
+      end(machine, first);
+      const { id, attempt } = machine.takeReady("idle");
+      assert.equal([machine.notifications("idle"), id, attempt], [1, "a2", 1], name);
+    }
+  }
+});
+
+test("a group has the default limits except for its own, and jobs without a group have only those of the queue", () => {
+  const machine = new Groups();
+  machine.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { max: 2, durationMs: 1_000 } } });
+  machine.setGroupLimits("b", { concurrency: 5 });
+  machine.setGroupLimits("c", { concurrency: null, rateLimit: null });
+  machine.setGroupLimits("d", { concurrency: 0 });
+  machine.add("a1 a2 b1 b2 b3 c1 c2 c3 d1 -1 -2 -3 -4");
+  assert.is(idsOf(machine.takeAll()), "a1 b1 c1 -1 b2 c2 -2 c3 -3");
+  assert.equal(
+    ["a2", "b3", "d1", "-4"].map((id) => machine.job(id)?.waitingFor),
+    ["group-concurrency", "group-rate-limit", "group-concurrency", "queue-concurrency"],
+  );
+  machine.setGroupLimits("d", {});
+  machine.setLimits({});
+  assert.is(idsOf(machine.takeAll()), "-4 d1 a2 b3");
+});
+
+for (const owner of ["queue", "group"] as const) {
+  const limited = (max: number, durationMs: number): Groups => {
+    const machine = new Groups();
+    machine.setLimits(
+      owner === "queue" ? { rateLimit: { max, durationMs } } : { group: { rateLimit: { max, durationMs } } },
+    );
+    return machine;
+  };
+
+  test(`no period has more starts than the rate limit of a ${owner}, and a backlog uses nine tenths of it`, () => {
+    const machine = limited(50, 1_000);
+    const starts: number[] = [];
+    for (let i = 0; machine.nowMs < 5_000; i++) {
+      machine.add(`a${i}`);
+      starts.push(...machine.runAll().map(() => machine.nowMs));
+      machine.advance(7);
+    }
+    assert.ok(starts.every((atMs, i) => atMs - (starts[i - 50] ?? -2_000) > 1_000));
+    assert.ok(starts.length >= 0.9 * 250, `${starts.length} starts`);
+  });
+
+  test(`the rate limit of a ${owner} outlasts its last job, wakes an idle taker, and counts each attempt`, () => {
+    const machine = limited(2, 500);
+    machine.add("a1");
+    machine.nack(machine.takeReady("1"));
+    machine.runAll();
+    machine.add("a2");
+    machine.advance(500);
+    assert.equal([machine.take("idle"), machine.job("a2")?.waitingFor], [null, `${owner}-rate-limit`]);
+    machine.advance(1);
+    assert.equal([machine.notifications("idle"), machine.job("a2")?.waitingFor], [1, "worker"]);
+    assert.is(machine.takeReady("idle").attempt, 1);
+  });
+}
+
+test("limits that change apply at once to more groups than one command updates", () => {
+  const machine = new Groups();
+  const groups = Array.from({ length: 2_500 }, (_, i) => `${9_999 - i}`);
+  for (const group of groups) machine.pushWith(group, { group, maxItems: 9_999 } as never);
+  machine.setLimits({ group: { concurrency: 0 } });
+  assert.is(machine.take("idle"), null);
+  machine.advance(0);
+  assert.is(machine.take("idle"), null);
+  const before = machine.notifications("idle");
+  machine.setLimits({});
+  machine.advance(0);
+  assert.equal([machine.notifications("idle"), machine.runAll().length], [before + 1, groups.length]);
+});
+
+test("an empty group takes no memory once its starts have expired, and all delayed jobs have one timer", () => {
+  const machine = new Groups();
+  machine.setLimits({ group: { rateLimit: { max: 5, durationMs: 500 } } });
+  const { quotaBytes } = machine;
+  for (const [i, id] of ["a1", "b1", "c1"].entries()) machine.add(id, { delayMs: 300 - 100 * i });
+  assert.equal([machine.timers, machine.ids("delayed", 1)], [1, ["c1", "b1", "a1"]]);
+  machine.advance(300);
+  assert.equal(machine.runAll(), ["c1", "b1", "a1"]);
+  machine.advance(25 * 3_600_000);
+  assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);
+});
+
+test("an ordered job holds up its group through a back-off, a stall and a return, and no other group", () => {
+  const machine = new Groups();
+  machine.add("a1 a2 a3 b1", { ...ORDERED, attempts: 9 });
+  const [first, other] = machine.takeAll() as [AssignedJob, AssignedJob];
+  assert.equal([first.id, other.id, machine.job("a2")?.waitingFor], ["a1", "b1", "earlier-job"]);
+  machine.ack(other);
+  machine.nack(first, 100);
+  assert.equal(machine.takeAll(), []);
+  machine.advance(100);
+  assert.is(idsOf(machine.takeAll()), "a1");
+  machine.advance(VISIBILITY_TIMEOUT_MS);
+  assert.is(machine.takeReady("leaves").id, "a1");
+  machine.giveBack("leaves");
+  assert.equal(machine.runAll(), ["a1", "a2", "a3"]);
+});
+
+test("an ordered group goes on after a job has failed for good or is removed, and a retry goes to its end", () => {
+  const machine = new Groups();
+  machine.add("-1 -2 -3", { ...ORDERED, attempts: 1 });
+  machine.add("-4", { ...ORDERED, delayMs: 100 });
+  machine.add("-5", { ...ORDERED, priority: 0 });
+  machine.nack(machine.takeReady("1"));
+  machine.command("remove", { queue: "q", id: "-2" });
+  machine.command("retry", { queue: "q", id: "-1" });
+  assert.equal(machine.runAll(), ["-3"]);
+  machine.advance(100);
+  assert.equal([machine.runAll(), machine.counts()], [["-4", "-5", "-1"], EMPTY]);
+});
+
+test("debouncing does not move a job in front of an ordered job that runs", () => {
+  const machine = new Groups();
+  const deduplication = { id: "d", replace: true };
+  machine.add("a1", { deduplication, delayMs: 100 });
+  machine.add("b1", ORDERED);
+  machine.takeReady("1");
+  machine.add("b2", { ...ORDERED, deduplication });
+  assert.equal([machine.takeReady("2").group, machine.job("b2")], ["a", null]);
+});
+
+test.virtual("groups and their jobs are listed in pages, and drain removes only what was asked for", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("q");
+  await queue.setLimits({ group: { concurrency: 1 } });
+  await queue.pushBulk(
+    Array.from({ length: 3_000 }, (_, data) => ({ data, group: data % 3, ordered: data % 2 === 0 })),
+  );
+  await queue.push(-1, { group: "0_\n", delayMs: 60_000 });
+  await queue.schedule("often", 0, { everyMs: 1e12, group: 1 });
+  const active = await queue.take();
+  const [first, second] = await queue.getGroups({ limit: 2 });
+  const counts = { waiting: 999, delayed: 0, "waiting-children": 0, active: 1 };
+  assert.equal(first, { id: "0", counts, limits: { concurrency: 1, rateLimit: null }, limitedBy: "concurrency" });
+  assert.equal(
+    (await queue.getGroups({ after: `${second?.id}` })).map(({ id }) => id),
+    ["1", "2"],
+  );
+  const [delayed] = await queue.getJobs({ state: "delayed" });
+  assert.equal(await queue.getJobs({ state: "delayed", after: `${delayed?.cursor}` }), []);
+  assert.is((await queue.getJobs({ state: "waiting", group: 1, limit: Number.POSITIVE_INFINITY })).length, 1_000);
+  assert.is(await queue.drain({ group: 1 }), 1_000);
+  const [removed, late] = await Promise.all([queue.drain(), queue.push(5)]);
+  assert.equal([removed, (await queue.getJob(late))?.state, (await queue.schedules()).length], [2_000, "waiting", 1]);
+  await active.ack();
+  assert.equal([await queue.drain({ states: ["completed"] }), await queue.getJob(active.id)], [1, null]);
+  assert.equal(await queue.getLimits(), { group: { concurrency: 1 } });
+  const invalid = [
+    queue.drain({ states: ["active" as never] }),
+    queue.setLimits({ concurrency: -1 }),
+    queue.setLimits({ rateLimit: { max: 5, duration: 1_000 } as never }),
+    queue.setGroupLimits("", {}),
+    queue.push(0, { group: "" }),
+  ];
+  assert.equal(await Promise.all(invalid.map(codeOf)), Array(5).fill("INVALID_ARGUMENT"));
+});
+
+test.run();

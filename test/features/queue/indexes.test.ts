@@ -1,0 +1,123 @@
+/** The indexes of queues follow from their rows, so neither a snapshot nor a rejected command changes any answer. */
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import type { NewJob } from "../../../src/features/queue/producers.ts";
+import { type AssignedJob, JOB_STATES } from "../../../src/features/queue/records.ts";
+import { runs, suite } from "../../support/suite.ts";
+import { LIMITS, TestQueues } from "./test-queues.ts";
+
+const test = suite("queue: indexes");
+
+/** The piece of a snapshot with the tables of a new machine. */
+const NO_ROWS = JSON.stringify(JSON.parse(new TestQueues().content)[0][2]);
+
+const id = fc.constantFrom(..."abcdefgh");
+const group = fc.constantFrom("x", "y");
+const options = fc.record(
+  {
+    group,
+    ordered: fc.boolean(),
+    priority: fc.nat(1),
+    attempts: fc.constant(1),
+    removeOnFail: fc.constant({ count: 1, ageMs: 1_000 }),
+  },
+  { requiredKeys: [] },
+);
+const limits = fc.record(
+  { concurrency: fc.nat(2), rateLimit: fc.constant({ max: 2, durationMs: 300 }) },
+  { requiredKeys: [] },
+);
+const descendants = fc.array(fc.tuple(id, options, fc.boolean(), fc.nat(3)), { maxLength: 3 }).map((all) =>
+  all.map(([id, own, isOptional, up], i) => {
+    const parent = Math.max(-1, i - 1 - up);
+    return { ...own, ...LIMITS, id, data: id, delayMs: 0, queue: "q", parent, isOptional };
+  }),
+);
+const deduplication = fc.option(fc.record({ id: group, replace: fc.boolean() }), { nil: undefined, freq: 2 });
+
+type Step = (machine: TestQueues, taken: Map<string, AssignedJob>) => unknown;
+
+const step = <Args extends unknown[]>(
+  args: { [I in keyof Args]: fc.Arbitrary<Args[I]> },
+  run: (machine: TestQueues, taken: Map<string, AssignedJob>, ...args: Args) => unknown,
+): fc.Arbitrary<Step> =>
+  fc.tuple<Args>(...args).map((given) =>
+    Object.assign((machine: TestQueues, taken: Map<string, AssignedJob>) => run(machine, taken, ...given), {
+      [fc.toStringMethod]: () => `${run} with ${JSON.stringify(given)}`,
+    }),
+  );
+
+const taker = fc.constantFrom("1", "2", "3");
+const endAttempt = (end: (machine: TestQueues, job: AssignedJob) => unknown) =>
+  step([taker], (machine, taken, taker) => taken.has(taker) && end(machine, taken.get(taker) as AssignedJob));
+const take = step([taker], (machine, taken, taker) => {
+  const job = machine.take(taker);
+  return job && taken.set(taker, job) && job;
+});
+
+const steps = fc.oneof(
+  step([id, options, descendants], (machine, _, id, own, descendants) => machine.pushWith(id, { ...own, descendants })),
+  step([id, options, deduplication, fc.constantFrom(0, 200)], (machine, _, id, own, deduplication, delayMs) =>
+    machine.pushWith(id, { ...own, deduplication, delayMs } satisfies Partial<NewJob>),
+  ),
+  { arbitrary: take, weight: 3 },
+  endAttempt((machine, job) => machine.ack(job, Uint8Array.of(job.token % 256))),
+  { arbitrary: endAttempt((machine, job) => machine.nack(job, 100 * (job.token % 2))), weight: 2 },
+  step([taker], (machine, _, taker) => machine.giveBack(taker)),
+  step([fc.constantFrom("retry", "retry", "remove"), id], (machine, _, name, id) =>
+    machine.command(name, { queue: "q", id }),
+  ),
+  step([limits, limits], (machine, _, own, group) =>
+    machine.command("setLimits", { queue: "q", limits: { ...own, group } }),
+  ),
+  step([group, limits], (machine, _, group, limits) =>
+    machine.command("setGroupLimits", { queue: "q", group, limits }),
+  ),
+  step([fc.nat(700)], (machine, _, ms) => machine.advance(ms)),
+);
+
+/** Returns the result of a step, or the code of its rejection. */
+function outcomeOf(step: Step, machine: TestQueues, taken: Map<string, AssignedJob>): unknown {
+  const { content } = machine;
+  try {
+    return step(machine, taken);
+  } catch (error) {
+    assert.match(String(error), /INVALID_ARGUMENT|JOB_NOT_FOUND/);
+    assert.is(machine.content, content);
+    return String(error);
+  }
+}
+
+const viewOf = (machine: TestQueues) => [
+  JOB_STATES.map((state) => machine.query("jobs", { queue: "q", state, cursor: null, limit: 100 })),
+  machine.query("groups", { queue: "q", after: "", limit: 100 }),
+  machine.query("status", { queue: "q" }),
+  machine.quotaBytes,
+  machine.content,
+];
+
+test("a machine that restarts after each command equals one that does not, and both finish all jobs", async () => {
+  await fc.assert(
+    fc.asyncProperty(fc.array(steps, { minLength: 30, maxLength: 60 }), async (script) => {
+      const [machine, restarted] = [new TestQueues(), new TestQueues()];
+      const [taken, takenThere] = [new Map(), new Map()];
+      for (const step of script) {
+        assert.equal(outcomeOf(step, restarted, takenThere), outcomeOf(step, machine, taken));
+        await restarted.restart();
+        assert.equal(viewOf(restarted), viewOf(machine));
+      }
+      machine.command("setLimits", { queue: "q", limits: {} });
+      for (const group of ["x", "y"]) machine.command("setGroupLimits", { queue: "q", group, limits: {} });
+      for (const taker of ["1", "2", "3"]) machine.endLease(taker);
+      machine.advance(2_000);
+      machine.runAll();
+      machine.advance(15 * 24 * 3_600_000);
+      assert.equal([machine.query("list", { queue: "", after: "", limit: 9 }).items, machine.timers], [[], 0]);
+      assert.ok(machine.content.includes(NO_ROWS), "no row is left");
+    }),
+    { numRuns: runs(50) },
+  );
+});
+
+test.run();
