@@ -115,8 +115,8 @@ export function exposeSignal(controller: AbortController, check: () => void): Ab
 }
 
 /**
- * For the listeners of derived signals, as from `AbortSignal.any`. It is no closure: V8 allocates one that is assigned to
- * a property in the old generation, where it would keep its signal and its job until the next full garbage collection.
+ * For the listeners of derived signals, as from `AbortSignal.any`. All controllers share it, because V8 allocates a closure
+ * in the old generation if it is assigned to a property. That would keep the signal until a full garbage collection.
  */
 function abortWithoutContext(this: AbortController, reason?: unknown): void {
   withoutContext(() => AbortController.prototype.abort.call(this, reason));
