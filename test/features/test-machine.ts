@@ -13,7 +13,6 @@ import {
   encodeCall,
   type MachineCall,
 } from "../../src/transport/protocol/machine-calls.ts";
-import { fromDisk } from "../support/pieces.ts";
 
 type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
@@ -43,11 +42,6 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   /** Changes to a newer version of the machine. */
   activate(version: number): void {
     this.#machines.activate({ name: this.#definition.name, version });
-  }
-
-  /** Continues with the state that a snapshot gives. */
-  restart(): Promise<void> {
-    return this.#machines.restore(fromDisk([...this.#machines.snapshot()]));
   }
 
   /** Applies a command, with the lease of that name if one is given. @throws Error with the code of the rejection as its message */

@@ -10,6 +10,7 @@ import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine.ts";
 import type { NewJob } from "../../src/features/queue/producers.ts";
+import { otherKeysOf } from "../../src/features/queue/records.ts";
 import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { plainCopy } from "../../src/machine/typed/draft.ts";
@@ -36,10 +37,13 @@ const call = (definition: AnyMachine, name: string, args: unknown): Uint8Array =
   encodeCall(definition, { type: "command", name, args });
 const put = (key: string, value: Value, expiry?: number, space?: string): Uint8Array =>
   encodeCommand({ op: "put", key, value, expiry }, space);
-const push = (i: number, delayMs: number): Uint8Array => {
-  const job: NewJob = { id: `${i}`.padStart(21, "x"), data: new Uint8Array(20), delayMs };
-  return call(queues, "push", { queue: "mail", ...job, maxItems: 1e6, maxBytes: 1e9 });
+const BOUNDS = { maxItems: 1e6, maxBytes: 1e9 };
+const jobOf = (id: string) => ({ id: id.padStart(16, "x"), data: id.padEnd(20), delayMs: 0 });
+const push = (i: number, options: Partial<NewJob> = {}, queue = "mail"): Uint8Array => {
+  const job = { ...jobOf(`${i}`), ...options };
+  return call(queues, "push", { queue, ...job, ...BOUNDS, otherKeys: otherKeysOf(queue, [job]) });
 };
+const childOf = (id: string) => ({ ...jobOf(id), ...BOUNDS, queue: "mail", parent: -1, isOptional: false });
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
 const savedActor = (i: number) => ({
   version: 1,
@@ -59,8 +63,12 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "expiring keys": (i) => put(`k${i}`, `${i}`, 1e9),
   "cached keys": (i) => put(`keyv\0k${i}`, `${i}`, 1e9, CACHES),
   "names of a space": (i) => put(`job ${i}\0`, "done", 1e9, ONCE),
-  jobs: (i) => push(i, 0),
-  "delayed jobs": (i) => push(i, 1e9),
+  jobs: (i) => push(i),
+  "delayed jobs": (i) => push(i, { delayMs: 1e9 }),
+  "ordered jobs": (i) => push(i, { ordered: true }),
+  "groups of jobs": (i) => push(i, { group: `tenant ${i}` }),
+  "flows of jobs": (i) => push(i, { descendants: [childOf(`${i} a`), childOf(`${i} b`)] }),
+  queues: (i) => push(i, {}, `queue ${i}`),
   "saved actors": (i) => thing(i, savedActor(i)),
   "small objects": (i) => thing(i, { name: `user ${i}`, age: 30, tags: ["a", "b"], at: { x: i + 0.5, y: 1 } }),
   "small Maps and Sets": (i) => thing(i, new Map([["a", new Set([i])]])),

@@ -194,6 +194,18 @@ test.virtual.slow(
 );
 
 test.virtual(
+  "the results of children count for the queue of their parent, and a flow fails if they have no room",
+  withHosts(async (hosts) => {
+    const client = await startOne(hosts);
+    const children = Array.from({ length: 100 }, (_, data) => ({ data, queue: "parts", attempts: 1 }));
+    const id = await client.queue("whole").push(0, { children });
+    await using _worker = client.queue("parts").work(() => LARGE, { onError() {} });
+    assert.match(String(await client.queue("whole").result(id).catch(String)), /child job .* "whole"/);
+    await client.queue("whole").push(LARGE);
+  }),
+);
+
+test.virtual(
   "a full queue goes on after the errors of its jobs have used up the reserve",
   withHosts(async (hosts) => {
     const queue = (await startOne(hosts)).queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
