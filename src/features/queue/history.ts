@@ -38,7 +38,7 @@ interface ListRow extends Retention {
 }
 
 /** The index of a list that has jobs. */
-interface List {
+interface ListIndex {
   readonly key: string;
   readonly queue: string;
   readonly jobs: JobList<FinishedJob>;
@@ -61,13 +61,15 @@ const MIN_JOB_BYTES = 500;
 const LIST_BYTES = 600;
 const LIST_EXTRA_BYTES = 1_100;
 
-export class History {
+export class JobHistory {
   readonly #jobs: Table<FinishedJob>;
   readonly #rows: Table<ListRow>;
   readonly #childOutcomes: Table<ChildOutcome & Row>;
   /** By queue and kind. */
-  readonly #lists = new Map<string, List>();
-  readonly #bySize = emptyTree<List, undefined>((a, b) => a.bytes - b.bytes || (a.key < b.key ? -1 : +(a.key > b.key)));
+  readonly #lists = new Map<string, ListIndex>();
+  readonly #bySize = emptyTree<ListIndex, undefined>(
+    (a, b) => a.bytes - b.bytes || (a.key < b.key ? -1 : +(a.key > b.key)),
+  );
   #bytes = 0;
 
   constructor(tables: Tables & { readonly childOutcomes: Table<ChildOutcome & Row> }) {
@@ -155,7 +157,7 @@ export class History {
         context.setTimer("history", 0, "historyFull");
         return;
       }
-      const { queue, jobs } = this.#bySize.maxKey() as List;
+      const { queue, jobs } = this.#bySize.maxKey() as ListIndex;
       steps += this.#remove(queue, jobs.last as FinishedJob, context);
     }
   }

@@ -35,9 +35,9 @@ type Context = Pick<
   CommandContext<{ readonly type: "available" }>,
   "emit" | "setTimer" | "clearTimer" | "fencingToken"
 >;
-type Place = Pick<IdleTaker, "client" | "position">;
+type TakerKey = Pick<IdleTaker, "client" | "position">;
 
-const comparePlaces = (a: Place, b: Place): number =>
+const compareTakers = (a: TakerKey, b: TakerKey): number =>
   a.client === b.client ? a.position - b.position : a.client < b.client ? -1 : 1;
 
 /** The idle takers of one queue. */
@@ -48,7 +48,7 @@ export class IdleTakers {
   readonly #queue: string;
   readonly #takers: Table<IdleTaker>;
   readonly #clients: Table<IdleClient>;
-  readonly #waiting = emptyTree<Place, undefined>(comparePlaces);
+  readonly #waiting = emptyTree<TakerKey, undefined>(compareTakers);
   readonly #turns = emptyTree<number, IdleClient>();
 
   constructor(queue: string, takers: Table<IdleTaker>, clients: Table<IdleClient>) {

@@ -4,11 +4,11 @@ import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
 import { groupOf, MAX_PRIORITY, type OpenJob, type SentOptions } from "./records.ts";
 
 /** The fields by which lists sort jobs. */
-export interface Place extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind"> {
+export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind"> {
   readonly options: Pick<SentOptions, "group" | "priority">;
 }
 
-/** A `Place` as clients get it, to continue a list. */
+/** A `SortKey` as clients get it, to continue a list. */
 export interface Cursor {
   readonly group: string;
   /** `dueMs` of a delayed job, and otherwise `rankOf`. */
@@ -17,27 +17,28 @@ export interface Cursor {
 }
 
 const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
-const compareGroups = (a: Place, b: Place): number =>
+const compareGroups = (a: SortKey, b: SortKey): number =>
   a.options === b.options ? 0 : compareTexts(groupOf(a), groupOf(b));
-const positionOf = ({ position, serial }: Place): number => position ?? serial;
+const positionOf = ({ position, serial }: SortKey): number => position ?? serial;
 
 /** Jobs that can't start yet come after all priorities. */
-const rankOf = ({ isBehind, options }: Place): number => (isBehind ? MAX_PRIORITY + 1 : (options.priority ?? 0));
+const rankOf = ({ isBehind, options }: SortKey): number => (isBehind ? MAX_PRIORITY + 1 : (options.priority ?? 0));
 
-export const cursorOf = (job: Place): Cursor => ({
+export const cursorOf = (job: SortKey): Cursor => ({
   group: groupOf(job),
   rank: job.dueMs ?? rankOf(job),
   position: positionOf(job),
 });
 
-export const placeOf = ({ group, rank, position }: Cursor): Place => ({
+export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
   options: { group, priority: rank },
   dueMs: rank,
   serial: position,
 });
 
 /** Returns the place before the jobs of a group, or before those of them with a priority or a later one. */
-export const startOf = (group: string, rank = 0): Place => placeOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
+export const startOf = (group: string, rank = 0): SortKey =>
+  sortKeyOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
 
 export const ORDERS = {
   /** The first job of a group is the one that it starts next. */
@@ -47,10 +48,10 @@ export const ORDERS = {
   newestFirst: (a, b) => positionOf(b) - positionOf(a),
   /** The order in which the jobs of each group were added. */
   added: (a, b) => compareGroups(a, b) || a.serial - b.serial,
-} satisfies Record<string, (a: Place, b: Place) => number>;
+} satisfies Record<string, (a: SortKey, b: SortKey) => number>;
 
-export class JobList<Job extends Place> {
-  readonly #tree: Tree<Place, undefined>;
+export class JobList<Job extends SortKey> {
+  readonly #tree: Tree<SortKey, undefined>;
 
   constructor(order: (typeof ORDERS)[keyof typeof ORDERS]) {
     this.#tree = emptyTree(order);
@@ -75,7 +76,7 @@ export class JobList<Job extends Place> {
   }
 
   /** Returns the job that follows a place. */
-  after(place: Place): Job | undefined {
+  after(place: SortKey): Job | undefined {
     return this.#tree.nextHigherKey(place) as Job | undefined;
   }
 

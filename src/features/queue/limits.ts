@@ -1,6 +1,6 @@
 /** Computes how many more jobs may start within a concurrency and a rate limit. */
 
-import type { JobLimits, RateLimit } from "./records.ts";
+import type { JobLimits, JobRateLimit } from "./records.ts";
 
 /**
  * The recent starts of jobs, the oldest first: the elapsed time, and the number of jobs. Starts that are close together
@@ -12,7 +12,7 @@ export const NO_STARTS: Starts = [];
 /** The entries for one `durationMs`. In the worst case, sharing times costs this part of the rate. */
 const STEPS = 20;
 
-const expiryOf = ([atMs]: Starts[number], { durationMs }: RateLimit): number => atMs + durationMs + 1;
+const expiryOf = ([atMs]: Starts[number], { durationMs }: JobRateLimit): number => atMs + durationMs + 1;
 
 /** Returns the starts that still count. */
 export function recentStarts(starts: Starts, { rateLimit }: JobLimits, nowMs: number): Starts {

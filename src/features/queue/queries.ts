@@ -5,7 +5,7 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
 import { outcomeOf } from "./children.ts";
 import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
-import { type Cursor, cursorOf, type JobList, placeOf, startOf } from "./job-list.ts";
+import { type Cursor, cursorOf, type JobList, sortKeyOf, startOf } from "./job-list.ts";
 import {
   byteLengthOf,
   type ChildLink,
@@ -260,7 +260,7 @@ export function* jobsAfter(
     ? queues.get(queue)?.lists[state]
     : history.listOf(queue, state);
   const isByGroup = state === "waiting" && group !== undefined;
-  const start = cursor === null ? (isByGroup ? startOf(group) : null) : placeOf(cursor);
+  const start = cursor === null ? (isByGroup ? startOf(group) : null) : sortKeyOf(cursor);
   for (let job = start === null ? list?.first : list?.after(start); job !== undefined; job = list?.after(job)) {
     const isSelected = group === undefined || group === groupOf(job);
     if (isByGroup && !isSelected) return;

@@ -50,7 +50,7 @@ export interface StoredOptions extends SentOptions {
 }
 
 /** At most `max` jobs start within any period of `durationMs`. */
-export interface RateLimit {
+export interface JobRateLimit {
   readonly max: number;
   readonly durationMs: number;
 }
@@ -60,7 +60,7 @@ export interface JobLimits {
   /** The most jobs that are active at the same time. With 0, no job starts. */
   readonly concurrency?: number | null | undefined;
   /** Each attempt counts as a start. */
-  readonly rateLimit?: RateLimit | null | undefined;
+  readonly rateLimit?: JobRateLimit | null | undefined;
 }
 
 /** The limits of a whole queue, and those that each of its groups has by default. */

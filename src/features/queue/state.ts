@@ -5,7 +5,7 @@ import type { CommandContext } from "../../machine/typed/definition.ts";
 import { type Row, type Table, Tables } from "../../machine/typed/tables.ts";
 import { emptyTree } from "../../platform/runtime/tree.ts";
 import { LastRuns, type MissedRuns } from "../schedule/last-runs.ts";
-import { History } from "./history.ts";
+import { JobHistory } from "./history.ts";
 import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
 import { JobList, ORDERS } from "./job-list.ts";
 import { type JobSettings, newJobFormat, parseOptions, sizeOfJob, sizeOfOptions, toOptionsText } from "./job-rows.ts";
@@ -136,7 +136,7 @@ export class State extends Tables {
   readonly schedules: Table<ScheduleRow> = this.addTable({ sizeOf: sizeOfRow });
   /** In the queue of the parent, see `children.ts`. Their memory counts as that of the parent. */
   readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isUncharged: true });
-  readonly history = new History(this);
+  readonly history = new JobHistory(this);
   /** The last jobs of schedules, also of deleted ones, by queue and id. */
   readonly lastRuns = new LastRuns(this);
   /** These two have the name "". See `receipts.ts`. */

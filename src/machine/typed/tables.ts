@@ -48,7 +48,7 @@ interface Part<R> {
   bytes: number;
 }
 
-interface Change<R extends Row = Row> {
+interface RowChange<R extends Row = Row> {
   readonly table: Table<R>;
   readonly part: Part<R>;
   readonly id: string;
@@ -64,10 +64,10 @@ const PART_BYTES = 280;
 export class Table<R extends Row> {
   readonly options: TableOptions<R>;
   readonly #parts = new Map<string, Part<R>>();
-  readonly #journal: Change<R>[];
+  readonly #journal: RowChange<R>[];
 
   /** Use `Tables.addTable`. */
-  constructor(options: TableOptions<R>, journal: Change<R>[]) {
+  constructor(options: TableOptions<R>, journal: RowChange<R>[]) {
     this.options = options;
     this.#journal = journal;
   }
@@ -107,7 +107,7 @@ export class Table<R extends Row> {
   }
 
   /** For `Tables`: changes a row without the journal. */
-  write(name: string, id: string, after: R | undefined): Change<R> {
+  write(name: string, id: string, after: R | undefined): RowChange<R> {
     let part = this.#parts.get(name);
     if (part === undefined) {
       part = { name, rows: new Map(), count: 0, bytes: 0 };
@@ -126,7 +126,7 @@ export class Table<R extends Row> {
   }
 
   /** For `Tables`: frees the place of a row that stays deleted at the end of a command. */
-  free({ part, id }: Change<R>): void {
+  free({ part, id }: RowChange<R>): void {
     if (part.count === 0) this.#parts.delete(part.name);
     else if (part.rows.get(id) === undefined) part.rows.delete(id);
   }
@@ -153,11 +153,11 @@ const Item = { row: 0, part: 1, end: 2 } as const;
 export class Tables {
   readonly #tables: Table<Row>[] = [];
   /** The changes of the running command. */
-  readonly #journal: Change[] = [];
+  readonly #journal: RowChange[] = [];
   #bytes = 0;
 
   addTable<R extends Row>(options: TableOptions<NoInfer<R>>): Table<R> {
-    const table = new Table(options, this.#journal as unknown as Change<R>[]);
+    const table = new Table(options, this.#journal as unknown as RowChange<R>[]);
     this.#tables.push(table as unknown as Table<Row>);
     return table;
   }

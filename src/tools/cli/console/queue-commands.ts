@@ -1,7 +1,7 @@
 /** Commands that retry and remove jobs, and empty, pause and limit queues. */
 
 import { isDeepStrictEqual } from "node:util";
-import type { JobLimits, RateLimit } from "../../../features/queue/records.ts";
+import type { JobLimits, JobRateLimit } from "../../../features/queue/records.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { type ConsoleCommand, type ConsoleContext, parseInteger } from "./command.ts";
@@ -143,7 +143,7 @@ const removeSchedule: ConsoleCommand = {
 };
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
-function parseRate(text: string): RateLimit {
+function parseRate(text: string): JobRateLimit {
   const [, max, durationMs] = /^(\d+)\/(\d+)$/.exec(text) ?? [];
   if (max !== undefined) return { max: Number(max), durationMs: Number(durationMs) };
   throw invalidArgument(
