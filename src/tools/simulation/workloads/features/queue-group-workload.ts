@@ -25,23 +25,24 @@ const MAX_CONCURRENCY = 4;
 const MAX_DELAY_MS = 200;
 const MAX_WORK_MS = 800;
 const MAX_RUN_MS = 150;
-const FAILURE_SHARE = 0.25;
 /** Operators pick one of the jobs that were added last. */
 const RECENT_JOBS = 40;
+const RETRIES = 4;
 
 interface Mix {
   /** The first one gets the roots of flows. */
   readonly queues: readonly [string, ...string[]];
-  /** The shares of jobs that have children, and of changes of limits that set one. */
+  /** The shares of jobs that have children, of changes of limits that set one, and of attempts that fail. */
   readonly flowShare: number;
   readonly limitShare: number;
+  readonly failureShare: number;
 }
 
 export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
-  new GroupWorkload(context, { queues: ["tenants"], flowShare: 0.05, limitShare: 0.5 });
+  new GroupWorkload(context, { queues: ["tenants"], flowShare: 0.05, limitShare: 0.6, failureShare: 0.25 });
 
 export const createQueueFlowWorkload: CreateFeatureWorkload = (context) =>
-  new GroupWorkload(context, { queues: ["flows", "flows 2"], flowShare: 0.7, limitShare: 0.1 });
+  new GroupWorkload(context, { queues: ["flows", "flows 2"], flowShare: 0.7, limitShare: 0.1, failureShare: 0.4 });
 
 const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name, OPTIONS);
 const pickDelay = (prng: Prng, chance: number): number => (prng.chance(chance) ? prng.between(0, MAX_DELAY_MS) : 0);
@@ -68,7 +69,8 @@ class GroupWorkload implements FeatureWorkload {
     if (choice < 0.3) await this.#workForAWhile(worker);
     else if (choice < 0.55) await this.#push(worker);
     else if (choice < 0.7) await this.#setLimits(prng, queue);
-    else if (choice < 0.88) await this.#changeJob(worker);
+    else if (choice < 0.8) await this.#changeJob(worker, prng.pick(["retry", "remove", "remove", "changeDelay"]));
+    else if (choice < 0.88) for (let i = 0; i < RETRIES; i++) await this.#changeJob(worker, "retry");
     else if (choice < 0.92) await this.#read(worker);
     else if (choice < 0.96) {
       const job = await queue.take({ signal: abortAfter(worker, MAX_DELAY_MS) });
@@ -122,7 +124,7 @@ class GroupWorkload implements FeatureWorkload {
       this.#context.count("grants");
       this.#checkHolder(worker, job);
       if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_RUN_MS));
-      if (prng.chance(FAILURE_SHARE)) throw new Error("failed on purpose");
+      if (prng.chance(this.#mix.failureShare)) throw new Error("failed on purpose");
       return this.#complete(worker, job);
     };
     const running = this.#startWorkers(worker, run, 1 + prng.below(MAX_CONCURRENCY));
@@ -160,7 +162,7 @@ class GroupWorkload implements FeatureWorkload {
     const hasChildren = prng.chance(this.#mix.flowShare * ([1, 0.4][depth] ?? 0));
     const createChild = (): ChildJob => ({
       ...this.#createJob(prng, depth + 1),
-      ...{ queue: prng.pick(this.#mix.queues), optional: prng.chance(0.25) },
+      ...{ queue: prng.pick(this.#mix.queues), optional: prng.chance(0.2) },
     });
     return {
       ...{ id: `${++this.#created}`, data: null, delayMs: pickDelay(prng, 0.15) },
@@ -207,9 +209,8 @@ class GroupWorkload implements FeatureWorkload {
     return jobs.length === 0 ? undefined : prng.pick(jobs);
   }
 
-  async #changeJob(worker: Worker): Promise<void> {
+  async #changeJob(worker: Worker, action: "retry" | "remove" | "changeDelay"): Promise<void> {
     const { prng } = worker;
-    const action = prng.pick(["retry", "retry", "retry", "remove", "remove", "changeDelay"] as const);
     const isWanted = ({ state }: ModelJob): boolean =>
       action === "retry" ? state === "failed" : state !== "removed" && state !== "completed";
     const job = this.#pickJob(prng, isWanted);
