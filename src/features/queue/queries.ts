@@ -83,7 +83,7 @@ export interface GroupInfo {
   readonly limitedBy: "concurrency" | "rate-limit" | null;
 }
 
-interface GroupsRequest extends OfQueue, PageRequest {
+export interface GroupsRequest extends OfQueue, PageRequest {
   readonly prefix?: string | undefined;
 }
 
