@@ -9,6 +9,7 @@ import { recentStarts } from "./limits.ts";
 import { endDeduplication } from "./producers.ts";
 import { type JobSelection, jobsAfter } from "./queries.ts";
 import {
+  type ChildLink,
   type Children,
   type FinishedJob,
   isFinished,
@@ -113,9 +114,12 @@ function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | unde
   return Object.keys(limits).length > 0 ? limits : undefined;
 }
 
-/** Yields the children that are not optional and have failed, with their outcomes. */
-function* failedChildren(state: State, queue: string, children: Children) {
-  for (const [index, link] of children.jobs.entries()) {
+/** Yields the children that are not optional and have failed, with their outcomes. @param first the position to begin with */
+function* failedChildren(state: State, queue: string, children: Children, first = 0) {
+  const { jobs, failed } = children;
+  for (let i = 0; i < jobs.length && failed > 0; i++) {
+    const index = (first + i) % jobs.length;
+    const link = jobs[index] as ChildLink;
     const outcome = outcomeOf(state.childOutcomes, queue, children, index);
     if (outcome?.state === "failed" && !link.isOptional) yield { link, outcome };
   }
@@ -147,7 +151,7 @@ function addAgain(state: State, of: OfJob, context: Context): void {
   const parent = link && findParent(state, link);
   if (link === undefined || parent === undefined || parent.children.jobs[link.index]?.isOptional) return;
   const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
-  const [other] = failedChildren(state, link.queue, ofParent);
+  const [other] = failedChildren(state, link.queue, ofParent, link.index);
   const reason = other && toParentReason(other.link, other.outcome.reason);
   state.history.replace(link.queue, { ...(parent as FinishedJob), children: ofParent, reason });
   if (other === undefined) addAgain(state, link, context);

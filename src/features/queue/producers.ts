@@ -130,7 +130,7 @@ function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, cont
   const exceeds = (itemLimit: number, byteLimit: number): boolean =>
     queue.size > Math.max(items, itemLimit) || queue.dataBytes > Math.max(bytes, byteLimit);
   if (exceeds(maxItems, maxBytes) || (context.account !== null && exceeds(DEFAULT_MAX_ITEMS, DEFAULT_MAX_BYTES))) {
-    throw full("jobs", { items, bytes });
+    throw full(`jobs in the queue "${queue.name}"`, { items, bytes });
   }
   return result;
 }
