@@ -143,6 +143,19 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "child-results-stay",
+    rule: "The results that a parent keeps are deleted with it.",
+    ...FLOWS,
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/queue/history.ts",
+        find: "job.id);\n    if (job.children !== undefined) dropOutcomes",
+        replace: "job.id);\n    if (false) dropOutcomes",
+      },
+    ],
+  },
+  {
     name: "drain-ignores-group",
     rule: "Draining a group removes no job of another.",
     ...FLOWS,

@@ -33,6 +33,8 @@ export interface MachineReader {
   getChanges<Change>(fromRevision: number): Emission<Change>[];
   /** Returns true if a client that waits for a change of a topic is woken: by a change, or because some are not kept. */
   hasChanged(topic: string, fromRevision: number): boolean;
+  /** Returns the state of all machines. */
+  snapshot(): Iterable<Uint8Array>;
 }
 
 type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
@@ -223,6 +225,7 @@ export class LogObserver {
         const page = readChanges(topic, fromRevision);
         return page.type !== "changes" || page.changes.length > 0;
       },
+      snapshot: () => machines.snapshot(),
     };
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
   }

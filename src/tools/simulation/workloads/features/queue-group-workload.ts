@@ -11,6 +11,7 @@ import {
   type FeatureContext,
   type FeatureWorkload,
   hasAllowedClock,
+  textOf,
 } from "./feature.ts";
 import { type ModelJob, QueueModel } from "./queue-model.ts";
 import { MAX_DURATION_MS } from "./start-checker.ts";
@@ -52,6 +53,7 @@ class GroupWorkload implements FeatureWorkload {
   readonly #mix: Mix;
   readonly #model: QueueModel;
   readonly #orderedShare: number;
+  readonly #resultPrefix: string;
   #created = 0;
   #lastWorkers: QueueWorker[] | null = null;
 
@@ -60,6 +62,7 @@ class GroupWorkload implements FeatureWorkload {
     this.#mix = mix;
     this.#model = new QueueModel(context, mix.queues);
     this.#orderedShare = context.prng.pick([0.1, 0.5, 0.9]);
+    this.#resultPrefix = `result in ${mix.queues[0]} of job `;
   }
 
   async work(worker: Worker): Promise<void> {
@@ -97,13 +100,21 @@ class GroupWorkload implements FeatureWorkload {
     return job === undefined ? null : `job ${job.id} of ${job.queue} is ${job.state}`;
   }
 
-  /** Without limits and finished jobs, nothing is left of the queues. */
+  /** Without limits and finished jobs, nothing is left of the queues, and no result of a job. */
   async finish(worker: Worker): Promise<void> {
     await Promise.all(this.#lastWorkers?.map((one) => one.close()) ?? []);
-    for (const name of this.#mix.queues) {
-      const queue = getQueue(worker, name);
+    for (const { id, queue, state, outcome } of this.#model.jobs.values()) {
+      // The result of a job that is not kept stays for a minute.
+      if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
+    }
+    for (const name of this.#mix.queues) await getQueue(worker, name).drain({ states: ["completed", "failed"] });
+    this.#context.log.on("queues", (event, machine) => {
+      if (event.type !== "command" || event.name !== "setLimits") return;
+      if (!Array.from(machine.snapshot(), textOf).join("").includes(this.#resultPrefix)) return;
+      this.#context.report("resources-released", "the state has the result of a job, although all were removed");
+    });
+    for (const queue of this.#mix.queues.map((name) => getQueue(worker, name))) {
       await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
-      await queue.drain({ states: ["completed", "failed"] });
     }
     const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
     // The lease of a worker that was killed may not have ended yet.
@@ -155,7 +166,7 @@ class GroupWorkload implements FeatureWorkload {
       this.#context.report("flows-exact", `job ${job.id} gets the results [${values}] instead of [${before}]`);
     }
     this.#checkHolder(worker, job);
-    return `${job.id}@${job.fencingToken}`;
+    return `${this.#resultPrefix}${job.id}, token ${job.fencingToken}`;
   }
 
   #createJob(prng: Prng, depth: number): ChildJob & { readonly id: string } {
