@@ -292,7 +292,6 @@ const flow = listingCommand({
     });
     const columns = ["job", "name", "queue", "state", "waits because", "reason"];
     const table = { title: `Flow of job ${id}`, columns, rows, note: `Jobs: ${counts.join(", ")}.` };
-    // A flat list, because parsers of JSON limit the depth.
     const result = { jobs: all.map(({ branch, ...job }) => ({ ...job, level: branch.length })) };
     return { tables: [withoutEmpty(["name", "waits because", "reason"], table)], result };
   },

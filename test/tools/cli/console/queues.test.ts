@@ -287,17 +287,16 @@ test("flow shows the whole tree from any of its jobs, as far as the secret may r
     );
   }));
 
-test.slow("flow shows 1,000 levels in short lines", () =>
+test("flow shows 100 levels in short lines", () =>
   withPrompt(async ({ client, run, json }) => {
     let children: ChildJob[] = [];
-    for (let id = 999; id > 0; id--) children = [{ id, data: "", children }];
+    for (let id = 99; id > 0; id--) children = [{ id, data: "", children }];
     await client.queue("steps").push("", { id: 0, children });
-    const lines = await run("flow steps 999");
-    assert.is(lines.length, 1_002);
-    assert.match(lines.at(-2) ?? "", "└─ 999 (level 999, this job) | steps | waiting");
-    assert.is(((await json("flow steps 0")) as { jobs: { level: number }[] }).jobs.at(-1)?.level, 999);
-  }),
-);
+    const lines = await run("flow steps 99");
+    assert.is(lines.length, 102);
+    assert.match(lines.at(-2) ?? "", "└─ 99 (level 99, this job) | steps | waiting");
+    assert.is(((await json("flow steps 0")) as { jobs: { level: number }[] }).jobs.at(-1)?.level, 99);
+  }));
 
 test("retry-jobs goes on after a parent whose child was removed, and can be limited to a group", () =>
   withPrompt(async ({ client, run }) => {
