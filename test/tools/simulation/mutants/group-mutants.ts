@@ -92,7 +92,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "group-concurrency-ignored",
-    rule: "A group has no more active jobs than its concurrency.",
+    rule: "The active jobs of a group stay within its concurrency.",
     ...GROUPS,
     caughtBy: ["queue-limits"],
     edits: [
@@ -105,7 +105,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "queue-concurrency-ignored",
-    rule: "A queue has no more active jobs than its concurrency.",
+    rule: "The active jobs of a queue stay within its concurrency.",
     ...GROUPS,
     caughtBy: ["queue-limits"],
     edits: [

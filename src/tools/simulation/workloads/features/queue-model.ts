@@ -26,7 +26,7 @@ export interface ModelJob extends OfJob {
   dueMs: number;
   /** The number of times that a worker has got it, since it was added or retried. */
   starts: number;
-  /** Those of its last attempt. */
+  /** The taker and the token of its last attempt. */
   taker: string;
   token: number;
   /** How it has ended, as its parent knows it. */
@@ -194,7 +194,7 @@ export class QueueModel {
     this.#finish(job, { state: "completed", result: decodeData("result", result) });
   }
 
-  /** Other workloads check when a stalled attempt counts. So the model is told whether this one was the last. */
+  /** Other workloads check when a stalled attempt counts. So the machine decides whether this one was the last. */
   #failAttempt(job: ModelJob, { delayMs, isUnrecoverable }: Failure, isLast: boolean): void {
     if (isLast && isUnrecoverable !== true && job.starts < (job.options.attempts ?? 1)) {
       this.#context.report("jobs-exact", `job ${job.id} has failed after only ${job.starts} attempts`);
