@@ -17,12 +17,22 @@ import {
   type JobLimits,
   type OfJob,
   type OpenJob,
+  type ParentLink,
   type QueueLimits,
   stateOf,
 } from "./records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";
-import { addJob, deleteJob, enqueue, findJob, findParent, reportToParent, toParentReason } from "./steps.ts";
+import {
+  addJob,
+  deleteJob,
+  enqueue,
+  findJob,
+  findParent,
+  type Parent,
+  reportToParent,
+  toParentReason,
+} from "./steps.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -46,6 +56,7 @@ export const manageCommands = {
   retry(state: State, of: OfJob, context: Context): boolean {
     const job = state.history.find(of);
     if (job?.data === undefined || job.state !== "failed") return false;
+    checkAncestors(state, of, job.parent);
     for (const leaf of causesOf(state, of)) addAgain(state, leaf, context);
     return true;
   },
@@ -131,14 +142,28 @@ function findChild(state: State, children: Children, link: OfJob): OpenJob | Fin
   return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
 }
 
+/** @throws Rejection `JOB_NOT_FOUND` if a job that has failed with this one is gone, so that a retry would not resume the flow */
+function checkAncestors(state: State, { id }: OfJob, parentLink: ParentLink | undefined): void {
+  for (let link = parentLink; link !== undefined && !link.isOptional; ) {
+    const parent = findParent(state, link);
+    if (parent === undefined) throw notResumable(id, "ancestor", link);
+    link = parent.parent;
+  }
+}
+
+function notResumable(id: string, relation: string, gone: OfJob): Rejection {
+  const why = `its ${relation} "${gone.id}" in the queue "${gone.queue}" was removed or is no longer kept (see \`removeOnFail\`)`;
+  const remedy = "Remove what is left of the flow, and add it again.";
+  return new Rejection("JOB_NOT_FOUND", undefined, `Job "${id}" can't be retried, because ${why}. ${remedy}`);
+}
+
 /** Returns the jobs because of which a job has failed: the job itself, or some of its descendants. */
 function causesOf(state: State, of: OfJob): OfJob[] {
   const children = state.history.find(of)?.children;
   if (children === undefined || children.failed === 0) return [of];
   return [...failedChildren(state, of.queue, children)].flatMap(({ link }) => {
     if (findChild(state, children, link) !== undefined) return causesOf(state, link);
-    const what = `Job "${of.id}" can't be retried, because its child "${link.id}" in the queue "${link.queue}"`;
-    throw new Rejection("JOB_NOT_FOUND", undefined, `${what} was removed or is no longer kept. Add the flow again.`);
+    throw notResumable(of.id, "child", link);
   });
 }
 
@@ -148,12 +173,12 @@ function addAgain(state: State, of: OfJob, context: Context): void {
   const queue = openQueue(state, of.queue, context);
   const added = { id, data: data as JobData, delayMs: 0, traceparent, parent: link, children };
   addJob(queue, { ...added, options: queue.optionsOf(options, context.loggedAt) }, context);
-  const parent = link && findParent(state, link);
-  if (link === undefined || parent === undefined || parent.children.jobs[link.index]?.isOptional) return;
+  if (link === undefined || link.isOptional) return;
+  const parent = findParent(state, link) as Parent & FinishedJob;
   const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
   const [other] = failedChildren(state, link.queue, ofParent, link.index);
   const reason = other && toParentReason(other.link, other.outcome.reason);
-  state.history.replace(link.queue, { ...(parent as FinishedJob), children: ofParent, reason });
+  state.history.replace(link.queue, { ...parent, children: ofParent, reason });
   if (other === undefined) addAgain(state, link, context);
 }
 

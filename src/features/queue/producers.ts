@@ -182,7 +182,7 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
     const links = own.map(([child, at], index) => {
       const { queue: name, id, isOptional } = child;
       const of = openQueue(queue.state, name, context);
-      const link = { queue: queue.name, id: job.id, key, index };
+      const link = { queue: queue.name, id: job.id, key, index, isOptional };
       const added = toAddedJob(child, optionsOf(of, child, context), context);
       withinBounds(of, child, context, () => add(of, added, at, link));
       return { queue: name, id, name: child.name, isOptional };

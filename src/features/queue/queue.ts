@@ -119,7 +119,8 @@ export interface Queue<T> {
    * For a child, the flow goes on when none of its jobs is failed any longer. For a parent that has failed because of
    * children, this retries those.
    *
-   * @throws ConclaveError `JOB_NOT_FOUND` if such a child was removed or is no longer kept
+   * @throws ConclaveError `JOB_NOT_FOUND` if such a child, or an ancestor that has failed with the job, was removed or is no
+   * longer kept
    */
   retry(id: string | number, options?: CallOptions): Promise<boolean>;
   /** Lets a waiting or delayed job wait for this time from now on. Returns false if there is none with that id. */
@@ -132,7 +133,7 @@ export interface Queue<T> {
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Empties the queue: removes each job that waits or is delayed, as `remove` does. Returns the number of these jobs, with
+   * Empties the queue: removes each job that waits or is delayed, if `remove` would. Returns the number of these jobs, with
    * their descendants. Active jobs, schedules, and jobs that are added during the call stay. A large queue takes several
    * commands, between which workers can start its jobs: call `pause` first to prevent that.
    */

@@ -124,6 +124,7 @@ export interface ParentLink extends OfJob {
   readonly key: number;
   /** The position of the job in `Children.jobs`. */
   readonly index: number;
+  readonly isOptional: boolean;
 }
 
 export interface ChildLink extends OfJob {

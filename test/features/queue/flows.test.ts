@@ -119,6 +119,15 @@ test("a child that is removed, drained or has lost its workers fails its parent"
     assert.is(await treeOf(top, "stalled"), "stalled failed (stalled failed)");
   }));
 
+test("a child is not retried if an ancestor is no longer kept, unless the flow has gone on without it", () =>
+  withQueues(async (top) => {
+    const children = [child("m", { children: [child("a")] }), child("b", { optional: true })];
+    await top.push(0, { id: "p", children, removeOnFail: true });
+    for (const id of ["a", "b"]) await fail(top, id);
+    assert.equal([await codeOf(top.retry("a")), await countOpenJobs(top)], ["JOB_NOT_FOUND", 0]);
+    assert.ok(await top.retry("b"));
+  }));
+
 test("removing a parent removes the descendants that have not started, and drain leaves no parent failed", () =>
   withQueues(async (top, parts) => {
     const children = [child("a", { queue: parts }), child("m", { children: [child("b", { queue: parts })] })];

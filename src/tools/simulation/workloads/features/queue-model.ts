@@ -220,7 +220,9 @@ export class QueueModel {
   #retry({ id }: OfJob, result: unknown): void {
     const job = this.jobs.get(id);
     const causes = job?.state === "failed" ? causesOf(job) : [];
-    const expected = causes.some(({ state }) => state === "removed") ? "JOB_NOT_FOUND" : causes.length > 0;
+    const needed = [...causes];
+    for (let at = causes[0] && job; at?.parent && !at.isOptional; at = at.parent) needed.push(at.parent);
+    const expected = needed.some(({ state }) => state === "removed") ? "JOB_NOT_FOUND" : causes.length > 0;
     this.#expect(`retry(${id})`, result, expected);
     if (expected === true) for (const cause of causes) this.#addAgain(cause);
   }
