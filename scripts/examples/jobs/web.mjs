@@ -39,8 +39,7 @@ export async function start(queue) {
     // A request without an answer, or with 503, may have added its job. With the same key, it is safe to repeat.
     const key = request.headers["idempotency-key"];
     const deduplication = key === undefined ? undefined : { id: JSON.stringify([tenant, key]), ttlMs: 600_000 };
-    // A child gets no options from its parent, so each names the group.
-    const chapter = (number) => ({ name: "report", group: tenant, data: { title: `${title} ${number}`, pages } });
+    const chapter = (number) => ({ name: "report", data: { title: `${title} ${number}`, pages } });
     const children = name === "book" ? [1, 2, 3].map(chapter) : [];
     const id = await queue.push({ title, pages }, { name, group: tenant, children, deduplication });
     return reply.code(202).header("location", `/jobs/${id}`).send({ id });

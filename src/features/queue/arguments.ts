@@ -134,7 +134,7 @@ const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const { queue: _, ...ACK_OF_QUEUE } = ACK;
 const SCHEDULE = { queue: NAME, id: NAME };
 const CURSOR = fields({ group: PREFIX, rank: COUNT, position: matching<number>(Number.isSafeInteger, "an integer") });
-const SELECTION = { queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), group: v.optional(NAME) };
+const SELECTION = { queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), group: v.optional(PREFIX) };
 
 export const QUEUE_ARGS = {
   push: args({ ...TARGET, ...NEW_JOB }),

@@ -47,6 +47,7 @@ import {
   type ScheduleOptions,
   toDuration,
   toId,
+  toSelectedGroup,
   toSentOptions,
 } from "./options.ts";
 import { callOptionsOf, Pusher } from "./push.ts";
@@ -58,6 +59,7 @@ import { takeJob } from "./taker.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
 const RETURNED_MS = 1_000;
+const JOB_GOES_ON = "The job goes on. `waitingFor` of `getJob` says why it is not running.";
 /** Parents come first, so that they are removed, and do not fail because a child is. */
 const DRAINED_STATES = ["waiting-children", "delayed", "waiting", "failed", "completed"] as const;
 
@@ -161,7 +163,7 @@ export class WorkQueue<T> implements Queue<T> {
   async result<R>(id: string | number, options: CallOptions = {}): Promise<R> {
     checkOptions("queue.result", options, CALL_OPTIONS);
     const wait = (signal: AbortSignal | undefined): Promise<R> => this.#reader.result(toId(id), signal);
-    return withTimeout(this.#client.environment.clock, options, `the result of job "${id}"`, wait);
+    return withTimeout(this.#client.environment.clock, options, `the result of job "${id}"`, wait, JOB_GOES_ON);
   }
 
   async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
@@ -230,7 +232,10 @@ export class WorkQueue<T> implements Queue<T> {
     if (!states.every((state) => DRAINED_STATES.includes(state))) {
       throw invalidArgument(`The \`states\` of queue.drain must be among ${DRAINED_STATES.join(", ")}.`);
     }
-    const selection = { queue: this.name, group: group === undefined ? undefined : toId(group) };
+    if (group === undefined && "group" in given) {
+      throw invalidArgument("The `group` of queue.drain is undefined. To remove the jobs of all groups, leave it out.");
+    }
+    const selection = { queue: this.name, group: toSelectedGroup(group) };
     let [total, lastSerial]: [number, number | null] = [0, null];
     // A job can move to a place that a pass has left behind.
     for (let totalBefore = -1; total > totalBefore; ) {

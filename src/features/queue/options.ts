@@ -1,6 +1,7 @@
 /** The options of queues, of their jobs and of their schedules. */
 
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./producers.ts";
@@ -15,9 +16,10 @@ export interface JobOptions {
   readonly name?: string;
   /**
    * The group of the job, such as its tenant. Workers serve the groups of a queue in turn, and jobs without a group
-   * like one more group. A number is converted to text. A limited secret needs the verb `group` for it.
+   * like one more group. A number is converted to text, and null means no group. A limited secret needs the verb
+   * `group` for it.
    */
-  readonly group?: string | number;
+  readonly group?: string | number | null;
   /**
    * The job starts only when all ordered jobs that were added to its group before it have finished. So it also waits
    * while one of these is delayed, or waits for its next attempt. It has no `priority`. Default false.
@@ -43,10 +45,12 @@ export interface JobOptions {
   readonly owner?: string;
 }
 
+const GROUP = "string or number or null?" as "string or number?";
+
 /** `toSentOptions` checks those with several types. */
 const JOB_OPTIONS = {
   name: "string?",
-  group: "string or number?",
+  group: GROUP,
   ordered: "boolean?",
   priority: "number?",
   attempts: "number?",
@@ -104,10 +108,10 @@ export interface NewJobOptions extends JobOptions {
   readonly children?: readonly ChildJob[];
 }
 
-/** A job of a flow. It inherits none of the options of its parent. */
+/** A job of a flow. It is in the group of its parent by default, and inherits no other option. */
 export interface ChildJob extends JobOptions, Pick<NewJobOptions, "delayMs" | "children"> {
   readonly data: unknown;
-  /** A queue of `client.queue`, whose options then apply; or the name of a queue. Default: the queue of the parent. */
+  /** A queue of `client.queue`, whose options then apply; or only the name of a queue. Default: the queue of the parent. */
   readonly queue?: { readonly name: string } | string;
   /** If another job with this id has not finished, the flow is rejected. Default: a random id. */
   readonly id?: string | number;
@@ -210,8 +214,8 @@ export interface GetJobsOptions extends ReadOptions {
   readonly state: JobState;
   /** Only jobs with this name. To find them, the cluster passes all others. */
   readonly name?: string;
-  /** Only jobs of this group. */
-  readonly group?: string | number;
+  /** Only jobs of this group; with null, only those without a group. */
+  readonly group?: string | number | null;
   /** @internal Leaves out large data, progress and results. */
   readonly isBrief?: boolean;
   /** The most jobs to return. Default 100; `Infinity` returns all. */
@@ -224,7 +228,7 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   ...READ_OPTIONS,
   state: "string",
   name: "string?",
-  group: "string or number?",
+  group: GROUP,
   isBrief: "boolean?",
   limit: "number?",
   after: "string?",
@@ -257,15 +261,15 @@ export const GET_FLOW_OPTIONS: OptionTypes<GetFlowOptions> = { ...READ_OPTIONS, 
 
 /** Options of `drain`. `timeoutMs` applies to each of its commands. */
 export interface DrainOptions extends CallOptions {
-  /** Only jobs of this group. */
-  readonly group?: string | number;
+  /** Only jobs of this group; with null, only those without a group. Undefined is rejected: it would select all. */
+  readonly group?: string | number | null;
   /** Only jobs in these states. Default: waiting, delayed and waiting-children. */
   readonly states?: readonly Exclude<JobState, "active">[];
 }
 
 export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = {
   ...CALL_OPTIONS,
-  group: "string or number?",
+  group: GROUP,
   states: "string[]?",
 };
 
@@ -274,6 +278,12 @@ export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JO
 
 /** Returns an id as Redis would store it. */
 export const toId = (id: string | number): string => String(id).toWellFormed();
+
+/** Returns the group by which a command selects jobs: "" for those without one. @throws ConclaveError `INVALID_ARGUMENT` */
+export function toSelectedGroup(group: JobOptions["group"]): string | undefined {
+  if (group === "") throw invalidArgument("`group` must not be empty. Pass null for the jobs without a group.");
+  return group === undefined ? undefined : toId(group ?? "");
+}
 
 /** Returns a duration that the machine accepts, unless it is NaN: a time that has passed is now. */
 export const toDuration = (ms: number): number => Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER);
@@ -291,7 +301,7 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
   const { group = defaults.group, ordered = defaults.ordered } = options;
   return withoutUndefined({
     name: name?.toWellFormed(),
-    group: group === undefined ? undefined : toId(group),
+    group: group === undefined || group === null ? undefined : toId(group),
     ordered: ordered || undefined,
     priority: priority === 0 ? undefined : priority,
     // In BullMQ, 0 means one attempt, and a huge number means no limit.

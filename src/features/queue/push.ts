@@ -169,14 +169,20 @@ export class Pusher {
     const job = toNewJob(owner, this.#toJobId(options.id), encodeJobData(data), options, this.#defaults);
     if (children.length === 0) return job;
     const descendants: Descendant[] = [];
-    this.#addChildren(descendants, children, -1, "children");
+    this.#addChildren(descendants, children, -1, job.group, "children");
     if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
     checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
     return { ...job, descendants };
   }
 
   /** Appends the children of a job in this queue, each before its own children. @param path for errors */
-  #addChildren(all: Descendant[], children: readonly ChildJob[], parent: number, path: string): void {
+  #addChildren(
+    all: Descendant[],
+    children: readonly ChildJob[],
+    parent: number,
+    group: string | undefined,
+    path: string,
+  ): void {
     for (const [i, child] of children.entries()) {
       if (all.length === MAX_FLOW_SIZE - 1) {
         const remedy =
@@ -186,12 +192,13 @@ export class Pusher {
       const pusher = describeInvalid(`${path}[${i}] of the flow`, () => {
         checkOptions("a child", child, CHILD_JOB);
         const of = this.#pusherOf(child.queue);
-        const job = toNewJob("a child", this.#toJobId(child.id), encodeJobData(child.data), child, of.#defaults);
+        const defaults = group === undefined ? of.#defaults : { ...of.#defaults, group };
+        const job = toNewJob("a child", this.#toJobId(child.id), encodeJobData(child.data), child, defaults);
         validateJob(of.#target, job);
         all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
         return of;
       });
-      pusher.#addChildren(all, child.children ?? [], all.length - 1, `${path}[${i}].children`);
+      pusher.#addChildren(all, child.children ?? [], all.length - 1, all.at(-1)?.group, `${path}[${i}].children`);
     }
   }
 

@@ -79,6 +79,8 @@ export interface GroupInfo {
   readonly counts: Readonly<Record<OpenState, number>>;
   /** The limits that apply to it: its own, or else the defaults of the queue. */
   readonly limits: JobLimits;
+  /** The limits that `setGroupLimits` has set. */
+  readonly ownLimits: JobLimits;
   /** The limit because of which none of its jobs may start now; null if there is none. */
   readonly limitedBy: "concurrency" | "rate-limit" | null;
 }
@@ -91,7 +93,7 @@ export interface GroupsRequest extends OfQueue, PageRequest {
 export interface JobSelection extends OfQueue {
   readonly state: JobState;
   readonly cursor: Cursor | null;
-  /** Only the jobs of this group. */
+  /** Only the jobs of this group; "" for those without one. */
   readonly group?: string | undefined;
 }
 
@@ -134,7 +136,13 @@ export const queueQueries = {
       const { all, behind, ...counts } = queue.countsOf(id);
       const row = groupRow(queue, id);
       const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
-      groups.push({ id, counts, limits: { concurrency, rateLimit }, limitedBy: limitOfGroup(queue, row) });
+      groups.push({
+        id,
+        counts,
+        limits: { concurrency, rateLimit },
+        ownLimits: row.limits ?? {},
+        limitedBy: limitOfGroup(queue, row),
+      });
     }
     return groups;
   },

@@ -10,7 +10,7 @@ import { resultNotStored } from "./child-results.ts";
 import { decodeData, readData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
 import type { Cursor } from "./job-list.ts";
-import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toId } from "./options.ts";
+import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "./options.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "./queries.ts";
 import { type JobData, type JobState, jobTopic, type WaitingFor } from "./records.ts";
 
@@ -90,7 +90,7 @@ export class JobReader<T> {
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
     const { state, limit = 100, after, name, group, isBrief, ...options } = given;
-    const filter = { name, group: group === undefined ? undefined : toId(group), isBrief };
+    const filter = { name, group: toSelectedGroup(group), isBrief };
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {

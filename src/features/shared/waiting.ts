@@ -21,6 +21,7 @@ export function withTimeout<T>(
   { timeoutMs = Number.POSITIVE_INFINITY, signal }: WaitOptions,
   what: string,
   wait: (signal: AbortSignal | undefined) => Promise<T>,
+  why = "Other clients took too long, or the cluster did not answer. Try again, or raise `timeoutMs`.",
 ): Promise<T> {
   if (timeoutMs === Number.POSITIVE_INFINITY) return wait(signal);
   if (!(timeoutMs >= 0)) {
@@ -29,7 +30,6 @@ export function withTimeout<T>(
   const ended = new AbortController();
   let timeout: ConclaveError | null = null;
   const timer = clock.setTimer(timeoutMs, () => {
-    const why = "Other clients took too long, or the cluster did not answer. Try again, or raise `timeoutMs`.";
     timeout = new ConclaveError("TIMEOUT", `Timed out after ${timeoutMs} ms while waiting for ${what}. ${why}`);
     ended.abort(timeout);
   });

@@ -172,6 +172,18 @@ test("a flow that is invalid, too large or has no room adds nothing, and neither
     assert.equal([first, await countOpenJobs(top)], [second, 3]);
   }));
 
+test("a child is in the group of its parent, unless it names another or none", () =>
+  withQueues(async (top, parts) => {
+    const inner = [child("b"), child("c", { group: 7 }), child("d", { group: null, children: [child("e")] })];
+    await top.push(0, { group: "g", children: [child("a", { queue: parts, children: inner })] });
+    const groups = await Promise.all([..."abcde"].map(async (id) => (await parts.getJob(id))?.group));
+    assert.equal(groups, ["g", "g", "7", null, null]);
+    assert.equal(
+      (await parts.getJobs({ state: "waiting", group: null })).map(({ id }) => id),
+      ["e"],
+    );
+  }));
+
 test("flows run in an ordered group, and under a concurrency of one", () =>
   withQueues(async (_top, _parts, client) => {
     const queue = client.queue("q", { defaultJobOptions: { group: "g", ordered: true, attempts: 1 } });

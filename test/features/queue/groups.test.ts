@@ -200,7 +200,8 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
   const active = await queue.take();
   const [first, second] = await queue.getGroups({ limit: 2 });
   const counts = { waiting: 999, delayed: 0, "waiting-children": 0, active: 1 };
-  assert.equal(first, { id: "0", counts, limits: { concurrency: 1, rateLimit: null }, limitedBy: "concurrency" });
+  const limits = { concurrency: 1, rateLimit: null };
+  assert.equal(first, { id: "0", counts, limits, ownLimits: {}, limitedBy: "concurrency" });
   assert.equal(
     (await queue.getGroups({ after: `${second?.id}` })).map(({ id }) => id),
     ["1", "2"],
@@ -216,12 +217,13 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
   assert.equal(await queue.getLimits(), { group: { concurrency: 1 } });
   const invalid = [
     queue.drain({ states: ["active" as never] }),
+    queue.drain({ group: undefined as never }),
     queue.setLimits({ concurrency: -1 }),
     queue.setLimits({ rateLimit: { max: 5, duration: 1_000 } as never }),
     queue.setGroupLimits("", {}),
     queue.push(0, { group: "" }),
   ];
-  assert.equal(await Promise.all(invalid.map(codeOf)), Array(5).fill("INVALID_ARGUMENT"));
+  assert.equal(await Promise.all(invalid.map(codeOf)), Array(6).fill("INVALID_ARGUMENT"));
 });
 
 test.run();

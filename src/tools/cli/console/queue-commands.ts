@@ -1,6 +1,5 @@
 /** Commands that retry and remove jobs, and empty, pause and limit queues. */
 
-import { isDeepStrictEqual } from "node:util";
 import type { JobLimits, JobRateLimit } from "../../../features/queue/records.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
@@ -81,7 +80,7 @@ const retryJobs: ConsoleCommand = {
       throw new ConclaveError(error.code, `Stopped after ${retried} of ${ids.length} jobs. ${error.message}`);
     }
     const rest =
-      skipped === 0 ? "" : `, but not ${jobsText(skipped)} with a child that was removed or is no longer kept`;
+      skipped === 0 ? "" : `, but not ${jobsText(skipped)} whose flow has a job that was removed or is no longer kept`;
     print(onOneLine(`retried ${jobsText(retried)} of ${nameOfJobs(queue, group)}${rest}`));
     return { queue, retried, skipped };
   },
@@ -165,14 +164,6 @@ function parseLimits(options: ReadonlyMap<string, string>): JobLimits {
   };
 }
 
-/** Returns the limits in which a group differs from the defaults. */
-function ownLimits({ concurrency, rateLimit }: JobLimits, defaults: JobLimits = {}): JobLimits {
-  return {
-    ...(concurrency !== (defaults.concurrency ?? null) && { concurrency }),
-    ...(!isDeepStrictEqual(rateLimit, defaults.rateLimit ?? null) && { rateLimit }),
-  };
-}
-
 const limitQueue: ConsoleCommand = {
   name: "limit-queue",
   usage: "limit-queue QUEUE [--group ID | --each-group] [--concurrency N] [--rate N/MS]",
@@ -193,7 +184,7 @@ const limitQueue: ConsoleCommand = {
       );
       limits = await queue.getLimits({ signal });
     } else {
-      const own = ownLimits((await readGroup(name, group, context))?.limits ?? {}, limits.group);
+      const own = (await readGroup(name, group, context))?.ownLimits;
       await queue.setGroupLimits(group, { ...own, ...changed }, { signal });
       limits = (await readGroup(name, group, context))?.limits ?? limits.group ?? {};
     }

@@ -306,7 +306,7 @@ test("retry-jobs goes on after a parent whose child was removed, and can be limi
     await fail(mails, ["ann"]);
     assert.equal(await run("retry-jobs mails --group a"), ["retried 0 jobs of the group a of mails"]);
     assert.equal(await run("retry-jobs mails"), [
-      "retried 1 job of mails, but not 1 job with a child that was removed or is no longer kept",
+      "retried 1 job of mails, but not 1 job whose flow has a job that was removed or is no longer kept",
     ]);
   }));
 
