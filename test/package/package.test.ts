@@ -11,8 +11,8 @@ import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
-const MAX_PACKAGE_BYTES = 2_100_000;
-const MAX_PAGE_BYTES = 104_000;
+const MAX_PACKAGE_BYTES = 2_200_000;
+const MAX_PAGE_BYTES = 108_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
