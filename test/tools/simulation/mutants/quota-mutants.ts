@@ -90,7 +90,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     name: "size-depends-on-history",
     rule: "The size of a state is the same after a snapshot.",
     profile: "faulty",
-    features: ["locks"],
+    features: ["drafts", "barriers"],
     caughtBy: ["snapshot-exact"],
     edits: [
       {
