@@ -13,7 +13,8 @@ import {
   hasAllowedClock,
   textOf,
 } from "./feature.ts";
-import { type ModelJob, QueueModel } from "./queue-model.ts";
+import type { ModelJob } from "./model-job.ts";
+import { QueueModel } from "./queue-model.ts";
 import { MAX_DURATION_MS } from "./start-checker.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 600 };

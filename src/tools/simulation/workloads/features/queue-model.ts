@@ -12,26 +12,8 @@ import type { TakeAnswer, TakeRequest } from "../../../../features/queue/take.ts
 import { joinNames } from "../../../../features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+import type { ModelJob } from "./model-job.ts";
 import { StartChecker } from "./start-checker.ts";
-
-export interface ModelJob extends OfJob {
-  readonly options: Omit<NewJob, "deduplication" | "descendants">;
-  readonly parent: ModelJob | null;
-  readonly isOptional: boolean;
-  readonly children: ModelJob[];
-  /** A finished job that its queue does not keep is `removed`. */
-  state: JobState | "removed";
-  /** Larger for jobs that were added or retried later. */
-  order: number;
-  dueMs: number;
-  /** The number of times that a worker has got it, since it was added or retried. */
-  starts: number;
-  /** The taker and the token of its last attempt. */
-  taker: string;
-  token: number;
-  /** How it has ended, as its parent knows it. */
-  outcome: { readonly state: "completed" | "failed"; readonly result?: unknown } | null;
-}
 
 /** The fields of the arguments of all commands. */
 type Args = NewJob &

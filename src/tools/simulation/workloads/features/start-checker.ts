@@ -5,7 +5,7 @@ import type { TakeAnswer } from "../../../../features/queue/take.ts";
 import { joinNames } from "../../../../features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { MachineReader } from "./log-observer.ts";
-import type { ModelJob } from "./queue-model.ts";
+import type { ModelJob } from "./model-job.ts";
 
 /** The longest `durationMs` of a rate limit that this can check. */
 export const MAX_DURATION_MS = 600;

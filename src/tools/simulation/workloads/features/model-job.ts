@@ -1,0 +1,23 @@
+/** A job in the model of queues. */
+
+import type { NewJob } from "../../../../features/queue/producers.ts";
+import type { JobState, OfJob } from "../../../../features/queue/records.ts";
+
+export interface ModelJob extends OfJob {
+  readonly options: Omit<NewJob, "deduplication" | "descendants">;
+  readonly parent: ModelJob | null;
+  readonly isOptional: boolean;
+  readonly children: ModelJob[];
+  /** A finished job that its queue does not keep is `removed`. */
+  state: JobState | "removed";
+  /** Larger for jobs that were added or retried later. */
+  order: number;
+  dueMs: number;
+  /** The number of times that a worker has got it, since it was added or retried. */
+  starts: number;
+  /** The taker and the token of its last attempt. */
+  taker: string;
+  token: number;
+  /** How it has ended, as its parent knows it. */
+  outcome: { readonly state: "completed" | "failed"; readonly result?: unknown } | null;
+}
