@@ -75,11 +75,12 @@ function withoutKeys(args: unknown, { key: field, otherKeys }: Callee): Pick<Tar
   if (field === undefined || !isObject(args) || !isPlainObject(args)) return { keys: [""], rest: args };
   const { [field]: key, ...rest } = args;
   const hasKey = typeof key === "string" && key !== "";
-  if (otherKeys === undefined || !Object.hasOwn(args, otherKeys)) {
-    return hasKey ? { keys: [key], rest } : { keys: [""], rest: args };
-  }
-  const { [otherKeys]: others = [], ...remaining } = hasKey ? rest : args;
-  return { keys: [hasKey ? key : "", ...(others as string[])], rest: remaining };
+  const withFirstKey = hasKey ? { keys: [key], rest } : { keys: [""], rest: args };
+  if (otherKeys === undefined || !Object.hasOwn(args, otherKeys)) return withFirstKey;
+  const { [otherKeys]: others = [], ...remaining } = withFirstKey.rest;
+  // Any other value stays in the arguments, and the node rejects it.
+  const isList = Array.isArray(others) && others.every((other) => typeof other === "string");
+  return isList ? { keys: [...withFirstKey.keys, ...others], rest: remaining } : withFirstKey;
 }
 
 /**

@@ -161,6 +161,8 @@ test("a producer adds jobs only to the groups that its token names, and flows on
     assert.equal(denied, Array(4).fill("FORBIDDEN"));
     const withoutKeys = { queue: "mail", id: "x", data: "0", delayMs: 0, maxItems: 9, maxBytes: 99, group: "b" };
     assert.match(await eve.machine(queues).push(withoutKeys).then(String, String), /otherKeys/);
+    const invalidKeys = { ...withoutKeys, otherKeys: [7 as never] };
+    assert.match(await eve.machine(queues).push(invalidKeys).then(String, String), /must be sent as keys/);
     assert.equal(Object.values(await mail.getJobCounts()), [0, 0, 0, 0, 0, 0]);
     const allowed = await outcomesOf({}, { group: "a", ordered: true }, { children: [{ data: 0, queue: "pdf" }] });
     assert.equal(allowed, Array(3).fill("done"));
