@@ -206,6 +206,10 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
     (await queue.getGroups({ after: `${second?.id}` })).map(({ id }) => id),
     ["1", "2"],
   );
+  assert.equal(
+    (await queue.getGroups({ prefix: "0" })).map(({ id }) => id),
+    ["0", "0_\n"],
+  );
   const [delayed] = await queue.getJobs({ state: "delayed" });
   assert.equal(await queue.getJobs({ state: "delayed", after: `${delayed?.cursor}` }), []);
   assert.is((await queue.getJobs({ state: "waiting", group: 1, limit: Number.POSITIVE_INFINITY })).length, 1_000);
