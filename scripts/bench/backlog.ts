@@ -21,7 +21,7 @@ const NODE = "n1";
 const BATCH = 10_000;
 const RUN_JOBS = 20_000;
 const MIB = 1_024 * 1_024;
-const PATIENT = { timeoutMs: 600_000 };
+const LONG_TIMEOUT = { timeoutMs: 600_000 };
 /** As in the guide for users of BullMQ. */
 const defaultJobOptions = {
   attempts: 5,
@@ -43,7 +43,7 @@ async function measure(cluster: BenchCluster): Promise<string> {
   const step = async (name: string, run: () => Promise<void>): Promise<void> => {
     const startMs = performance.now();
     await run();
-    const { waiting, delayed } = await queue.getJobCounts(PATIENT);
+    const { waiting, delayed } = await queue.getJobCounts(LONG_TIMEOUT);
     const durationMs = performance.now() - startMs;
     const { cpuMs, residentBytes } = await usageOf(Number(cluster.pid(NODE)));
     const seconds = [durationMs, cpuMs].map((ms) => (ms / 1_000).toFixed(1));
@@ -56,7 +56,7 @@ async function measure(cluster: BenchCluster): Promise<string> {
   await step("add the jobs", async () => {
     for (let added = 0; added < jobs; added += BATCH) {
       const batch = Array.from({ length: Math.min(BATCH, jobs - added) }, (_, i) => toJob(added + i));
-      await queue.pushBulk(batch, PATIENT);
+      await queue.pushBulk(batch, LONG_TIMEOUT);
     }
   });
   await cluster.kill(NODE);

@@ -191,6 +191,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { id, attempt } = job;
     const { environment, completions } = this.#source;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
+    // Not `retryUntilAvailable`: that needs the signal of the job, and most jobs never create theirs.
     for (const backoff = new Backoff(environment); ; ) {
       try {
         await job.complete(outcome, (ack) => completions.ack(ack, job));
