@@ -67,8 +67,8 @@ test.slow(
       4,
       async (cluster) => {
         const [newPort] = await freePorts(1);
-        const guides = ["tools/cli/monitor", "tools/cli/members", "tools/cli/backup"];
-        const blocks = guides.flatMap((guide) => blocksOf(`src/${guide}.md`, "console"));
+        const guides = ["monitor-a-cluster", "add-and-remove-nodes", "back-up-and-restore"];
+        const blocks = guides.flatMap((guide) => blocksOf(`src/guides/how-to/${guide}.md`, "console"));
         const steps = blocks.flatMap((block) => block.split(/^\$ /m).slice(1));
         assert.ok(steps.length >= 4);
         for (const step of steps) {
@@ -121,7 +121,7 @@ else {
 test(
   "the guide to the simulator shows what it prints",
   async () => {
-    const [shown = ""] = blocksOf("src/tools/simulation/README.md", "console");
+    const [shown = ""] = blocksOf("src/guides/how-to/run-the-simulator.md", "console");
     const [typed = "", ...lines] = shown.trimEnd().split("\n");
     const [runtime, script] = scriptCommand("simulate.ts");
     const running = new Running(runtime, [...script, "--seed", "42"], { NO_COLOR: "1" });

@@ -14,7 +14,7 @@ import { suite } from "./support/suite.ts";
 const test = suite("guides");
 
 const PROJECT = path.join(import.meta.dirname, "..");
-const INDEX = "src/guides.md";
+const INDEX = "src/guides/README.md";
 
 const find = (...patterns: string[]): string[] =>
   patterns
@@ -73,14 +73,14 @@ test("no guide, message or generated file has a command that could fetch another
 });
 
 test("the guide to errors has a remedy for each code, or says that a program does not get it", () => {
-  const [handled = "", internal = ""] = textOf("src/platform/errors.md").split("## Errors between processes");
+  const [handled = "", internal = ""] = textOf("src/guides/reference/errors.md").split("## Errors between processes");
   const codes = [...matchesIn(handled, /^\| `(\w+)` \| .+ \| .+ \|$/gm), ...matchesIn(internal, /`(\w+)`/g)];
   assert.equal(codes.sort(), Object.keys(ERROR_CODES).sort());
 });
 
 test("the guide to limits lists those that a configuration can set, with their defaults", () => {
   const units: Readonly<Record<string, number>> = { "": 1, KiB: 2 ** 10, MiB: 2 ** 20 };
-  const rows = [...textOf("src/platform/limits.md").matchAll(/^\| `(\w+)` \| ([\d,]+) ?(\w*) \|/gm)];
+  const rows = [...textOf("src/guides/reference/limits.md").matchAll(/^\| `(\w+)` \| ([\d,]+) ?(\w*) \|/gm)];
   const shown = rows.map(([, name, count = "", unit = ""]) => [name, +count.replaceAll(",", "") * (units[unit] ?? 0)]);
   assert.equal(Object.fromEntries(shown), DEFAULT_LIMIT_SETTINGS);
 });
@@ -93,7 +93,7 @@ test("every configuration in a guide is valid", () => {
 });
 
 test("the guide to the command line lists every command", () => {
-  const cells = matchesIn(textOf("src/tools/cli/README.md"), /^\| (`.+?`) \|/gm);
+  const cells = matchesIn(textOf("src/guides/reference/command-line.md"), /^\| (`.+?`) \|/gm);
   assert.equal(matchesIn(cells.join(), /`(\w+)`/g).sort(), COMMAND_NAMES.toSorted());
 });
 

@@ -30,7 +30,7 @@ const PACKAGE = "conclave";
 /** Highlighting the long source files would take most of the time. */
 const MAX_HIGHLIGHTED_LENGTH = 4_000;
 /** Lists every guide. Its sections are the groups of the sidebar. */
-const INDEX = "src/guides.md";
+const INDEX = "src/guides/README.md";
 
 const output = out === undefined ? path.join(PROJECT, "docs") : path.resolve(out);
 if (out === undefined) rmSync(output, { recursive: true, force: true });

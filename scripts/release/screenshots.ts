@@ -6,7 +6,7 @@ import { serveReplay } from "../../src/tools/cli/replay-page.ts";
 import { RecordedRun } from "../../src/tools/cli/simulate/recorded-run.ts";
 import { simulate } from "../../src/tools/simulation/index.ts";
 
-const FILE = path.join(import.meta.dirname, "..", "..", "src", "server", "ui", "election.png");
+const FILE = path.join(import.meta.dirname, "..", "..", "src", "guides", "images", "election.png");
 const SIZE = { width: 1280, height: 860 };
 const NODES = 5;
 const MAX_SEED = 500;

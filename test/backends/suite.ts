@@ -29,12 +29,12 @@ export interface Backend {
   readonly lacks: readonly Feature[];
 }
 
-export const EMBEDDED: Backend = { title: "[embedded nodes](../join)", lacks: [] };
+export const EMBEDDED: Backend = { title: "[embedded nodes](choose-a-deployment.md)", lacks: [] };
 
-export const POSTGRES: Backend = { title: "[PostgreSQL](../adapters/postgres)", lacks: [] };
+export const POSTGRES: Backend = { title: "[PostgreSQL](use-postgresql.md)", lacks: [] };
 
 export const ETCD: Backend = {
-  title: "[etcd](../adapters/etcd)",
+  title: "[etcd](use-etcd.md)",
   lacks: [
     ...[queues, queueGroups, queueFlows, queueSchedules],
     ...[barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],

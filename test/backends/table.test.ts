@@ -10,7 +10,7 @@ import { EMBEDDED, ETCD, FEATURES, POSTGRES } from "./suite.ts";
 const test = suite("backends: table");
 
 const SRC = path.join(import.meta.dirname, "..", "..", "src");
-const GUIDE = path.join(SRC, "features", "README.md");
+const GUIDE = path.join(SRC, "guides/how-to/get-a-client.md");
 const TABLE = /^\| feature \|.*\n(?:\|.*\n)*/m;
 const BACKENDS = [EMBEDDED, POSTGRES, ETCD];
 

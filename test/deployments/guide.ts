@@ -1,4 +1,4 @@
-/** The programs and commands of the guides to `join`, and the servers that run them. */
+/** The programs and commands of the how-to guides, and the servers that run them. */
 
 import { globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
@@ -7,7 +7,7 @@ import { Running } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { afterTest } from "../support/suite.ts";
 
-const GUIDE = globSync(path.join(PROJECT, "src", "join", "*.md"))
+const GUIDE = globSync(path.join(PROJECT, "src/guides/how-to/*.md"))
   .map((file) => readFileSync(file, "utf8"))
   .join("");
 

@@ -70,8 +70,8 @@ const MAILS = `
 const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));`;
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
-  "src/features/lock/singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
-  "src/features/schedule/README.md": [
+  "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
+  "src/guides/how-to/run-cron-jobs.md": [
     { begin: "// cron.mjs", check: (_url, running) => running.text(/^process \d+ sends the report$/m) },
     {
       begin: 'import cron from "node-cron";',
@@ -81,7 +81,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^sent$/m),
     },
   ],
-  "src/adapters/socket.io/README.md": [
+  "src/guides/how-to/replace-redis-in-socket-io.md": [
     {
       begin: "// sockets.mjs",
       after: `console.log((await io.fetchSockets()).length);`,
@@ -97,14 +97,14 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: receiveOwnMessage,
     },
   ],
-  "src/adapters/rate-limits.md": [
+  "src/guides/how-to/replace-redis-in-rate-limiters.md": [
     {
       begin: "// server.mjs",
       after: UNTIL_LISTENING,
       check: async (url) => assert.is((await fetch(url)).headers.get("x-ratelimit-remaining"), "99"),
     },
   ],
-  "src/tools/cli/monitor.md": [
+  "src/guides/how-to/monitor-a-cluster.md": [
     { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
     {
       begin: 'import { context, trace } from "@opentelemetry/api"',
@@ -120,19 +120,19 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^apply put\nput$/m),
     },
   ],
-  "src/join/frameworks.md": [
+  "src/guides/how-to/use-a-web-framework.md": [
     { begin: 'import express from "express"', after: UNTIL_LISTENING, check: countVisits },
     { begin: 'import Fastify from "fastify"', check: countVisits },
   ],
-  "src/join/one-host.md": [
+  "src/guides/how-to/run-on-one-host.md": [
     { begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' },
     {
       begin: 'import { connect } from "conclave";',
       before: 'import { join } from "conclave";\nawait join({ oneHost: true });',
     },
   ],
-  "src/tools/cli/backup.md": [{ begin: 'import { join } from "conclave";\n\nconst peers' }],
-  "src/adapters/etcd/README.md": [
+  "src/guides/how-to/back-up-and-restore.md": [{ begin: 'import { join } from "conclave";\n\nconst peers' }],
+  "src/guides/how-to/use-etcd.md": [
     {
       begin: 'import { connect } from "conclave/etcd";',
       check: (_url, running) => running.text(/^hello\nthis process sends/m),
@@ -146,7 +146,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^1$/m),
     },
   ],
-  "src/adapters/postgres/README.md": [
+  "src/guides/how-to/use-postgresql.md": [
     {
       begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst node',
       check: (_url, running) => running.text(/^start number 1$/m),
@@ -167,12 +167,12 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       before: 'import { join } from "conclave";\nawait join({ storage: postgres(process.env.DATABASE_URL) });',
     },
   ],
-  "src/adapters/postgres/transactions.md": [
+  "src/guides/how-to/add-a-job-in-a-transaction.md": [
     { begin: "// orders.mjs", check: (_url, running) => running.text(/^mail to ann/m) },
     { begin: "import { drizzle }", before: MAILS, check: (_url, running) => running.text(/^mail to bob/m) },
     { begin: "import { Kysely", before: MAILS, check: (_url, running) => running.text(/^mail to eve/m) },
   ],
-  "src/platform/security/tokens.md": [
+  "src/guides/how-to/give-users-tokens.md": [
     {
       begin: "// On the server",
       before: `
@@ -193,7 +193,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^hello\nFORBIDDEN$/m),
     },
   ],
-  "src/platform/security/README.md": [
+  "src/guides/how-to/secure-a-cluster.md": [
     {
       begin: "const node = await join({ id, peers, dataDir, tls",
       before: `

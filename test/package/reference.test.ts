@@ -137,8 +137,11 @@ if (SKIP_REASON === null) {
       const read = (file: string): string => readFileSync(path.join(site, file), "utf8");
       const isGuide = (file: string): boolean => !file.startsWith("api/");
       assert.equal(findDeadLinks(site, globSync("**/*.*", { cwd: site }), HTML, isGuide), []);
-      assert.match(read("src/guides.html"), /class="VPSidebar"[\s\S]*href="\/src\/tools\/cli\/backup\.html"/);
-      assert.match(read("src/index.html"), '<img alt="Diagram" src="data:image/svg+xml');
+      assert.match(
+        read("src/guides/index.html"),
+        /class="VPSidebar"[\s\S]*href="\/src\/guides\/how-to\/back-up-and-restore\.html"/,
+      );
+      assert.match(read("src/guides/how-it-works/architecture.html"), '<img alt="Diagram" src="data:image/svg+xml');
       assert.match(read("scripts/examples/bank.mjs.html"), "defineMachine");
       const [index = ""] = globSync("assets/chunks/@localSearchIndex*", { cwd: site });
       assert.match(read(index), "/#use-it");

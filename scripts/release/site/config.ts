@@ -33,7 +33,7 @@ export default defineConfig({
   markdown: { html: false, anchor: { slugify }, config: drawDiagrams },
   themeConfig: {
     nav: [
-      { text: "Guides", link: "/src/guides" },
+      { text: "Guides", link: "/src/guides/" },
       { text: "API reference", link: "/reference" },
     ],
     sidebar,

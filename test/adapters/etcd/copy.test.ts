@@ -255,7 +255,7 @@ else {
       withCluster(1, async (cluster) => {
         await using etcd = await EtcdCluster.start(1);
         const [url = ""] = etcd.urls;
-        const guide = readFileSync(path.join(PROJECT, "src", "adapters", "etcd", "README.md"), "utf8");
+        const guide = readFileSync(path.join(PROJECT, "src/guides/how-to/use-etcd.md"), "utf8");
         const [typed = "", ...shown] = (/^```console\n\$ (.*?)^```/ms.exec(guide)?.[1] ?? "").trimEnd().split("\n");
         const client = await cluster.client();
         const other = await connect({ nodes: etcd.urls });

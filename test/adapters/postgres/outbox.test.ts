@@ -257,7 +257,10 @@ slow("the statements of the guide add jobs, and a commit notifies the channel of
   const notified = new Promise((resolve) =>
     listener.on("notification", ({ payload }) => payload === "outbox" && resolve(null)),
   );
-  const guide = readFileSync(new URL("../../../src/adapters/postgres/transactions.md", import.meta.url), "utf8");
+  const guide = readFileSync(
+    new URL("../../../src/guides/how-to/add-a-job-in-a-transaction.md", import.meta.url),
+    "utf8",
+  );
   for (const [, statements = ""] of guide.matchAll(/^```sql\n([^`]+)/gm)) await sql(statements);
   await notified;
   const mails = client.queue("mails");

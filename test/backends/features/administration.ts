@@ -11,7 +11,7 @@ import { type Feature, notSupported } from "../feature.ts";
 import { seats } from "./machines.ts";
 
 export const tokens: Feature = {
-  title: "[`accessToken`](../platform/security/tokens.md), and the rights of secrets",
+  title: "[`accessToken`](give-users-tokens.md), and the rights of secrets",
   ifMissing: notSupported((client) => client.accessToken({ subject: "ann", expiresInMs: 60_000 })),
   addTests(test) {
     test(
@@ -41,7 +41,7 @@ export const tokens: Feature = {
 };
 
 export const backups: Feature = {
-  title: "[backups](../tools/cli/backup.md#back-up)",
+  title: "[backups](back-up-and-restore.md#back-up)",
   ifMissing: notSupported((client) => client.cluster.backup()),
   addTests(test) {
     const setup = { machines: [seats] };

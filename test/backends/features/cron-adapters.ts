@@ -26,7 +26,7 @@ async function checkRuns(timesMs: readonly number[], { killLeader }: Store): Pro
 }
 
 export const croner: Feature = {
-  title: "[`croner`](schedule)",
+  title: "[`croner`](run-cron-jobs.md)",
   addTests(test) {
     /** Schedules a job in each process. Returns the times of its runs. */
     const schedule = ({ clients }: Store, missed: "skip" | "all") => {
@@ -67,7 +67,7 @@ export const croner: Feature = {
 };
 
 export const nodeCron: Feature = {
-  title: "[`node-cron`](schedule)",
+  title: "[`node-cron`](run-cron-jobs.md)",
   addTests(test) {
     test("each run happens in one process, also after a change of leader", async (clients, store) => {
       const timesMs: number[] = [];
@@ -86,7 +86,7 @@ export const nodeCron: Feature = {
 };
 
 export const nestjsSchedule: Feature = {
-  title: "[`@nestjs/schedule`](schedule)",
+  title: "[`@nestjs/schedule`](run-cron-jobs.md)",
   addTests(test) {
     test("each run happens in one application, with its injected dependencies, also after a change of leader", async (clients, store) => {
       const timesMs: number[] = [];

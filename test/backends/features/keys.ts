@@ -45,7 +45,7 @@ const comparisons = (a: number, b: number): readonly (readonly [Comparison, bool
 ];
 
 export const keys: Feature = {
-  title: "[keys](key-value): `get`, `put`, `list`, `cas`, `increment`, `append`, `delete`",
+  title: "[keys](store-and-watch-keys.md): `get`, `put`, `list`, `cas`, `increment`, `append`, `delete`",
   addTests(test) {
     test("keys can be written, read, listed in pages, and deleted", async ([a, b]) => {
       assert.is(await a.get("k/1"), null);
@@ -105,7 +105,7 @@ export const keys: Feature = {
 };
 
 export const transactions: Feature = {
-  title: "[`transaction`](key-value)",
+  title: "[`transaction`](store-and-watch-keys.md)",
   addTests(test) {
     test("a transaction succeeds only if all fields of all comparisons hold", async ([client]) => {
       const a = await client.put("a", "1");
@@ -146,7 +146,7 @@ export const transactions: Feature = {
 };
 
 export const watches: Feature = {
-  title: "[`watch`](key-value)",
+  title: "[`watch`](store-and-watch-keys.md)",
   addTests(test) {
     test("a watch yields every change once and in order, also after the leader has failed", async ([a, b], {
       killLeader,
@@ -189,7 +189,7 @@ export const watches: Feature = {
 };
 
 export const expiry: Feature = {
-  title: "[`ttlMs` of a key](key-value)",
+  title: "[`ttlMs` of a key](store-and-watch-keys.md)",
   addTests(test) {
     test("a key is deleted after its time to live, unless a put replaces that, and watches see it", async ([a, b]) => {
       const changes = b.watch("", { fromRevision: (await a.list("")).revision + 1 });
@@ -221,7 +221,7 @@ export const expiry: Feature = {
 };
 
 export const counters: Feature = {
-  title: "[`counter`](counter)",
+  title: "[`counter`](count-across-processes.md)",
   addTests(test) {
     test("a counter has the sum of what all clients have added, also after a change of leader", async ([a], store) => {
       const { results, unknown } = await callDuringFailover(store, (client) => client.counter("visits").add());
@@ -243,7 +243,7 @@ export const counters: Feature = {
 };
 
 export const settings: Feature = {
-  title: "[`settings`](settings)",
+  title: "[`settings`](share-settings.md)",
   addTests(test) {
     test("settings keep their types, and can be read together", async ([a, b]) => {
       const settings: Settings<App> = a.settings<App>("app/");

@@ -6,7 +6,7 @@ import { codeOf } from "../../support/network.ts";
 import type { Feature } from "../feature.ts";
 
 export const leases: Feature = {
-  title: "[`lease`](lease)",
+  title: "[`lease`](use-leases.md)",
   addTests(test) {
     test("the end of a lease deletes the keys that were last put with it", async ([a, b], { killLeader }) => {
       const [lease, other] = [await a.lease({ ttlMs: 20_000 }), await a.lease({ ttlMs: 20_000 })];
@@ -45,7 +45,7 @@ export const leases: Feature = {
 };
 
 export const registry: Feature = {
-  title: "[`register`, `instances`, `watchInstances`](registry)",
+  title: "[`register`, `instances`, `watchInstances`](find-services.md)",
   addTests(test) {
     test("a watch of a service yields all instances after each change", async ([a, b, c], { killLeader }) => {
       const updates = c.watchInstances("search");

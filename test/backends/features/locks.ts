@@ -12,7 +12,7 @@ import { type Feature, notSupported } from "../feature.ts";
 const LONG_TTL = { ttlMs: 60_000 };
 
 export const locks: Feature = {
-  title: "[`lock`, `tryLock`, `semaphore`](lock)",
+  title: "[`lock`, `tryLock`, `semaphore`](take-a-lock.md)",
   addTests(test) {
     test("a lock is held across a change of leader, and the next holder has a larger token", async ([a, b, c], {
       killLeader,
@@ -139,7 +139,7 @@ export const locks: Feature = {
 };
 
 export const elections: Feature = {
-  title: "[`elect`, `watchElection`](lock/singleton.md#elect-a-leader-that-others-can-find)",
+  title: "[`elect`, `watchElection`](run-a-singleton.md#elect-a-leader-that-others-can-find)",
   addTests(test) {
     test("a watch of an election yields the current leader first, and then every change", async ([a, b, c]) => {
       const first = await a.elect("chief", { value: { at: "a" } });
@@ -161,7 +161,7 @@ export const elections: Feature = {
 };
 
 export const runSingleton: Feature = {
-  title: "[`runSingleton`](lock/singleton.md)",
+  title: "[`runSingleton`](run-a-singleton.md)",
   addTests(test) {
     test("a function runs in one process across a change of leader, and in the next one after `close`", async ([
       a,
@@ -196,7 +196,7 @@ export const runSingleton: Feature = {
 };
 
 export const once: Feature = {
-  title: "[`runOnce`](once)",
+  title: "[`runOnce`](run-a-job-once.md)",
   addTests(test) {
     test("a job runs in one of the clients that call it, and the others wait until it is done", async ([
       first,
@@ -247,7 +247,7 @@ async function whenWaiting(client: Client, name: string, count: number): Promise
 }
 
 export const barriers: Feature = {
-  title: "[`barrier`](barrier)",
+  title: "[`barrier`](wait-at-a-barrier.md)",
   ifMissing: notSupported((client) => client.barrier("start", { parties: 2 })),
   addTests(test) {
     test("clients pass a barrier together when all parties have arrived, also after a change of leader", async ([

@@ -28,7 +28,7 @@ const ONE_TO_30 = Array.from({ length: 30 }, (_, i) => i + 1);
 const ascending = (a: number, b: number): number => a - b;
 
 export const actors: Feature = {
-  title: "[`defineActor`](actors), with scheduled calls",
+  title: "[`defineActor`](write-an-actor.md), with scheduled calls",
   ifMissing: notSupported(
     (client) => client.actor(room, "lobby"),
     (client) => client.actors,
@@ -107,7 +107,7 @@ export const seats = defineMachine({
 });
 
 export const machines: Feature = {
-  title: "[`defineMachine`](../machine), with timers",
+  title: "[`defineMachine`](write-a-state-machine.md), with timers",
   ifMissing: notSupported((client) => client.machine(seats)),
   addTests(test) {
     const options = { setup: { machines: [seats] } };
@@ -160,7 +160,7 @@ class Tape implements StateMachine {
 }
 
 export const stateMachine: Feature = {
-  title: "[a `StateMachine` of your own](../machine): `command`, `query`",
+  title: "[a `StateMachine` of your own](write-a-state-machine.md): `command`, `query`",
   ifMissing: notSupported(
     (client) => client.command(Uint8Array.of(1)),
     (client) => client.query(Uint8Array.of()),

@@ -21,7 +21,7 @@ async function record(client: Client, topic: string): Promise<Events<unknown>> {
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
 
 export const topics: Feature = {
-  title: "[`publish`, `subscribe`](messages.md)",
+  title: "[`publish`, `subscribe`](send-messages.md)",
   ifMissing: notSupported(
     (client) => client.publish("rooms/7", 1),
     (client) => client.subscribe("rooms/7", () => {}),
@@ -62,7 +62,7 @@ export const topics: Feature = {
 const valuesOf = ({ members }: Presence): unknown[] => members.map(({ value }) => value).toSorted();
 
 export const presence: Feature = {
-  title: "[`presence`](messages.md#show-who-is-online)",
+  title: "[`presence`](send-messages.md#show-who-is-online)",
   ifMissing: notSupported((client) => client.presence("rooms/7")),
   addTests(test) {
     test("members stay across a change of leader, and leave with their clients", async ([a, b, c], { killLeader }) => {
@@ -103,7 +103,7 @@ async function startSite(client: Client, name: string) {
 }
 
 export const socketIo: Feature = {
-  title: "[Socket.IO](../adapters/socket.io/README.md)",
+  title: "[Socket.IO](replace-redis-in-socket-io.md)",
   ifMissing: notSupported((client) => createAdapter(client)),
   addTests(test) {
     test(

@@ -18,7 +18,7 @@ import { sleep } from "../../support/virtual-time.ts";
 import type { Feature } from "../feature.ts";
 
 export const keyv: Feature = {
-  title: "[Keyv](../adapters/keyv.md)",
+  title: "[Keyv](replace-redis-in-keyv.md)",
   addTests(test) {
     test("instances of Keyv with the same namespace share their values, also after a change of leader", async ([
       one,
@@ -71,7 +71,7 @@ export const keyv: Feature = {
 };
 
 export const redlock: Feature = {
-  title: "[`redlock`](../adapters/redlock.md)",
+  title: "[`redlock`](replace-redlock.md)",
   addTests(test) {
     test("a lock is held after a change of leader, and the next one has a larger fencing token", async ([a, b], {
       killLeader,
@@ -100,7 +100,7 @@ function record(): (name: string) => ReadableSpan | undefined {
   return (name) => exporter.getFinishedSpans().find((span) => span.name === name);
 }
 
-const TRACING = "../tools/cli/monitor.md#trace-commands-with-opentelemetry";
+const TRACING = "monitor-a-cluster.md#trace-commands-with-opentelemetry";
 
 export const lockSpans: Feature = {
   title: `[OpenTelemetry](${TRACING}): spans of locks`,

@@ -35,7 +35,7 @@ const HOUR_MS = 3_600_000;
 const NO_JOBS = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 };
 
 export const queues: Feature = {
-  title: "[`queue`](queue), with workers and delays",
+  title: "[`queue`](run-jobs.md), with workers and delays",
   ifMissing: notSupported((client) => client.queue("work")),
   addTests(test) {
     test("each job is done once, also after a change of leader", async (clients, { killLeader }) => {
@@ -258,7 +258,7 @@ export const queues: Feature = {
 };
 
 export const queueGroups: Feature = {
-  title: "[groups and limits of a queue](queue/groups.md)",
+  title: "[groups and limits of a queue](share-a-queue-between-tenants.md)",
   ifMissing: notSupported((client) => client.queue("work").setLimits({ concurrency: 1 })),
   addTests(test) {
     test("groups take turns, and keep their places when the leader is killed", async ([a, b], { killLeader }) => {
@@ -341,7 +341,7 @@ export const queueGroups: Feature = {
 };
 
 export const queueFlows: Feature = {
-  title: "[flows of jobs](queue/flows.md)",
+  title: "[flows of jobs](run-jobs-after-other-jobs.md)",
   ifMissing: notSupported((client) => client.queue("work").push("parent", { children: [{ data: "child" }] })),
   addTests(test) {
     test("a parent gets the results of children that are not kept, also after a change of leader", async ([a, b, c], {
@@ -400,7 +400,7 @@ export const queueFlows: Feature = {
 };
 
 export const queueSchedules: Feature = {
-  title: "[schedules of a queue](queue/schedules.md)",
+  title: "[schedules of a queue](add-jobs-on-a-schedule.md)",
   ifMissing: notSupported((client) => client.queue("work").schedule("tick", "data", { cron: "@daily" })),
   addTests(test) {
     test("a schedule adds one job for each time, although all processes create it, and the leader is killed", async (clients, {

@@ -17,7 +17,7 @@ import { callDuringFailover, type Feature } from "../feature.ts";
 const { default: express } = await import("express" as string); // It has no types.
 
 export const rateLimits: Feature = {
-  title: "[`rateLimiter`](rate-limit)",
+  title: "[`rateLimiter`](limit-a-rate.md)",
   addTests(test) {
     test("all clients share one limit, also after a change of leader", async ([a], store) => {
       const limit = { limit: 20, windowMs: 3_600_000 };
@@ -64,7 +64,7 @@ async function statusesOf(count: number, urls: readonly string[]): Promise<numbe
 }
 
 export const expressRateLimit: Feature = {
-  title: "[`express-rate-limit`](../adapters/rate-limits.md)",
+  title: "[`express-rate-limit`](replace-redis-in-rate-limiters.md)",
   addTests(test) {
     test(
       "Express apps share the limit of express-rate-limit",
@@ -109,7 +109,7 @@ async function startFastify(client: Client, name: string): Promise<FastifyInstan
 }
 
 export const fastifyRateLimit: Feature = {
-  title: "[`@fastify/rate-limit`](../adapters/rate-limits.md)",
+  title: "[`@fastify/rate-limit`](replace-redis-in-rate-limiters.md)",
   addTests(test) {
     test(
       "Fastify apps share the limits of @fastify/rate-limit, and routes with own limits count by themselves",
@@ -132,7 +132,7 @@ export const fastifyRateLimit: Feature = {
 };
 
 export const rateLimiterFlexible: Feature = {
-  title: "[`rate-limiter-flexible`](../adapters/rate-limits.md)",
+  title: "[`rate-limiter-flexible`](replace-redis-in-rate-limiters.md)",
   addTests(test) {
     test("the methods of rate-limiter-flexible work with shared counters", async (clients) => {
       const [one, other] = clients.map(

@@ -37,8 +37,8 @@ export function testDeployment(
 
 /** Returns the first block of code in the guides for operators that contains a text. */
 export function guideBlock(text: string): string {
-  const guide = ["nodes", "containers", "monitor", "recover"]
-    .map((name) => readFileSync(path.join(PROJECT, "src", "tools", "cli", `${name}.md`), "utf8"))
+  const guide = ["run-standalone-nodes", "deploy-with-containers", "monitor-a-cluster", "recover-from-a-failure"]
+    .map((name) => readFileSync(path.join(PROJECT, "src/guides/how-to", `${name}.md`), "utf8"))
     .join("");
   const blocks = [...guide.matchAll(/^```\w+\n([\s\S]*?)^```$/gm)].map(([, code = ""]) => code);
   const block = blocks.find((code) => code.includes(text));

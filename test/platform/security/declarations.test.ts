@@ -1,6 +1,6 @@
 /**
  * Lists every message, command and query that exists, sends each with every kind of secret, and compares the answers with
- * `src/platform/security/rights.md`. `RIGHTS=write node test/platform/security/declarations.test.ts` updates that table.
+ * `src/guides/reference/rights.md`. `RIGHTS=write node test/platform/security/declarations.test.ts` updates that table.
  */
 
 import { readFileSync, writeFileSync } from "node:fs";
@@ -39,7 +39,7 @@ import { choosePorts } from "../../support/virtual-time.ts";
 
 const test = suite("security: declarations");
 
-const FILE = path.join(import.meta.dirname, "..", "..", "..", "src", "platform", "security", "rights.md");
+const FILE = path.join(import.meta.dirname, "..", "..", "..", "src/guides/reference/rights.md");
 
 /** The keys with which calls are sent. */
 const NAMES = ["a/1", "a/", ""] as const;
@@ -165,7 +165,7 @@ function createTable(): string {
     "# The rights that each message, command and query requires",
     "",
     "A secret needs the **right** of a row, or a higher one: `none`, `read`, `write`, `admin`, `node`. A **limited** secret also",
-    "needs one of the verbs, for the names in the last column. See [the guide](tokens.md).",
+    "needs one of the verbs, for the names in the last column. See [the guide](../how-to/give-users-tokens.md).",
     "`commands`, `queries` and `poll` carry the calls of the machines. HTTP pages read the header `Authorization: Bearer SECRET`.",
     "",
     "This table is generated from the declarations, and a test sends each row with every kind of secret.",

@@ -15,7 +15,7 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("scripts: bench/compare.ts");
 
-const GUIDES = ["README.md", "scripts/bench/README.md"];
+const GUIDES = ["README.md", "src/guides/reference/benchmarks.md"];
 const TABLES = { ratios: ratiosText, details: detailsText };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
 const PUBLISHED = /^(<!-- (ratios|details) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;

@@ -1,4 +1,4 @@
-/** The log level and message of every event. `events.md` lists them all; a test keeps it up to date. */
+/** The log level and message of every event. `log-events.md` lists them all; a test keeps it up to date. */
 
 import {
   describeAdoption,

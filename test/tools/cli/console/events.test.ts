@@ -1,4 +1,4 @@
-/** Log messages, and `src/tools/cli/console/events.md`, which lists them. `EVENTS=write node test/tools/cli/console/events.test.ts` updates it. */
+/** Log messages, and `src/guides/reference/log-events.md`, which lists them. `EVENTS=write node test/tools/cli/console/events.test.ts` updates it. */
 
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
@@ -10,7 +10,7 @@ import { FIELDS, SAMPLE_EVENTS } from "./sample-events.ts";
 
 const test = suite("console: events");
 
-const FILE = path.join(import.meta.dirname, "..", "..", "..", "..", "src", "tools", "cli", "console", "events.md");
+const FILE = path.join(import.meta.dirname, "..", "..", "..", "..", "src/guides/reference/log-events.md");
 
 const fieldsOf = ({ type: _, ...fields }: ProcessEvent): string[] => Object.keys(fields);
 
@@ -47,7 +47,7 @@ ${fields.join("\n")}
 `;
 }
 
-test("events.md lists every event with its level, its fields and its message", () => {
+test("log-events.md lists every event with its level, its fields and its message", () => {
   const text = listOfEvents();
   if (process.env["EVENTS"] === "write") writeFileSync(FILE, text);
   assert.ok(

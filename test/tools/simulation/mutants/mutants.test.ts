@@ -50,7 +50,7 @@ else {
   });
 }
 
-const README = path.join(import.meta.dirname, "README.md");
+const REFERENCE = path.join(import.meta.dirname, "../../../../src/guides/reference/mutants.md");
 
 function describeMutants(): string {
   const rows = DETECTED_MUTANTS.map(({ name, rule, profile }) => `| \`${name}\` | ${rule} | ${profile} |`);
@@ -76,9 +76,9 @@ ${others.join("\n")}
 `;
 }
 
-test("the README lists every mutant; README=write updates it", () => {
-  if (process.env["README"] === "write") writeFileSync(README, describeMutants());
-  assert.is(readFileSync(README, "utf8"), describeMutants());
+test("the reference lists every mutant; MUTANTS=write updates it", () => {
+  if (process.env["MUTANTS"] === "write") writeFileSync(REFERENCE, describeMutants());
+  assert.is(readFileSync(REFERENCE, "utf8"), describeMutants());
 });
 
 test.run();
