@@ -177,13 +177,13 @@ function recordChannel<Operation extends object>(
   };
 }
 
-interface Outcome extends Pick<TraceContexts["conclave.apply"], "ran"> {
+interface SpanResult extends Pick<TraceContexts["conclave.apply"], "ran"> {
   readonly attempts?: number;
   readonly index?: number;
   readonly error?: unknown;
 }
 
-function endSpan(span: Span, { attempts, index, error, ran }: Outcome): void {
+function endSpan(span: Span, { attempts, index, error, ran }: SpanResult): void {
   if (attempts !== undefined) span.setAttributes({ "conclave.attempts": attempts });
   if (index !== undefined) span.setAttributes({ "conclave.index": index });
   if (error !== undefined) {

@@ -17,14 +17,14 @@ export const resolveDataDir = (dataDir: string, ...below: readonly string[]): st
   path.resolve(path.resolve().replace(STANDALONE, ""), dataDir, ...below);
 
 /** Where a process was started. */
-export interface Origin {
+export interface ProcessOrigin {
   readonly workingDirectory: string;
   readonly home: string | undefined;
   /** The path of the main module. */
   readonly script: string | undefined;
 }
 
-const getOwnOrigin = (): Origin => ({
+const getOwnOrigin = (): ProcessOrigin => ({
   workingDirectory: path.resolve(),
   home: readOptionalVariable(process.platform === "win32" ? "USERPROFILE" : "HOME"),
   script: process.argv[1],
@@ -41,7 +41,7 @@ interface SharedFolder {
  * Finds a folder that the processes of a project share. A relative path starts at the project, unless it exists only
  * from the working directory, or there is no project.
  */
-export async function findSharedFolder(given: string, origin?: Origin): Promise<SharedFolder> {
+export async function findSharedFolder(given: string, origin?: ProcessOrigin): Promise<SharedFolder> {
   if (path.isAbsolute(given)) return { path: path.resolve(given), outer: undefined };
   const { workingDirectory, ...rest } = origin ?? getOwnOrigin();
   const start = path.resolve(workingDirectory.replace(STANDALONE, ""));
@@ -56,7 +56,7 @@ export async function findSharedFolder(given: string, origin?: Origin): Promise<
  * Returns the projects around the working directory, the nearest first. The home folder and the root are none. cron
  * and systemd start a process there, so the search then begins at its script.
  */
-async function findProjects({ workingDirectory, home, script }: Origin): Promise<string[]> {
+async function findProjects({ workingDirectory, home, script }: ProcessOrigin): Promise<string[]> {
   const isTop = (folder: string): boolean => folder === path.dirname(folder) || folder === (home && path.resolve(home));
   let folder = workingDirectory;
   if (isTop(folder) && script) {

@@ -50,7 +50,7 @@ const Item = { session: 1, outcome: 2 } as const;
 export const FIRST_PROTOCOL_VERSION = 1;
 
 /** The content of a snapshot. It must not change while the pieces are read. */
-export interface ReplicaState {
+export interface SnapshotContent {
   readonly protocolVersion: number;
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
@@ -68,7 +68,7 @@ export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snap
 export const chargePieces = (charges: Charges): Iterable<Uint8Array> => charges.snapshot(Tag.charges);
 export const outcomePieces = (outcomes: Outcomes): Iterable<Uint8Array> => outcomes.snapshot(Tag.outcomes);
 
-export function* snapshotPieces(index: number, state: ReplicaState): Generator<Uint8Array> {
+export function* snapshotPieces(index: number, state: SnapshotContent): Generator<Uint8Array> {
   let count = 0;
   for (const piece of headPieces(state)) {
     count++;
@@ -83,7 +83,7 @@ export function* snapshotPieces(index: number, state: ReplicaState): Generator<U
   yield new ByteWriter(17).u8(Tag.end).u53(count).u53(index).finish();
 }
 
-function* headPieces(state: ReplicaState): Generator<Uint8Array> {
+function* headPieces(state: SnapshotContent): Generator<Uint8Array> {
   const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quota } = state;
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
@@ -118,7 +118,7 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "charges" | "outcomes" | "machine"> {
+interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "charges" | "outcomes" | "machine"> {
   readonly deadlines: Deadlines;
   readonly leases: Leases;
   readonly charges: Charges;

@@ -11,10 +11,10 @@ import type { ClientEnvironment } from "./runtime/environment.ts";
  * - `unknown`: it may have taken effect. It is sent again only if that is harmless.
  * - `final`: it would fail again.
  */
-export type Outcome = "not-done" | "unknown" | "final";
+export type FailureKind = "not-done" | "unknown" | "final";
 
 interface Failure {
-  readonly outcome: Outcome;
+  readonly outcome: FailureKind;
   /**
    * The cause is one node or the link to it: another node may not fail. Otherwise it is the request, or the cluster.
    */
@@ -105,7 +105,7 @@ function failureOf(error: unknown): Failure {
 }
 
 /** Errors without a code, such as the rejections of a state machine, are final. */
-export const outcomeOf = (error: unknown): Outcome => failureOf(error).outcome;
+export const outcomeOf = (error: unknown): FailureKind => failureOf(error).outcome;
 
 /** Returns true if a call that is safe to repeat should be repeated after this error. */
 export const isRetryable = (error: unknown): boolean => outcomeOf(error) !== "final";

@@ -13,7 +13,7 @@ import {
   type Raft,
   type RaftInput,
 } from "../raft/index.ts";
-import type { Failure, IdentityFile, SnapshotStore, Wal } from "../storage/index.ts";
+import type { IdentityFile, NodeFailure, SnapshotStore, Wal } from "../storage/index.ts";
 import type { ActorContext } from "../transport/mailbox/index.ts";
 import { isFoundedBy } from "../transport/protocol/cluster-id.ts";
 import type { Downtime } from "../transport/protocol/entry.ts";
@@ -110,7 +110,7 @@ export interface NodeSystem {
   /** Why the last attempt to connect to this URL has failed; null if none has. */
   getConnectFailure(url: string): string | null;
   /** Stops the node, and every later start with its data. */
-  stopForGood(failure: Failure): void;
+  stopForGood(failure: NodeFailure): void;
 }
 
 export interface NodeContext extends NodeResources {

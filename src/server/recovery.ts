@@ -18,7 +18,7 @@ import {
   type Snapshot,
   term,
 } from "../raft/index.ts";
-import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry, Wal } from "../storage/index.ts";
+import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, Wal, WalEntry } from "../storage/index.ts";
 import { revokedSecretOf } from "../transport/protocol/entry.ts";
 import { OutcomeRecords } from "./divergence/outcome-records.ts";
 import type { NodeOptions } from "./options.ts";
@@ -26,7 +26,7 @@ import type { NodeOptions } from "./options.ts";
 const MAX_READ_BYTES = 1024 * 1024;
 
 /** @throws RangeError if the kind is unknown */
-export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {
+export function toEntry({ index, term: entryTerm, kind, payload }: WalEntry): Entry {
   if (!isEntryKind(kind)) throw new RangeError(`unknown entry kind ${kind}`);
   return { index: logIndex(index), term: term(entryTerm), kind, payload };
 }
@@ -103,7 +103,7 @@ export class Recovery implements LogHandler {
     this.#continueAfter(toPosition(index, resetTerm));
   };
 
-  readonly entry = (stored: StoredEntry): void => {
+  readonly entry = (stored: WalEntry): void => {
     // The payload is copied, because it is a slice of the whole file.
     const entry = toEntry({ ...stored, payload: stored.payload.slice() });
     if (entry.index > this.#last.index + 1) throw new RangeError(`entry ${entry.index} follows ${this.#last.index}`);

@@ -56,7 +56,7 @@ const identitySchema = v.strictObject({
 
 type Stored = v.InferOutput<typeof identitySchema>;
 
-export type Failure = NonNullable<Stored["failure"]>;
+export type NodeFailure = NonNullable<Stored["failure"]>;
 
 export type NodeIdentity = Pick<
   Stored,
@@ -354,7 +354,7 @@ export class IdentityFile {
   }
 
   /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
-  async markFailed(failure: Failure): Promise<void> {
+  async markFailed(failure: NodeFailure): Promise<void> {
     await this.#change({ failure });
   }
 

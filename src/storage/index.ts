@@ -35,12 +35,12 @@ export { DAMAGE_ADVICE, isNotFoundError, REJOIN_ADVICE, readFile, toDiskError } 
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
 export {
   clusterSaltOf,
-  type Failure,
   findIdentity,
   IdentityFile,
   type InitialMember,
   isNodeFolder,
   type NewCluster,
+  type NodeFailure,
   nodeSaltOf,
   readIdentity,
 } from "./identity.ts";
@@ -58,4 +58,4 @@ export type { SnapshotHeader, SnapshotInfo } from "./snapshot-format.ts";
 export type { IncomingSnapshot, SnapshotReceiver } from "./snapshot-receiver.ts";
 export { type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
 export { RESERVE_BYTES, Wal, type WalOptions } from "./wal.ts";
-export type { Batch, EntryId, LogHandler, StoredEntry, StoredState } from "./wal-format.ts";
+export type { Batch, EntryId, LogHandler, StoredState, WalEntry } from "./wal-format.ts";

@@ -40,7 +40,7 @@ export interface EntryId {
   readonly term: number;
 }
 
-export interface StoredEntry extends EntryId {
+export interface WalEntry extends EntryId {
   /** See `EntryKind` in `raft/`. */
   readonly kind: number;
   readonly payload: Uint8Array;
@@ -57,7 +57,7 @@ export interface StoredState {
 export interface Batch {
   /** Discards the log. The next entry follows this one, which is the last one of an installed snapshot. */
   readonly reset: EntryId | null;
-  readonly entries: readonly StoredEntry[];
+  readonly entries: readonly WalEntry[];
   readonly state: StoredState | null;
 }
 
@@ -66,7 +66,7 @@ export interface RecordHandler {
   /** All entries so far are discarded. The next entry follows this one. */
   reset(index: number, term: number): void;
   /** Replaces the entry at its index, if there is one, and discards all later ones. */
-  entry(entry: StoredEntry): void;
+  entry(entry: WalEntry): void;
   state(state: StoredState): void;
 }
 

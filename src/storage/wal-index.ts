@@ -1,6 +1,6 @@
 /** The index of an open log, in memory: its segments, the positions of its entries, and its current state. */
 
-import type { EntryId, RecordHandler, SegmentHeader, SegmentStart, StoredEntry, StoredState } from "./wal-format.ts";
+import type { EntryId, RecordHandler, SegmentHeader, SegmentStart, StoredState, WalEntry } from "./wal-format.ts";
 
 /** The distance of indexed positions. A read starts at one of them and skips the entries before the wanted one. */
 const POSITION_INTERVAL_BYTES = 64 * 1024;
@@ -111,7 +111,7 @@ export class WalIndex implements RecordHandler {
     this.#last = { index, term };
   }
 
-  entry({ index, term }: Pick<StoredEntry, "index" | "term">): void {
+  entry({ index, term }: Pick<WalEntry, "index" | "term">): void {
     this.#addPosition(index);
     this.#last = { index, term };
   }

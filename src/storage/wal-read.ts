@@ -8,9 +8,9 @@ import {
   missingBytes,
   type RecordHandler,
   readFrame,
-  type StoredEntry,
   segmentError,
   segmentPath,
+  type WalEntry,
 } from "./wal-format.ts";
 import type { EntryPosition, Extent, WalIndex } from "./wal-index.ts";
 
@@ -25,7 +25,7 @@ export interface ReadRange {
 }
 
 /** @throws ConclaveError `COMPACTED`, `DATA_CORRUPT`, `DISK_FAILED` */
-export async function readEntries(data: DataFolder, index: WalIndex, range: ReadRange): Promise<StoredEntry[]> {
+export async function readEntries(data: DataFolder, index: WalIndex, range: ReadRange): Promise<WalEntry[]> {
   const { folder } = data;
   const { from, termAt } = range;
   const start = index.find(from);
@@ -98,7 +98,7 @@ async function readSegment(
 
 /** Collects the wanted entries, and skips those that were overwritten. */
 class EntryCollector implements RecordHandler {
-  readonly entries: StoredEntry[] = [];
+  readonly entries: WalEntry[] = [];
   readonly #range: ReadRange;
   #bytes = 0;
   #isFull = false;
@@ -115,7 +115,7 @@ class EntryCollector implements RecordHandler {
     return this.#range.from + this.entries.length;
   }
 
-  entry(entry: StoredEntry): void {
+  entry(entry: WalEntry): void {
     const { maxBytes, termAt } = this.#range;
     if (this.isDone || entry.index !== this.#next || entry.term !== termAt(entry.index)) return;
     this.#bytes += entry.payload.byteLength + FRAME_HEADER_BYTES;

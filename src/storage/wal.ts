@@ -27,10 +27,10 @@ import {
   encodeFrame,
   encodeSegmentHeader,
   type LogHandler,
-  type StoredEntry,
   segmentName,
   segmentPath,
   visitRecords,
+  type WalEntry,
 } from "./wal-format.ts";
 import type { WalIndex } from "./wal-index.ts";
 import { readEntries } from "./wal-read.ts";
@@ -169,12 +169,7 @@ export class Wal {
    * @param termAt returns the term of the valid entry at an index: the file may also hold entries that were overwritten
    * @throws ConclaveError `COMPACTED` if the first entry was deleted, `DATA_CORRUPT`, `DISK_FAILED`
    */
-  read(
-    from: number,
-    through: number,
-    maxBytes: number,
-    termAt: (index: number) => number | null,
-  ): Promise<StoredEntry[]> {
+  read(from: number, through: number, maxBytes: number, termAt: (index: number) => number | null): Promise<WalEntry[]> {
     return readEntries(this.#data, this.#index, { from, through, maxBytes, termAt });
   }
 

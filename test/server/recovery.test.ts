@@ -11,7 +11,7 @@ import {
   term,
 } from "../../src/raft/index.ts";
 import { Recovery } from "../../src/server/recovery.ts";
-import type { StoredEntry } from "../../src/storage/index.ts";
+import type { WalEntry } from "../../src/storage/index.ts";
 import { suite } from "../support/suite.ts";
 
 const MAX_CACHE_BYTES = 1_000_000;
@@ -24,7 +24,7 @@ const snapshotAt = (index: number, lastTerm: number): Snapshot => ({
   configuration: EMPTY_CONFIGURATION,
 });
 
-const entryOf = (index: number, entryTerm: number): StoredEntry => ({
+const entryOf = (index: number, entryTerm: number): WalEntry => ({
   index,
   term: entryTerm,
   kind: EntryKind.noop,

@@ -5,9 +5,9 @@ import {
   type Batch,
   type EntryId,
   type LogHandler,
-  type StoredEntry,
   type StoredState,
   Wal,
+  type WalEntry,
   type WalOptions,
 } from "../../src/storage/index.ts";
 
@@ -17,7 +17,7 @@ export const SALT = 0x5a17;
 export class PlainLog implements LogHandler {
   /** The index of the entry before the first one. */
   start = 0;
-  entries: StoredEntry[] = [];
+  entries: WalEntry[] = [];
   last: StoredState | null = null;
 
   get lastIndex(): number {
@@ -33,7 +33,7 @@ export class PlainLog implements LogHandler {
     this.entries = [];
   }
 
-  entry(entry: StoredEntry): void {
+  entry(entry: WalEntry): void {
     if (entry.index > this.lastIndex + 1) throw new Error(`entry ${entry.index} leaves a gap`);
     // It overwrites an entry from before the start of the log.
     if (entry.index <= this.start) this.start = entry.index - 1;
@@ -53,7 +53,7 @@ export class PlainLog implements LogHandler {
   }
 
   /** Returns the entries after an index. */
-  entriesAfter(index: number): StoredEntry[] {
+  entriesAfter(index: number): WalEntry[] {
     return this.entries.slice(Math.max(index - this.start, 0));
   }
 
@@ -116,7 +116,7 @@ export async function openLog(
 /** Opens the log on a disk, and returns its lines. */
 export const linesOn = async (disk: MemoryDisk): Promise<string[]> => (await openLog(disk)).found.lines();
 
-export const entry = (index: number, term: number, payload: string | Uint8Array = `entry ${index}.`): StoredEntry => ({
+export const entry = (index: number, term: number, payload: string | Uint8Array = `entry ${index}.`): WalEntry => ({
   index,
   term,
   kind: 1,
@@ -124,7 +124,7 @@ export const entry = (index: number, term: number, payload: string | Uint8Array 
 });
 
 export const batch = (
-  entries: readonly StoredEntry[],
+  entries: readonly WalEntry[],
   state: StoredState | null = null,
   reset: EntryId | null = null,
 ): Batch => ({ reset, entries, state });

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
-import type { Batch, StoredEntry, Wal } from "../../src/storage/index.ts";
+import type { Batch, Wal, WalEntry } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, openLog, type PlainLog } from "./plain-log.ts";
@@ -21,8 +21,8 @@ async function logWith(
 }
 
 /** The expected result of `read`. */
-function expected(log: PlainLog, from: number, through: number, maxBytes: number): StoredEntry[] {
-  const taken: StoredEntry[] = [];
+function expected(log: PlainLog, from: number, through: number, maxBytes: number): WalEntry[] {
+  const taken: WalEntry[] = [];
   let bytes = 0;
   for (const one of log.entries.slice(from - 1, through)) {
     bytes += one.payload.byteLength + ENTRY_OVERHEAD_BYTES;

@@ -29,7 +29,7 @@ import {
   type Sending,
 } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
-import { Call, type CallOwner, type Link } from "./open-call.ts";
+import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
 import type { Placement } from "./placement.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
 import { holdBack, Sequences } from "./sequences.ts";
@@ -186,7 +186,7 @@ export class ActorCalls implements CallOwner {
     for (let call: Call | undefined = first; call !== undefined; ) {
       this.#sendAttempt(call);
       if (call.isWaiting) return;
-      let next: Link | null | undefined = call.link?.next;
+      let next: SequenceLink | null | undefined = call.link?.next;
       while (next?.call.hasEnded === true && !next.call.isWaiting) next = next.next;
       call = next?.call.isWaiting === true ? next.call : undefined;
     }

@@ -15,11 +15,11 @@ import type { MethodRun } from "./method-run.ts";
 type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place">;
 
 /** A call in its sequence: see `sequences.ts`. */
-export interface Link {
+export interface SequenceLink {
   readonly call: Call;
   readonly position: number;
-  previous: Link | null;
-  next: Link | null;
+  previous: SequenceLink | null;
+  next: SequenceLink | null;
 }
 
 export interface CallOwner {
@@ -46,7 +46,7 @@ export class Call extends OpenCall<unknown> {
   /** It has ended, and is no longer sent. */
   isReleased = false;
   /** Null if it is not in a sequence. */
-  link: Link | null = null;
+  link: SequenceLink | null = null;
   /** It is not sent until the call before it is sent again, or has ended. */
   isHeldBack = false;
   attempt: number;

@@ -18,9 +18,9 @@
 import { sizeOf, sizeOfKey } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import {
+  type CallGeneration,
   findActor,
   findSentCall,
-  type Generation,
   type LastSave,
   type SavedCall,
   type State,
@@ -68,7 +68,7 @@ export type CallStatus =
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
 
-export const newGeneration = (sinceMs: number): Generation => ({
+export const newGeneration = (sinceMs: number): CallGeneration => ({
   calls: new Map(),
   deleted: new Map(),
   kept: new Set(),
@@ -99,7 +99,7 @@ function moveToYoung({ old, young }: State, root: string, context: CommandContex
   }
 }
 
-function addToRoot({ byRoot }: Generation, root: string, key: string): void {
+function addToRoot({ byRoot }: CallGeneration, root: string, key: string): void {
   const keys = byRoot.get(root);
   if (keys === undefined) byRoot.set(root, new Set([key]));
   else keys.add(key);
@@ -213,7 +213,7 @@ function chargeLane(state: State, type: string, lane: string, saved: SavedCall, 
 
 const sizeOfLane = (lane: string, call: SavedCall): number => sizeOfKey(lane) + sizeOf({ ...call });
 
-const groupOf = ({ sinceMs }: Generation): string => `calls ${sinceMs}`;
+const groupOf = ({ sinceMs }: CallGeneration): string => `calls ${sinceMs}`;
 
 /** Moves the calls of a deleted timer to the young generation. */
 export function releaseTimerCalls(state: State, timer: string): void {

@@ -5,11 +5,11 @@
 
 import { type CallPlace, SEQUENCE_WINDOW } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
-import type { Call, Link } from "./open-call.ts";
+import type { Call, SequenceLink } from "./open-call.ts";
 
 interface Sequence {
-  first: Link;
-  last: Link;
+  first: SequenceLink;
+  last: SequenceLink;
 }
 
 export class Sequences {
@@ -42,7 +42,7 @@ export class Sequences {
     if (next === null || next.call.isWaiting) return next?.call ?? null;
     if (previous !== null || !sequence.last.call.isWaiting) return null;
     // The window has moved. A call that its host has rejected waits for the one before it instead.
-    let waiting: Link | null = next;
+    let waiting: SequenceLink | null = next;
     while (waiting !== null && !waiting.call.isWaiting) waiting = waiting.next;
     return waiting?.call.isHeldBack === false ? waiting.call : null;
   }

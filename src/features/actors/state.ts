@@ -124,7 +124,7 @@ export interface SavedCall {
 }
 
 /** The calls and deletions of some minutes, by which repeated calls and saves are recognized. */
-export interface Generation {
+export interface CallGeneration {
   /** By type and lane. Each type has lanes of its own, because a client may have access to only one type. */
   readonly calls: Map<string, Map<string, SavedCall>>;
   /** The last saves of deleted actors, by type and id. */
@@ -143,8 +143,8 @@ export interface State {
   /** The types of hosts that are closing or have just ended, as far as these have newer versions. */
   readonly outdatedHosts: Map<string, readonly HostedType[]>;
   readonly types: Map<string, TypeState>;
-  young: Generation;
-  old: Generation;
+  young: CallGeneration;
+  old: CallGeneration;
   /** The calls of scheduled methods that may run again, by the id of the timer, and then by `type/lane`. */
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
   /** By the type of the sender, and then by id. An id is that type, "/" and a number. */

@@ -30,10 +30,10 @@ import {
   type AssignedJob,
   type Backoff,
   type Failure,
+  type JobResult,
   type JobState,
   MAX_PROGRESS_BYTES,
   type OfTaker,
-  type Outcome,
   type PendingSchedule,
   type Report,
   type TakeOptions,
@@ -237,7 +237,7 @@ export class TakenJob<T> implements Job<T> {
 
   /** Like `ack`, with the result encoded. */
   async complete(
-    outcome: Pick<Outcome, "result" | "resultError">,
+    outcome: Pick<JobResult, "result" | "resultError">,
     send: (ack: Ack) => Promise<boolean>,
   ): Promise<void> {
     const isDone = await this.#end((report) => send(Object.assign(report, outcome)));

@@ -149,7 +149,7 @@ export interface Children {
 }
 
 /** The copy that a parent keeps of the end of a child, so that the retention of the child does not matter. */
-export interface ChildOutcome extends Pick<Outcome, "state" | "result" | "resultError"> {
+export interface ChildOutcome extends Pick<JobResult, "state" | "result" | "resultError"> {
   readonly reason?: string | undefined;
 }
 
@@ -200,7 +200,7 @@ export interface OpenJob extends JobRecord {
 }
 
 /** How the last attempt of a job has ended. */
-export interface Outcome {
+export interface JobResult {
   readonly state: "completed" | "failed";
   /** The token of that attempt; 0 if a child has made the job fail. */
   readonly token: number;
@@ -210,7 +210,7 @@ export interface Outcome {
 }
 
 /** Its `id` ends with its serial if a later job has taken the id. */
-export interface FinishedJob extends JobRecord, Outcome {
+export interface FinishedJob extends JobRecord, JobResult {
   /** Undefined if the job was removed, and only its outcome is kept. */
   readonly data: JobData | undefined;
   readonly finishedAt: number;
@@ -218,7 +218,7 @@ export interface FinishedJob extends JobRecord, Outcome {
   readonly sinceMs: number;
 }
 
-export type OpenState = Exclude<JobState, Outcome["state"]>;
+export type OpenState = Exclude<JobState, JobResult["state"]>;
 
 export function stateOf({ taken, dueMs, children }: OpenJob): OpenState {
   if (taken !== undefined) return "active";
@@ -268,7 +268,7 @@ export interface Report extends OfTakenJob {
 }
 
 /** The command that completes a job. */
-export type Ack = Report & Pick<Outcome, "result" | "resultError">;
+export type Ack = Report & Pick<JobResult, "result" | "resultError">;
 
 /** The end of an attempt that has failed. */
 export interface Failure {

@@ -16,11 +16,11 @@ import {
   isFinished,
   type JobData,
   type JobRecord,
+  type JobResult,
   jobTopic,
   MAX_DATA_BYTES,
   type OfJob,
   type OpenJob,
-  type Outcome,
   type ParentLink,
   stateOf,
 } from "./records.ts";
@@ -106,7 +106,7 @@ export function deleteJob(queue: QueueState, job: OpenJob, context: Context): vo
 }
 
 /** Moves a job to the history. */
-export function finish(queue: QueueState, job: OpenJob, outcome: Outcome, context: Context): void {
+export function finish(queue: QueueState, job: OpenJob, outcome: JobResult, context: Context): void {
   const { state, name } = queue;
   const { id, data, options, serial, createdMs, attempts, processedAt, progress, reason, stack, parent } = job;
   const { token, result, resultError } = outcome;

@@ -57,7 +57,7 @@ export interface Next {
   readonly ttlMs: number | "keep" | undefined;
 }
 
-export interface Outcome {
+export interface RateLimitUpdate {
   readonly result: unknown;
   /** Missing if the entry stays as it is. */
   readonly next?: Next;
@@ -103,7 +103,7 @@ export function updateRateLimit(
   args: unknown,
   nowMs: number,
   isShared = false,
-): Outcome {
+): RateLimitUpdate {
   if (present !== undefined && present.value.length > VALUE_LENGTH) {
     throw invalid("The key has a value that is neither a bucket nor a window.");
   }
@@ -140,7 +140,7 @@ function take(
   bucket: StoredEntry | undefined,
   { limit, windowMs, cost }: RateLimit & { readonly cost: number },
   nowMs: number,
-): Outcome & { readonly result: RateLimitResult } {
+): RateLimitUpdate & { readonly result: RateLimitResult } {
   checkInteger("cost", cost, 0, limit);
   const capacity = limit * windowMs;
   if (capacity > MAX_LEVEL) throw invalid(`limit * windowMs must be at most ${MAX_LEVEL}.`);
@@ -166,13 +166,13 @@ function toBucket(filled: number, limit: number, nowMs: number): Next {
   return { value: `${filled} at ${nowMs}`, ttlMs: cleanupMs - nowMs };
 }
 
-function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): Outcome {
+function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): RateLimitUpdate {
   if (typeof window?.due !== "number") return { result: null };
   const leftMs = Math.max(ttlMs, window.due - nowMs);
   return { result: leftMs, next: { value: String(window.value), ttlMs: leftMs }, call: "sets" };
 }
 
-function add(window: Window | null, by: number, ttlMs: number | null, isShared: boolean): Outcome {
+function add(window: Window | null, by: number, ttlMs: number | null, isShared: boolean): RateLimitUpdate {
   const sum = (window?.count ?? 0) + (isShared ? Math.max(0, by) : by);
   const count = Math.max(Number.MIN_SAFE_INTEGER, Math.min(sum, Number.MAX_SAFE_INTEGER));
   const leftMs = window?.leftMs ?? null;
@@ -180,14 +180,14 @@ function add(window: Window | null, by: number, ttlMs: number | null, isShared: 
   return { result: { count, leftMs: leftMs ?? ttlMs }, next, call: "counts" };
 }
 
-function set(window: Window | null, given: number, ttlMs: number | null, isShared: boolean): Outcome {
+function set(window: Window | null, given: number, ttlMs: number | null, isShared: boolean): RateLimitUpdate {
   const least = isShared ? window : null;
   const count = Math.max(given, least?.count ?? given);
   const leftMs = ttlMs === null ? null : Math.max(ttlMs, least?.leftMs ?? 0);
   return { result: { count, leftMs }, next: { value: String(count), ttlMs: leftMs ?? undefined }, call: "sets" };
 }
 
-function takeBack(window: Window | null): Outcome {
+function takeBack(window: Window | null): RateLimitUpdate {
   if (window === null || window.count <= 0) return { result: window };
   const count = window.count - 1;
   return { result: { ...window, count }, next: { value: String(count), ttlMs: "keep" } };

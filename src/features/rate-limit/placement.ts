@@ -13,7 +13,7 @@ import type { Space, UpdateContext } from "../key-value/machine.ts";
 import type { StoredEntry, Write } from "../key-value/plan.ts";
 import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
 import { invalid } from "../shared/checks.ts";
-import { type Next, type Outcome, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
+import { type Next, type RateLimitUpdate, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
 
 /** Replaces the last space in the value of a key that had only one call. */
 const FIRST_CALL = "*";
@@ -70,7 +70,7 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
 function tryAdd(
   key: string,
   next: Next,
-  call: Outcome["call"],
+  call: RateLimitUpdate["call"],
   shared: StoredEntry | undefined,
   context: UpdateContext,
 ): boolean {

@@ -2,7 +2,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import type { Claim, ClaimRequest, RunRequest, schedules } from "./machine.ts";
+import type { ClaimRequest, RunRequest, schedules, TickClaim } from "./machine.ts";
 
 export interface RunPage {
   /** The jobs in the order of their names, with the time up to which their runs are done. */
@@ -13,7 +13,7 @@ export interface RunPage {
 /** Keeps the last run of each job. All calls are safe to repeat. */
 export interface RunBackend {
   /** Applies `claimRun` to the record of a job. */
-  claim(request: ClaimRequest): Promise<Claim>;
+  claim(request: ClaimRequest): Promise<TickClaim>;
   /** Applies `finishRun` to the record of a job. */
   finish(request: RunRequest): Promise<unknown>;
   /** Returns the jobs after a name. */

@@ -15,7 +15,7 @@ import type { RateLimiter } from "../rate-limit/client.ts";
 import type { RateLimit } from "../rate-limit/machine.ts";
 import type { RunBackend } from "./backend.ts";
 import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
-import type { Claim } from "./machine.ts";
+import type { TickClaim } from "./machine.ts";
 import { type Problem, Reporter } from "./reporter.ts";
 
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
@@ -106,7 +106,7 @@ export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): 
   }
 }
 
-const DONE: Claim = { type: "done" };
+const DONE: TickClaim = { type: "done" };
 
 const lockName = (name: string): string => `${name}:schedule`;
 
@@ -189,7 +189,7 @@ export class ScheduledJob {
   }
 
   /** Reports what the record of the job shows about the runs before this one, in whichever process. */
-  #checkLastRun({ doneMs, isUnfinished }: Claim & { type: "due" }, timeMs: number): void {
+  #checkLastRun({ doneMs, isUnfinished }: TickClaim & { type: "due" }, timeMs: number): void {
     const { next, knowsTimes = true } = this.#options;
     if (isUnfinished) this.report("unfinished", doneMs);
     const nextMs = knowsTimes ? next(doneMs) : null;
@@ -223,7 +223,7 @@ export class ScheduledJob {
   }
 
   /** Asks whether a run is due. If so, and `owner` is not null, it is done for all others. */
-  async #claim(timeMs: number, owner: string | null, mayBeFirst: boolean): Promise<Claim> {
+  async #claim(timeMs: number, owner: string | null, mayBeFirst: boolean): Promise<TickClaim> {
     const { client, name } = this.#options;
     const backoff = new Backoff(this.#environment);
     let isReported = false;

@@ -21,7 +21,7 @@ export interface ClaimRequest extends RunRequest {
   readonly mayBeFirst: boolean;
 }
 
-export type Claim =
+export type TickClaim =
   /** Runs after `doneMs` up to the requested time are due. The run for `doneMs` may not have ended. */
   | { readonly type: "due"; readonly doneMs: number; readonly isUnfinished?: true }
   /** `futureMs`: runs are done up to this time, which has not come yet. A clock was wrong. */
@@ -42,14 +42,14 @@ export function claimRun(
   { timeMs, owner, mayBeFirst }: ClaimRequest,
   nowMs: number,
   forgottenMs = -1,
-): { readonly result: Claim; readonly next?: LastRun } {
+): { readonly result: TickClaim; readonly next?: LastRun } {
   // Otherwise a process whose clock is a year ahead would stop the job for a year.
   if (timeMs > nowMs) return { result: { type: "early", leftMs: timeMs - nowMs } };
   // The client has not received the first answer.
   if (owner !== null && job?.owner === owner) return { result: { type: "due", doneMs: timeMs - 1 } };
   const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, forgottenMs);
   const isDue = timeMs > doneMs;
-  const result: Claim = isDue
+  const result: TickClaim = isDue
     ? { type: "due", doneMs, ...(job?.owner ? { isUnfinished: true } : {}) }
     : { type: "done", ...(doneMs > nowMs + MAX_CLOCK_SKEW_MS ? { futureMs: doneMs } : {}) };
   if (isDue && owner !== null) return { result, next: { doneMs: timeMs, owner } };
@@ -87,7 +87,7 @@ export const schedules = defineMachine({
   },
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
-    claim({ runs }, request: ClaimRequest, context): Claim {
+    claim({ runs }, request: ClaimRequest, context): TickClaim {
       context.useReserve();
       const forgottenMs = Math.max(runs.forgottenMs, getEarliestMs(context));
       const { result, next } = claimRun(runs.find(request.name), request, context.loggedAt, forgottenMs);

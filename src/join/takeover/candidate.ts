@@ -37,7 +37,7 @@ interface Announcement {
 }
 
 /** The result of comparing the machines of this process with the active ones. */
-export interface Comparison {
+export interface MachineComparison {
   /** This process has an active machine, but not its version. */
   readonly outdated: ConclaveError | null;
   /** This process has a new machine, but can't run the node for it, because it lacks an active one. */
@@ -53,7 +53,7 @@ interface CandidateOptions {
 
 export class Candidate {
   /** Null until the present node has answered. */
-  comparison: Comparison | null = null;
+  comparison: MachineComparison | null = null;
   readonly #options: CandidateOptions;
   #program: Program = {};
   #round = new AbortController();

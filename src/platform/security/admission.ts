@@ -25,13 +25,13 @@ export interface Channel {
 /** The channel of a connection without a socket. No other process can read it, or take the place of either side. */
 export const IN_PROCESS: Channel = { address: null, isLoopback: true, isForwarded: false, tls: "mutual" };
 
-export type Admission =
+export type AdmissionResult =
   | { readonly type: "admitted"; readonly verifier: Verifier }
   /** `plain-text`: the same process may connect with TLS. */
   | { readonly type: "forbidden" | "plain-text"; readonly reason: string };
 
 /** @param security undefined if the process has no secret, and no other security option */
-export function admit(security: Security | undefined, channel: Channel): Admission {
+export function admit(security: Security | undefined, channel: Channel): AdmissionResult {
   const { verifier, encryption, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
   if (channel.isTrusted) return { type: "admitted", verifier: orAnyone(verifier) };
   if (encryption?.requestsCertificates && channel.tls !== "mutual") {

@@ -22,7 +22,7 @@ import { getLeaderView, type NodeContext } from "../context.ts";
 import type { MemberHealth } from "../membership/member-health.ts";
 import type { JoinRequest, MembershipChanges } from "../membership/membership-changes.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
-import { type Candidate, chooseVoters } from "./voters.ts";
+import { chooseVoters, type VoterCandidate } from "./voters.ts";
 
 /** Each member has the whole state, and a link to every other one. */
 const MAX_MEMBERS = 64;
@@ -126,13 +126,13 @@ export class MemberKeeper {
   }
 
   /** A leader keeps its vote until it has a successor. Returns false if none of the healthiest replicas votes yet. */
-  #handOver(chosen: readonly Candidate[]): boolean {
+  #handOver(chosen: readonly VoterCandidate[]): boolean {
     const successor = chosen.find(({ isVoter, state }) => isVoter && state === chosen[0]?.state);
     if (successor !== undefined) this.#context.submit({ type: "transfer", to: successor.id });
     return successor !== undefined;
   }
 
-  #describe({ id, role }: Member): Candidate {
+  #describe({ id, role }: Member): VoterCandidate {
     const { raft, peers, discovery } = this.#context;
     const place = id === raft.config.id ? discovery?.place : peers.get(id)?.hello.place;
     const { zone = "", host = id } = place ?? {};
@@ -144,7 +144,7 @@ export class MemberKeeper {
    * A host that has just failed still looks healthy. So the next voters have to respond before a change, or become
    * unhealthy. A majority of the present voters has to respond, too: otherwise the change would wait in the log.
    */
-  #isConfirmed(chosen: readonly Candidate[], leader: Leader, sinceMs: number): boolean {
+  #isConfirmed(chosen: readonly VoterCandidate[], leader: Leader, sinceMs: number): boolean {
     const { raft } = this.#context;
     const hasResponded = (id: string): boolean => id === raft.config.id || hasRespondedSince(leader, id, sinceMs);
     const awaited = chosen.filter(({ id, state }) => id !== raft.config.id && state !== "unhealthy");
@@ -165,7 +165,11 @@ export class MemberKeeper {
     });
   }
 
-  #getChanges({ id, isVoter, state }: Candidate, voters: ReadonlySet<string>, leader: Leader): ConfigurationChange[] {
+  #getChanges(
+    { id, isVoter, state }: VoterCandidate,
+    voters: ReadonlySet<string>,
+    leader: Leader,
+  ): ConfigurationChange[] {
     if (voters.has(id)) return isVoter ? [] : [{ type: "give-vote", id }];
     if (state === "leaving") return [{ type: "remove", id }];
     if (isVoter) return [{ type: "demote", id }];

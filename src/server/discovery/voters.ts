@@ -6,7 +6,7 @@
 
 import type { Health } from "../membership/member-health.ts";
 
-export interface Candidate {
+export interface VoterCandidate {
   readonly id: string;
   readonly isVoter: boolean;
   readonly state: Health | "leaving";
@@ -19,7 +19,7 @@ export interface Candidate {
  *
  * @param members with the leader first
  */
-export function chooseVoters(members: readonly Candidate[]): Candidate[] {
+export function chooseVoters(members: readonly VoterCandidate[]): VoterCandidate[] {
   const ranked = rank(members);
   const voters = members.filter(({ isVoter }) => isVoter);
   const isHandover = voters.some(({ state }) => state === "leaving");
@@ -43,18 +43,18 @@ export function chooseVoters(members: readonly Candidate[]): Candidate[] {
 }
 
 /** Proven replicas come first, then healthy voters, healthy learners, and unhealthy voters. */
-function gradeOf({ state, isVoter }: Candidate): number {
+function gradeOf({ state, isVoter }: VoterCandidate): number {
   if (state === "healthy") return isVoter ? 1 : 2;
   return state === "proven" ? 0 : 3;
 }
 
 /** Picks the best five. Within a grade, each is as far from the earlier ones as possible. Ties go to the first voter. */
-function rank(members: readonly Candidate[]): Candidate[] {
+function rank(members: readonly VoterCandidate[]): VoterCandidate[] {
   const eligible = members.filter(({ state, isVoter }) => state !== "leaving" && (isVoter || state !== "unhealthy"));
-  const chosen: Candidate[] = [];
-  const countAlike = (one: Candidate, field: "zone" | "host"): number =>
+  const chosen: VoterCandidate[] = [];
+  const countAlike = (one: VoterCandidate, field: "zone" | "host"): number =>
     chosen.filter((other) => other[field] === one[field]).length;
-  const compare = (a: Candidate, b: Candidate): number =>
+  const compare = (a: VoterCandidate, b: VoterCandidate): number =>
     gradeOf(a) - gradeOf(b) ||
     countAlike(a, "zone") - countAlike(b, "zone") ||
     countAlike(a, "host") - countAlike(b, "host") ||

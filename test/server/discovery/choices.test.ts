@@ -3,17 +3,17 @@
 import * as assert from "uvu/assert";
 import { chooseOwnAddress } from "../../../src/join/replica.ts";
 import { parseDiscover } from "../../../src/server/discovery/search.ts";
-import { type Candidate, chooseVoters } from "../../../src/server/discovery/voters.ts";
+import { chooseVoters, type VoterCandidate } from "../../../src/server/discovery/voters.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("replicas: choices");
 
 /** A capital letter is a voter. After it: its state unless it is proven, `@zone`, and `#host`. */
-function parseCandidate(text: string): Candidate {
+function parseCandidate(text: string): VoterCandidate {
   const [, name = "", state = "proven", zone = "", host = name] =
     /^(.)(?::(\w+))?(?:@(\w))?(?:#(\w))?$/.exec(text) ?? [];
   const id = name.toLowerCase();
-  return { id, isVoter: name !== id, state: state as Candidate["state"], zone, host };
+  return { id, isVoter: name !== id, state: state as VoterCandidate["state"], zone, host };
 }
 
 test("the healthiest replicas vote, as far apart as possible, and only so many that the proven ones are a majority", () => {

@@ -21,8 +21,8 @@ import {
   installNewClusterSnapshot,
   readIdentity,
   SnapshotStore,
-  type StoredEntry,
   Wal,
+  type WalEntry,
 } from "../../../src/storage/index.ts";
 import { isForced } from "../../../src/transport/protocol/cluster-id.ts";
 import { encodePayload } from "../../../src/transport/protocol/entry.ts";
@@ -59,7 +59,7 @@ const optionsOn = (disk: MemoryDisk): NodeOptions => ({
 });
 
 /** Entry 1 opens a session, and each later entry puts a key. */
-function createEntries(count: number): StoredEntry[] {
+function createEntries(count: number): WalEntry[] {
   return Array.from({ length: count }, (_, i) => {
     const command = encodeCommand({ op: "put", key: `k${i}`, value: "x".repeat(20) });
     const payload =

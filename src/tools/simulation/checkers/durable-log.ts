@@ -6,7 +6,7 @@
 import type { Disk, DiskFile } from "../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../platform/runtime/memory-disk.ts";
 import { type Configuration, decodeConfiguration, EMPTY_CONFIGURATION, EntryKind } from "../../../raft/index.ts";
-import { decodeRecords, type EntryId, FRAME_HEADER_BYTES, type StoredEntry } from "../../../storage/wal-format.ts";
+import { decodeRecords, type EntryId, FRAME_HEADER_BYTES, type WalEntry } from "../../../storage/wal-format.ts";
 import { type DurableSnapshot, DurableSnapshots } from "./durable-snapshots.ts";
 
 /** The persistent state of a server after a restart. */
@@ -31,7 +31,7 @@ export interface DurableLogOptions {
 
 type LogRecord =
   | { readonly type: "reset"; readonly to: EntryId }
-  | { readonly type: "entry"; readonly entry: StoredEntry }
+  | { readonly type: "entry"; readonly entry: WalEntry }
   | { readonly type: "state"; readonly term: number; readonly votedFor: string | null };
 
 /** The records of one write. */
@@ -99,7 +99,7 @@ class ReplayedLog {
     return this.entries.get(index)?.term === term || (this.base.index === index && this.base.term === term);
   }
 
-  #append({ index, term, kind, payload }: StoredEntry, path: string): void {
+  #append({ index, term, kind, payload }: WalEntry, path: string): void {
     for (let replaced = index; replaced <= this.lastIndex; replaced++) this.entries.delete(replaced);
     if (index <= this.base.index) this.base = { index: index - 1, term: UNKNOWN_TERM };
     const configuration = kind === EntryKind.configuration ? decodeConfiguration(payload) : null;
