@@ -13,7 +13,7 @@ import { createContext, createPeer, lead } from "./context.ts";
 const DIRECTORY = "ws://directory:7000";
 
 /** The leader n1 with one directory, which rejects the message types in `rejections`. */
-function bench() {
+function setUp() {
   const sent: string[] = [];
   const rejections = new Map<DirectoryMessage["type"], string>();
   const ask = async (message: DirectoryMessage): Promise<unknown> => {
@@ -49,7 +49,7 @@ function bench() {
 const test = suite("node: announcer");
 
 test("messages that a directory rejects are sent again until it accepts them, and each reason is reported once", async () => {
-  const { announcer, commitMembers, rejections, sent, reported, retry } = bench();
+  const { announcer, commitMembers, rejections, sent, reported, retry } = setUp();
   rejections.set("members", "unknown members").set("claim", "not the leader");
   commitMembers(1);
   announcer.update();
@@ -85,7 +85,7 @@ test("a node reports another URL of the leader, also within a term", () => {
 });
 
 test("a directory receives everything again when its link is restored, and nothing while it is lost", async () => {
-  const { announcer, rejections, sent, reported, retry } = bench();
+  const { announcer, rejections, sent, reported, retry } = setUp();
   const directory = createPeer("directory", { url: DIRECTORY });
   rejections.set("register", "the name is taken");
   announcer.handleLinkUp(DIRECTORY);

@@ -25,7 +25,7 @@ interface LogRead {
 }
 
 /** A log with an empty entry, a session, and `count` commands of `bytes` each. */
-function bench(count: number, bytes: number) {
+function setUp(count: number, bytes: number) {
   const clock = new ManualClock();
   const state = { costMs: 0, applied: [] as number[], reads: [] as LogRead[] };
   const apply = (given: Uint8Array): Uint8Array => {
@@ -72,7 +72,7 @@ const upTo = (last: number): number[] => Array.from({ length: last }, (_, i) => 
 const test = suite("node: applier");
 
 test("only committed entries are applied, in order and once", () => {
-  const node = bench(8, 10);
+  const node = setUp(8, 10);
   node.run();
   assert.equal(node.applied, []);
   node.applier.commit(logIndex(4));
@@ -88,19 +88,19 @@ test("only committed entries are applied, in order and once", () => {
 });
 
 test("a committed entry that is missing in the log is an error, not an endless loop", () => {
-  const node = bench(8, 10);
+  const node = setUp(8, 10);
   node.applier.commit(logIndex(11));
   assert.throws(() => node.run(), /entry 11 is committed and not in the log/);
   assert.equal(node.applied, upTo(10));
 });
 
 test("a turn ends after a few milliseconds, whether its entries come from memory or from the disk", async () => {
-  const fromMemory = bench(40, 10);
+  const fromMemory = setUp(40, 10);
   fromMemory.costMs = 1;
   fromMemory.applier.commit(logIndex(42));
   fromMemory.run();
   assert.ok(fromMemory.applied.length < 10, `${fromMemory.applied.length} entries`);
-  const node = bench(40, 10);
+  const node = setUp(40, 10);
   node.log.evict(logIndex(42), 0);
   node.costMs = 1;
   node.applier.commit(logIndex(42));
@@ -113,7 +113,7 @@ test("a turn ends after a few milliseconds, whether its entries come from memory
 });
 
 test("a long backlog is applied in several turns", () => {
-  const node = bench(40, 64 * KiB);
+  const node = setUp(40, 64 * KiB);
   node.costMs = 1;
   node.applier.commit(logIndex(42));
   node.run();
@@ -124,7 +124,7 @@ test("a long backlog is applied in several turns", () => {
 });
 
 test("entries that are not in memory are read from the disk, with one read at a time", async () => {
-  const node = bench(8, KiB);
+  const node = setUp(8, KiB);
   node.log.evict(logIndex(6), 4 * KiB + 4 * 64);
   node.applier.commit(logIndex(9));
   node.run();
@@ -140,7 +140,7 @@ test("entries that are not in memory are read from the disk, with one read at a 
 });
 
 test("entries that were read are dropped if an older state has replaced the present one", async () => {
-  const node = bench(8, 10);
+  const node = setUp(8, 10);
   node.log.evict(logIndex(10), 0);
   node.applier.commit(logIndex(10));
   node.run();

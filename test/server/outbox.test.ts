@@ -9,7 +9,7 @@ import { suite } from "../support/suite.ts";
 import { connect, createContext } from "./context.ts";
 
 /** The outbox of n1, and the bytes that each other member was sent. */
-function bench() {
+function setUp() {
   const context = createContext();
   const peers = new Map(connect(context, "n2", "n3").map((peer) => [peer.hello.name, peer]));
   const sent = (name: string): Uint8Array[] =>
@@ -37,7 +37,7 @@ const append = (entries: readonly Entry[], changes: Partial<AppendEntries> = {})
 const test = suite("node: outbox");
 
 test("an AppendEntries that is the same for several followers is encoded once", () => {
-  const { outbox, sent } = bench();
+  const { outbox, sent } = setUp();
   const [first, second] = [entry(1), entry(2)];
   const next = { prevLogIndex: logIndex(1), prevLogTerm: term(1) };
   outbox.send([
@@ -51,7 +51,7 @@ test("an AppendEntries that is the same for several followers is encoded once", 
 });
 
 test("AppendEntries that differ in anything are encoded separately", () => {
-  const { outbox, sent } = bench();
+  const { outbox, sent } = setUp();
   const first = entry(1);
   const messages = [
     append([first]),
@@ -65,7 +65,7 @@ test("AppendEntries that differ in anything are encoded separately", () => {
 });
 
 test("messages that depend on a write are sent once that write is durable, also to this node itself", () => {
-  const { context, outbox, sent } = bench();
+  const { context, outbox, sent } = setUp();
   context.raft.persistSeq = 2;
   outbox.sendAfterPersist(["n1", "n2"].map((to) => ({ to, message: append([]) })));
   outbox.handlePersisted(1);

@@ -14,7 +14,7 @@ const HOUR_MS = 3_600_000;
 const test = suite("node: state check");
 
 /** Node n1 of three, with a state of `pieces` pieces that take `pieceMs` each to read. */
-function bench(members: readonly string[] = ["n1", "n2", "n3"]) {
+function setUp(members: readonly string[] = ["n1", "n2", "n3"]) {
   const clock = new ManualClock();
   const state = { text: "right", pieces: 1, pieceMs: 0, piecesRead: 0, fails: false };
   const context = createContext({
@@ -75,7 +75,7 @@ const withOtherState = (own: StateDigest, digest = "another"): StateDigest => ({
 const indexesOf = (digests: readonly StateDigest[]): number[] => digests.map(({ index }) => index);
 
 test("a check is due once when the log has grown by three quarters of its limit", () => {
-  const { check, applyBytes, applyCheck } = bench();
+  const { check, applyBytes, applyCheck } = setUp();
   applyBytes(300);
   assert.not(check.isDue());
   applyBytes(500);
@@ -90,7 +90,7 @@ test("a check is due once when the log has grown by three quarters of its limit"
 });
 
 test("with little traffic a check is due every hour, and without traffic never", () => {
-  const { clock, check, applyBytes, applyCheck } = bench();
+  const { clock, check, applyBytes, applyCheck } = setUp();
   clock.advance(2 * HOUR_MS);
   assert.not(check.isDue());
   applyBytes(1);
@@ -104,13 +104,13 @@ test("with little traffic a check is due every hour, and without traffic never",
 });
 
 test("no check is due in a cluster of one node", () => {
-  const { check, applyBytes } = bench(["n1"]);
+  const { check, applyBytes } = setUp(["n1"]);
   applyBytes(5_000);
   assert.not(check.isDue());
 });
 
 test("a digest is computed in slices of two milliseconds, from the state at the check even if later entries change it", () => {
-  const [one, undisturbed] = [bench(), bench()];
+  const [one, undisturbed] = [setUp(), setUp()];
   one.pieces = 10;
   undisturbed.pieces = 10;
   one.pieceMs = 1;
@@ -128,7 +128,7 @@ test("a digest is computed in slices of two milliseconds, from the state at the 
 });
 
 test("during a check, further ones are skipped, and requests for one are rejected with BUSY", async () => {
-  const one = bench();
+  const one = setUp();
   const checkIdle = async (): Promise<void> => one.check.checkIdle();
   one.pieces = 10;
   one.pieceMs = 1;
@@ -141,7 +141,7 @@ test("during a check, further ones are skipped, and requests for one are rejecte
 });
 
 test("a state that a majority has is confirmed, and a node with another state is repaired", () => {
-  const { check, getDigest, events, repairs } = bench();
+  const { check, getDigest, events, repairs } = setUp();
   const first = getDigest();
   check.handleDigest("n3", withOtherState(first));
   assert.equal(events, []);
@@ -156,7 +156,7 @@ test("a state that a majority has is confirmed, and a node with another state is
 });
 
 test("digests that arrive before this node has applied the check are compared afterwards", () => {
-  const { context, check, applyCheck, repairs } = bench();
+  const { context, check, applyCheck, repairs } = setUp();
   const form = context.replica.snapshotFormat;
   for (const id of ["n2", "n3"]) check.handleDigest(id, { type: "state-digest", index: 1, form, digest: "another" });
   assert.equal(repairs, []);
@@ -165,7 +165,7 @@ test("digests that arrive before this node has applied the check are compared af
 });
 
 test("digests of snapshots in different formats are not compared", () => {
-  const { check, getDigest, events, repairs } = bench();
+  const { check, getDigest, events, repairs } = setUp();
   const own = getDigest();
   for (const id of ["n2", "n3"]) check.handleDigest(id, { ...withOtherState(own), form: "2.0" });
   for (let i = 0; i < 3; i++) check.maintain();
@@ -173,7 +173,7 @@ test("digests of snapshots in different formats are not compared", () => {
 });
 
 test("a check at which no majority can agree is reported at once, and the state is disputed until a majority agrees", () => {
-  const { check, getDigest, events, repairs } = bench();
+  const { check, getDigest, events, repairs } = setUp();
   for (const index of [1, 2]) {
     const own = getDigest();
     check.handleDigest("n2", withOtherState(own));
@@ -189,7 +189,7 @@ test("a check at which no majority can agree is reported at once, and the state 
 });
 
 test("a difference is reported once if a digest is missing for a whole maintenance interval, and resolved when it arrives", () => {
-  const { check, getDigest, events } = bench();
+  const { check, getDigest, events } = setUp();
   const own = getDigest();
   check.maintain();
   check.handleDigest("n2", withOtherState(own));
@@ -205,7 +205,7 @@ test("a difference is reported once if a digest is missing for a whole maintenan
 });
 
 test("late digests of an older check do not change the result of a newer one", () => {
-  const { check, getDigest, events, repairs } = bench();
+  const { check, getDigest, events, repairs } = setUp();
   const [first, second] = [getDigest(), getDigest()];
   check.handleDigest("n2", second);
   for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(first));
@@ -214,7 +214,7 @@ test("late digests of an older check do not change the result of a newer one", (
 });
 
 test("the last four digests are kept, and sent over each new link", () => {
-  const { check, getDigest, applyCheck, repairs } = bench();
+  const { check, getDigest, applyCheck, repairs } = setUp();
   const first = getDigest();
   for (let i = 0; i < 9; i++) applyCheck();
   const reconnected = createPeer("n2");
@@ -225,7 +225,7 @@ test("the last four digests are kept, and sent over each new link", () => {
 });
 
 test("after the state was replaced, earlier digests of it are not used, and a digest in progress is cancelled", () => {
-  const one = bench();
+  const one = setUp();
   const { clock, check, getDigest, applyCheck, repairs } = one;
   one.pieces = 10;
   const own = getDigest();
@@ -243,7 +243,7 @@ test("after the state was replaced, earlier digests of it are not used, and a di
 });
 
 test("the newest digest is sent again at each maintenance, because it may be lost", () => {
-  const { check, applyCheck, sent } = bench();
+  const { check, applyCheck, sent } = setUp();
   check.maintain();
   assert.equal(sent, []);
   for (let i = 0; i < 2; i++) applyCheck();
@@ -252,7 +252,7 @@ test("the newest digest is sent again at each maintenance, because it may be los
 });
 
 test("a check fails if the state machine throws, at once or in a later slice, and the next check works again", () => {
-  const one = bench();
+  const one = setUp();
   const { clock, events, sent, applyCheck } = one;
   const reason = "the snapshot fails";
   one.fails = true;
@@ -272,7 +272,7 @@ test("a check fails if the state machine throws, at once or in a later slice, an
 });
 
 test("a stopped node has no timer left, and starts no check", () => {
-  const one = bench();
+  const one = setUp();
   one.pieces = 10;
   one.pieceMs = 1;
   one.applyCheck();

@@ -6,7 +6,7 @@ import { createContext } from "../context.ts";
 
 const test = suite("node: round trips");
 
-function bench() {
+function setUp() {
   const { clock } = createContext();
   const trips = new RoundTrips({ clock });
   return {
@@ -24,7 +24,7 @@ function bench() {
 }
 
 test("a round trip takes from the heartbeat to its response, also if there are later heartbeats", () => {
-  const { clock, send, respond, measured } = bench();
+  const { clock, send, respond, measured } = setUp();
   assert.equal(measured(), [0, 0]);
   send(1);
   clock.advance(250);
@@ -39,7 +39,7 @@ test("a round trip takes from the heartbeat to its response, also if there are l
 });
 
 test("a heartbeat that was lost, or belongs to an earlier term, is not measured", () => {
-  const { clock, send, respond, measured } = bench();
+  const { clock, send, respond, measured } = setUp();
   send(1);
   clock.advance(1_000);
   send(2);

@@ -8,7 +8,7 @@ import { createContext } from "../context.ts";
 const test = suite("node: stall detector");
 
 /** A detector that checks every 50 ms, and reports stalls from 150 ms on. */
-function bench() {
+function setUp() {
   const context = createContext();
   const detector = new StallDetector(context);
   detector.start();
@@ -16,7 +16,7 @@ function bench() {
 }
 
 test("an event loop that is not blocked has no stalls", () => {
-  const { clock, events, detector } = bench();
+  const { clock, events, detector } = setUp();
   for (let i = 0; i < 100; i++) {
     clock.advance(37);
     assert.not(detector.hasStalled());
@@ -25,7 +25,7 @@ test("an event loop that is not blocked has no stalls", () => {
 });
 
 test("a stall is noticed by the timer that fires late, and counts once", () => {
-  const { clock, events, detector } = bench();
+  const { clock, events, detector } = setUp();
   clock.advance(20);
   clock.block(1_500);
   clock.advance(0);
@@ -37,7 +37,7 @@ test("a stall is noticed by the timer that fires late, and counts once", () => {
 });
 
 test("a stall is noticed before any timer fires, and counts once", () => {
-  const { clock, events, detector } = bench();
+  const { clock, events, detector } = setUp();
   clock.block(1_550);
   assert.is(detector.hasStalled(), true);
   clock.advance(0);
@@ -46,7 +46,7 @@ test("a stall is noticed before any timer fires, and counts once", () => {
 });
 
 test("a delay of up to one interval is not a stall, and a short stall is not reported", () => {
-  const { clock, events, detector } = bench();
+  const { clock, events, detector } = setUp();
   clock.block(100);
   assert.is(detector.hasStalled(), false);
   clock.advance(0);
@@ -57,7 +57,7 @@ test("a delay of up to one interval is not a stall, and a short stall is not rep
 });
 
 test("repeated stalls are reported every ten seconds, with their number and the longest delay", () => {
-  const { clock, events } = bench();
+  const { clock, events } = setUp();
   for (const ms of [1_000, 3_000, 2_000, 2_000, 2_050, 1_000]) {
     clock.block(ms);
     clock.advance(0);
@@ -69,7 +69,7 @@ test("repeated stalls are reported every ten seconds, with their number and the 
 });
 
 test("a stall soon after a report is reported later, even if no other one follows", () => {
-  const { clock, events } = bench();
+  const { clock, events } = setUp();
   for (const ms of [1_000, 3_000]) {
     clock.block(ms);
     clock.advance(0);
@@ -79,7 +79,7 @@ test("a stall soon after a report is reported later, even if no other one follow
 });
 
 test("the lag is the longest delay of the last ten to twenty seconds", () => {
-  const { clock, detector } = bench();
+  const { clock, detector } = setUp();
   clock.block(550);
   clock.advance(0);
   clock.block(90);
@@ -92,7 +92,7 @@ test("the lag is the longest delay of the last ten to twenty seconds", () => {
 });
 
 test("a stopped detector has no timer left, and reports no stalls", () => {
-  const { clock, events, state, detector } = bench();
+  const { clock, events, state, detector } = setUp();
   state.stepReplica({ type: "stop" });
   detector.stop();
   assert.is(clock.timers, 0);

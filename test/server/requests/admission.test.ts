@@ -21,7 +21,7 @@ function codeOf(check: () => unknown): string {
   }
 }
 
-function bench(options: ContextOptions = {}) {
+function setUp(options: ContextOptions = {}) {
   const context = createContext(options);
   lead(context.raft);
   const admission = new Admission(context);
@@ -29,7 +29,7 @@ function bench(options: ContextOptions = {}) {
 }
 
 test("only the leader accepts commands, and others name it", () => {
-  const { raft, peers, admission, command } = bench();
+  const { raft, peers, admission, command } = setUp();
   assert.is(command(), "accepted");
   follow(raft, null);
   assert.throws(() => admission.checkCommand(null), /No leader is known/);
@@ -39,7 +39,7 @@ test("only the leader accepts commands, and others name it", () => {
 });
 
 test("the renewals of one connection can't fill the backlog of commands, although each may need an entry", () => {
-  const { admission, limits } = bench();
+  const { admission, limits } = setUp();
   const link = createPeer("a");
   while (codeOf(() => admission.checkRenewal(link)) === "accepted") admission.renewals.add(link, 21);
   assert.ok(admission.renewals.size <= limits.maxLinkProposals);
@@ -47,7 +47,7 @@ test("the renewals of one connection can't fill the backlog of commands, althoug
 });
 
 test("commands are rejected while no quorum has space on its disks", () => {
-  const { admission, command } = bench();
+  const { admission, command } = setUp();
   admission.setDiskFull("n1", true);
   assert.equal([command(), admission.isDiskFull()], ["accepted", true]);
   admission.setDiskFull("n3", true);
@@ -61,7 +61,7 @@ test("commands are rejected while no quorum has space on its disks", () => {
 });
 
 test("commands are rejected while too much waits for the leader's disk, although others may commit it", () => {
-  const { clock, admission, command } = bench({ limits: { maxProposalBytes: 1_000 } });
+  const { clock, admission, command } = setUp({ limits: { maxProposalBytes: 1_000 } });
   const entry: Entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, payload: new Uint8Array(468) };
   const bytes = admission.addWrite([entry]);
   assert.is(command(), "accepted");
@@ -73,7 +73,7 @@ test("commands are rejected while too much waits for the leader's disk, although
 });
 
 test("a batch needs an open session, valid numbers, and a size that fits into a message", () => {
-  const { replica, admission } = bench({ limits: { maxSessionWindow: 4, maxMessageBytes: 3_000 } });
+  const { replica, admission } = setUp({ limits: { maxSessionWindow: 4, maxMessageBytes: 3_000 } });
   replica.apply(1, encodePayload({ type: "open-session" }));
   replica.apply(2, null);
   const batchOf = (changes: object, bytes = 1): Uint8Array => {
@@ -93,7 +93,7 @@ test("a batch needs an open session, valid numbers, and a size that fits into a 
 });
 
 test("a batch of several commands is limited to the size that clients send, so that applying it does not take long", () => {
-  const { replica, admission } = bench();
+  const { replica, admission } = setUp();
   replica.apply(1, encodePayload({ type: "open-session" }));
   const check = (...sizes: readonly number[]): string => {
     const commands = sizes.map((bytes) => new Uint8Array(bytes));
@@ -107,7 +107,7 @@ test("a batch of several commands is limited to the size that clients send, so t
 });
 
 test("a node that has not joined its cluster rejects reads for a moment", () => {
-  const { raft, admission } = bench();
+  const { raft, admission } = setUp();
   raft.isAdmitted = false;
   follow(raft, "n2");
   const error = (() => {

@@ -7,7 +7,7 @@ import { ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createPeer } from "../context.ts";
 
-function bench(options: Partial<BacklogOptions> = {}) {
+function setUp(options: Partial<BacklogOptions> = {}) {
   const clock = new ManualClock();
   const backlog = new Backlog({
     clock,
@@ -47,7 +47,7 @@ function fill(backlog: Backlog, link: Origin, bytes = 1): BacklogItem[] {
 const test = suite("node: backlog");
 
 test("the number of waiting requests is limited, and each one that is removed allows another", () => {
-  const { backlog } = bench();
+  const { backlog } = setUp();
   const items = fill(backlog, null);
   assert.is(items.length, 16);
   const [first, second] = items;
@@ -58,7 +58,7 @@ test("the number of waiting requests is limited, and each one that is removed al
 });
 
 test("the size of waiting requests is limited, and the last one may exceed the limit", () => {
-  const { backlog } = bench();
+  const { backlog } = setUp();
   backlog.add(null, 1_599);
   assert.is(rejection(backlog), null);
   backlog.add(null, 5_000);
@@ -66,7 +66,7 @@ test("the size of waiting requests is limited, and the last one may exceed the l
 });
 
 test("a connection that has reached its limit of requests or bytes does not affect others", () => {
-  const { backlog } = bench();
+  const { backlog } = setUp();
   const [first, second, third] = [createPeer("a"), createPeer("b"), createPeer("c")];
   assert.is(fill(backlog, first).length, 4);
   assert.match(rejection(backlog, first)?.message ?? "", /of this connection/);
@@ -76,7 +76,7 @@ test("a connection that has reached its limit of requests or bytes does not affe
 });
 
 test("no connection may use more than is still free, so that a few cannot take everything", () => {
-  const { backlog } = bench({ maxCount: 100, maxLinkCount: 50, maxBytes: 1e9, maxLinkBytes: 1e9 });
+  const { backlog } = setUp({ maxCount: 100, maxLinkCount: 50, maxBytes: 1e9, maxLinkBytes: 1e9 });
   const [first, second, third] = [createPeer("a"), createPeer("b"), createPeer("c")];
   const items = fill(backlog, first);
   assert.equal([items.length, fill(backlog, second).length, fill(backlog, third).length], [50, 25, 13]);
@@ -86,7 +86,7 @@ test("no connection may use more than is still free, so that a few cannot take e
 });
 
 test("completing a request twice counts once", () => {
-  const { backlog } = bench();
+  const { backlog } = setUp();
   const link = createPeer("a");
   for (let round = 0; round < 10; round++) {
     const items = fill(backlog, link);
@@ -97,7 +97,7 @@ test("completing a request twice counts once", () => {
 });
 
 test("a request is rejected if the oldest one has waited for too long", () => {
-  const { backlog, clock } = bench();
+  const { backlog, clock } = setUp();
   const item = backlog.add(null, 1);
   clock.advance(999);
   assert.is(rejection(backlog), null);
@@ -108,7 +108,7 @@ test("a request is rejected if the oldest one has waited for too long", () => {
 });
 
 test("a request is rejected if the backlog is processed too slowly", () => {
-  const { backlog, clock } = bench({ maxCount: 1e6, maxBytes: 1e9 });
+  const { backlog, clock } = setUp({ maxCount: 1e6, maxBytes: 1e9 });
   const items = Array.from({ length: 2_000 }, () => backlog.add(null, 0));
   for (let ms = 0; ms < 150; ms++) {
     clock.advance(1);
@@ -124,7 +124,7 @@ test("a request is rejected if the backlog is processed too slowly", () => {
 });
 
 test("rejected callers retry after about the time in which an eighth of the backlog is processed", () => {
-  const { backlog, clock } = bench({ maxWaitMs: 800 });
+  const { backlog, clock } = setUp({ maxWaitMs: 800 });
   backlog.add(null, 1);
   clock.advance(800);
   assert.is(retryMs(backlog), 100);
@@ -136,7 +136,7 @@ test("rejected callers retry after about the time in which an eighth of the back
 
 test("at ten times the possible load, accepted requests wait for about the allowed time", () => {
   const maxWaitMs = 500;
-  const { backlog, clock } = bench({ maxCount: 1e6, maxBytes: 1e9, maxWaitMs });
+  const { backlog, clock } = setUp({ maxCount: 1e6, maxBytes: 1e9, maxWaitMs });
   const queue: BacklogItem[] = [];
   let longestMs = 0;
   let served = 0;
@@ -154,7 +154,7 @@ test("at ten times the possible load, accepted requests wait for about the allow
 });
 
 test("while a single request takes longer than requests may wait, each connection can add one", () => {
-  const { clock, backlog } = bench();
+  const { clock, backlog } = setUp();
   const [a, b] = [createPeer("a"), createPeer("b")];
   /** Whether `a` and `b` are rejected while a request of `a` waits for too long, after a single one has taken `ms`. */
   const areRejectedAfter = (ms: number): boolean[] => {

@@ -10,7 +10,7 @@ const MiB = 1024 * KiB;
 const ITEM = 7 * KiB;
 
 /** A queue whose items may wait for a second, and its consumer. */
-class Bench {
+class TestQueue {
   readonly rate = new DrainRate(1_000);
   nowMs = 50_000;
   waiting = 0;
@@ -51,30 +51,30 @@ function about(actual: number, expected: number, why = ""): void {
 const test = suite("node: drain rate");
 
 test("without a measurement little may wait, and no waiting time is estimated", () => {
-  const bench = new Bench();
-  assert.is(bench.fill(), MiB / (8 * KiB));
-  bench.pass(10_000);
-  assert.equal([bench.fill(), bench.waitMs], [0, 0]);
+  const queue = new TestQueue();
+  assert.is(queue.fill(), MiB / (8 * KiB));
+  queue.pass(10_000);
+  assert.equal([queue.fill(), queue.waitMs], [0, 0]);
 });
 
 test("a burst that was processed at once may be four times as large the next time", () => {
-  const bench = new Bench();
+  const queue = new TestQueue();
   const taken: number[] = [];
   for (let round = 0; round < 5; round++) {
-    taken.push(bench.fill());
-    bench.pass(5, bench.waiting);
-    bench.pass(1_000);
+    taken.push(queue.fill());
+    queue.pass(5, queue.waiting);
+    queue.pass(1_000);
   }
   assert.equal(taken, [128, 512, 2_048, 8_192, 32_768]);
 });
 
 test("a slow consumer gets what its rate allows, even if that is less than at first", () => {
-  const bench = new Bench();
-  bench.fill();
-  bench.work(1, 1_000);
-  about(bench.fill(), 1_000, "one per millisecond");
-  bench.work(0.02 * 1_000, 50);
-  const slow = new Bench();
+  const queue = new TestQueue();
+  queue.fill();
+  queue.work(1, 1_000);
+  about(queue.fill(), 1_000, "one per millisecond");
+  queue.work(0.02 * 1_000, 50);
+  const slow = new TestQueue();
   slow.fill();
   for (let i = 0; i < 20; i++) slow.pass(100, 1);
   about(slow.waitMs, 10_800, "108 items, one per 100 ms");
@@ -84,82 +84,82 @@ test("a slow consumer gets what its rate allows, even if that is less than at fi
 });
 
 test("the rate of a consumer that takes the whole queue at once is measured, too", () => {
-  const bench = new Bench();
-  bench.fill();
+  const queue = new TestQueue();
+  queue.fill();
   for (let round = 0; round < 6; round++) {
-    const writing = bench.waiting;
-    bench.pass(writing); // One per millisecond.
-    bench.pass(0, writing);
-    bench.fill();
-    assert.ok(bench.waiting <= 1_050, `${bench.waiting} wait in round ${round}`);
+    const writing = queue.waiting;
+    queue.pass(writing); // One per millisecond.
+    queue.pass(0, writing);
+    queue.fill();
+    assert.ok(queue.waiting <= 1_050, `${queue.waiting} wait in round ${round}`);
   }
-  assert.ok(bench.waiting >= 900, `${bench.waiting} wait`);
+  assert.ok(queue.waiting >= 900, `${queue.waiting} wait`);
 });
 
 test("idle time does not lower the rate", () => {
-  const bench = new Bench();
+  const queue = new TestQueue();
   for (let second = 0; second < 3_600; second++) {
-    bench.add();
-    bench.pass(2, 1);
-    bench.pass(998);
+    queue.add();
+    queue.pass(2, 1);
+    queue.pass(998);
   }
-  assert.is(bench.fill(), 128);
+  assert.is(queue.fill(), 128);
 });
 
 test("a consumer that becomes slow is noticed within a few windows", () => {
-  const bench = new Bench();
+  const queue = new TestQueue();
   for (let round = 0; round < 5; round++) {
-    bench.fill();
-    bench.pass(5, bench.waiting);
+    queue.fill();
+    queue.pass(5, queue.waiting);
   }
-  assert.ok(bench.fill() > 10_000);
+  assert.ok(queue.fill() > 10_000);
   for (let i = 0; i < 30; i++) {
-    bench.pass(50, 50);
-    void bench.waitMs;
+    queue.pass(50, 50);
+    void queue.waitMs;
   }
-  assert.ok(bench.waitMs > 10_000, `${bench.waitMs} ms for all items, one per millisecond`);
-  bench.pass(1, bench.waiting - 2_000);
-  assert.is(bench.fill(), 0);
+  assert.ok(queue.waitMs > 10_000, `${queue.waitMs} ms for all items, one per millisecond`);
+  queue.pass(1, queue.waiting - 2_000);
+  assert.is(queue.fill(), 0);
 });
 
 test("a consumer that becomes fast again is noticed, although its queue is short", () => {
-  const bench = new Bench();
-  bench.fill();
+  const queue = new TestQueue();
+  queue.fill();
   for (let i = 0; i < 20; i++) {
-    bench.pass(1_000, 1);
-    void bench.waitMs;
+    queue.pass(1_000, 1);
+    void queue.waitMs;
   }
-  bench.pass(1, bench.waiting - 1);
-  assert.is(bench.fill(), 0);
+  queue.pass(1, queue.waiting - 1);
+  assert.is(queue.fill(), 0);
   let rounds = 0;
-  for (; bench.waiting < 1_000 && rounds < 20; rounds++) {
-    bench.pass(3, bench.waiting);
-    bench.pass(200);
-    bench.fill();
+  for (; queue.waiting < 1_000 && rounds < 20; rounds++) {
+    queue.pass(3, queue.waiting);
+    queue.pass(200);
+    queue.fill();
   }
   assert.ok(rounds <= 8, `${rounds} rounds`);
 });
 
 test("the rate does not change while nothing is completed", () => {
-  const bench = new Bench();
-  bench.fill();
-  bench.add(1_000);
-  bench.work(1, 500);
-  const { waitMs } = bench;
+  const queue = new TestQueue();
+  queue.fill();
+  queue.add(1_000);
+  queue.work(1, 500);
+  const { waitMs } = queue;
   for (let i = 0; i < 10; i++) {
-    bench.pass(1_000);
-    assert.is(bench.waitMs, waitMs);
+    queue.pass(1_000);
+    assert.is(queue.waitMs, waitMs);
   }
 });
 
 test("cancelled items do not count as processed", () => {
-  const bench = new Bench();
-  bench.fill();
-  bench.add(872);
-  bench.work(1, 500);
-  about(bench.waitMs, 500);
-  for (let i = 0; i < 250; i++) bench.rate.cancel(ITEM);
-  about(bench.waitMs, 250);
+  const queue = new TestQueue();
+  queue.fill();
+  queue.add(872);
+  queue.work(1, 500);
+  about(queue.waitMs, 500);
+  for (let i = 0; i < 250; i++) queue.rate.cancel(ITEM);
+  about(queue.waitMs, 250);
 });
 
 test.run();

@@ -15,7 +15,7 @@ import { createContext, createPeer, follow } from "../context.ts";
  * A node whose machine needs `costMs` for each query. The first byte of a query is the index from which on it has a result, the
  * second one the length of the result.
  */
-function bench(limits: object = {}, changes: object = {}) {
+function setUp(limits: object = {}, changes: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, attempts: 0, answers: [] as string[] };
   const machine: Partial<StateMachine> = {
@@ -61,7 +61,7 @@ function bench(limits: object = {}, changes: object = {}) {
 const test = suite("node: polls");
 
 test("a poll is answered at once if there is a result, otherwise after an entry that gives one", () => {
-  const node = bench();
+  const node = setUp();
   node.applyTo(1);
   node.add("a", 1);
   node.add("b", 2);
@@ -75,7 +75,7 @@ test("a poll is answered at once if there is a result, otherwise after an entry 
 });
 
 test("a poll without a result is answered when its time is over, and the answer says that there is none yet", () => {
-  const node = bench();
+  const node = setUp();
   node.add("short", 9, { waitMs: 200 });
   node.add("long", 9, { waitMs: 1_000 });
   node.add("unlimited", 9, { waitMs: Number.MAX_SAFE_INTEGER });
@@ -94,7 +94,7 @@ test("a poll without a result is answered when its time is over, and the answer 
 });
 
 test("a poll is answered with a result that is applied just as its time is over", () => {
-  const node = bench();
+  const node = setUp();
   node.add("a", 1, { waitMs: 100 });
   node.run();
   node.clock.advance(100);
@@ -104,7 +104,7 @@ test("a poll is answered with a result that is applied just as its time is over"
 });
 
 test("many polls are repeated in slices, each of them once", () => {
-  const node = bench();
+  const node = setUp();
   for (let i = 0; i < 10; i++) node.add(`${i}`, i < 5 ? 1 : 9);
   node.run();
   assert.equal([node.attempts, node.context.wakes], [10, 10], "each new poll requests its first attempt");
@@ -122,7 +122,7 @@ test("many polls are repeated in slices, each of them once", () => {
 });
 
 test("no poll waits forever behind others, however fast entries are applied", () => {
-  const node = bench();
+  const node = setUp();
   for (let i = 0; i < 10; i++) node.add(`${i}`, 9);
   node.run();
   node.add("last", 2);
@@ -138,7 +138,7 @@ test("no poll waits forever behind others, however fast entries are applied", ()
 
 test("polls are limited in number and bytes, and those that have ended no longer count", () => {
   const [second, third] = [createPeer("second"), createPeer("third")];
-  const few = bench({ maxWatches: 2 });
+  const few = setUp({ maxWatches: 2 });
   few.add("a", 1);
   few.run();
   few.add("b", 9, { peer: second });
@@ -150,7 +150,7 @@ test("polls are limited in number and bytes, and those that have ended no longer
   few.polls.handleLinkLost(few.client);
   few.add("d", 9, { peer: third });
 
-  const small = bench({ maxReadBytes: 4 });
+  const small = setUp({ maxReadBytes: 4 });
   small.add("a", 9);
   small.add("b", 9, { peer: second });
   assert.throws(() => small.add("c", 9, { peer: third }), /Too many watches/);
@@ -159,14 +159,14 @@ test("polls are limited in number and bytes, and those that have ended no longer
 });
 
 test("one connection leaves half of the polls to others", () => {
-  const node = bench({ maxWatches: 10 });
+  const node = setUp({ maxWatches: 10 });
   for (let i = 0; i < 5; i++) node.add(`${i}`, 9);
   assert.throws(() => node.add("5", 9), /Too many watches of this connection/);
   node.add("other", 9, { peer: createPeer("other") });
 });
 
 test("a poll ends without an answer if its connection is lost or the client cancels it", () => {
-  const node = bench();
+  const node = setUp();
   const other = createPeer("other");
   node.add("a", 1, { id: 7 });
   node.add("b", 1, { id: 8 });
@@ -183,7 +183,7 @@ test("a poll ends without an answer if its connection is lost or the client canc
 });
 
 test("a node without a leader for too long rejects pending and new polls, until it has a leader again", () => {
-  const node = bench();
+  const node = setUp();
   node.add("a", 9, { waitMs: 10_000 });
   node.run();
   node.setLeader(null);
@@ -205,7 +205,7 @@ test("a node without a leader for too long rejects pending and new polls, until 
 });
 
 test("polls continue if the leader is lost for less than an election timeout at a time", () => {
-  const node = bench();
+  const node = setUp();
   node.add("a", 9, { waitMs: 10_000 });
   for (const leader of ["n2", null, "n2", null]) {
     node.setLeader(leader);
@@ -217,7 +217,7 @@ test("polls continue if the leader is lost for less than an election timeout at 
 });
 
 /** A machine with topics: the second byte of a query is its topic, if it has one. */
-function benchWithTopics() {
+function setUpWithTopics() {
   let report: ChangeListener = () => {};
   const changes = {
     topicOf: ([, topic = 0]: Uint8Array) => (topic === 0 ? null : `${topic}`),
@@ -225,7 +225,7 @@ function benchWithTopics() {
       report = listener;
     },
   };
-  const node = bench({ maxWatches: 100 }, changes);
+  const node = setUp({ maxWatches: 100 }, changes);
   return Object.assign(node, {
     change: (topic: string | null): void => {
       node.applyTo(node.context.replica.appliedIndex + 1);
@@ -236,7 +236,7 @@ function benchWithTopics() {
 }
 
 test("a poll with a topic is repeated only after a change of that topic", () => {
-  const node = benchWithTopics();
+  const node = setUpWithTopics();
   for (let topic = 1; topic <= 49; topic++) node.add(`${topic}`, 3, { bytes: topic });
   node.run();
   assert.is(node.attempts, 49);
@@ -251,7 +251,7 @@ test("a poll with a topic is repeated only after a change of that topic", () => 
 });
 
 test("a poll with a topic also ends when its time is over, when there is no leader, and when all are rejected", () => {
-  const node = benchWithTopics();
+  const node = setUpWithTopics();
   node.add("short", 9, { bytes: 1, waitMs: 100 });
   node.add("long", 9, { bytes: 1, waitMs: 10_000 });
   node.add("third", 9, { bytes: 1, peer: createPeer("other") });
@@ -273,7 +273,7 @@ test("a poll with a topic also ends when its time is over, when there is no lead
 });
 
 test("a query that the machine throws at fails only its own poll", () => {
-  const node = bench();
+  const node = setUp();
   node.add("a", 255);
   node.add("b", 0);
   node.run();
@@ -281,14 +281,14 @@ test("a query that the machine throws at fails only its own poll", () => {
 });
 
 test("a poll of a machine without polls is rejected", () => {
-  const node = bench({}, { poll: undefined });
+  const node = setUp({}, { poll: undefined });
   node.add("a", 0);
   node.run();
   assert.equal(node.answers, ["a: BAD_MESSAGE"]);
 });
 
 test("a result that does not fit into one message is an error", () => {
-  const node = bench({ maxMessageBytes: 1_024 + 100 });
+  const node = setUp({ maxMessageBytes: 1_024 + 100 });
   node.add("a", 0, { bytes: 101 });
   node.add("b", 0, { bytes: 100 });
   node.run();
@@ -296,7 +296,7 @@ test("a result that does not fit into one message is an error", () => {
 });
 
 test("all polls can be rejected at once, and are not answered again", () => {
-  const node = bench();
+  const node = setUp();
   node.add("a", 9);
   node.run();
   node.add("b", 9);

@@ -36,7 +36,7 @@ function isBusy(check: () => void): boolean {
   }
 }
 
-function bench(limits: object = {}) {
+function setUp(limits: object = {}) {
   const context = createContext({ limits });
   const { commands } = new Admission(context);
   const proposals = new Proposals(context, { commands });
@@ -69,7 +69,7 @@ const appended = (ticket: number, index: number): ProposalOutcome => ({
 const test = suite("node: proposals");
 
 test("the outcomes of an applied batch are sent to the client that proposed it", () => {
-  const { proposals, propose, apply } = bench();
+  const { proposals, propose, apply } = setUp();
   const [first, second] = [createClient(), createClient()];
   const tickets = [propose(first), propose(second)] as const;
   assert.is(new Set(tickets).size, 2, "each proposal has its own ticket");
@@ -83,7 +83,7 @@ test("the outcomes of an applied batch are sent to the client that proposed it",
 });
 
 test("an opened session is answered with its number, an unknown one with SESSION_EXPIRED", () => {
-  const { proposals, propose, apply } = bench();
+  const { proposals, propose, apply } = setUp();
   const [opening, unknown] = [createClient(), createClient()];
   proposals.handleOutcomes([appended(propose(opening), 5), appended(propose(unknown), 6)]);
   apply(5, 1, { type: "session-opened", session: 5 });
@@ -93,7 +93,7 @@ test("an opened session is answered with its number, an unknown one with SESSION
 });
 
 test("if the entry at the index comes from another leader, the outcome is unknown", () => {
-  const { proposals, propose, apply } = bench();
+  const { proposals, propose, apply } = setUp();
   const client = createClient();
   proposals.handleOutcomes([appended(propose(client), 5)]);
   apply(5, 2, { type: "outcomes", outcomes: [{ type: "applied", result: PAYLOAD }] });
@@ -101,7 +101,7 @@ test("if the entry at the index comes from another leader, the outcome is unknow
 });
 
 test("after a loss of leadership the outcome of pending proposals is unknown, and they are not answered again", () => {
-  const { proposals, propose, apply } = bench();
+  const { proposals, propose, apply } = setUp();
   const client = createClient();
   proposals.handleOutcomes([appended(propose(client), 5)]);
   proposals.abandon();
@@ -110,7 +110,7 @@ test("after a loss of leadership the outcome of pending proposals is unknown, an
 });
 
 test("a node that is not the leader names the leader", () => {
-  const { context, proposals, propose } = bench();
+  const { context, proposals, propose } = setUp();
   const client = createClient();
   follow(context.raft, "n2");
   connect(context, "n2");
@@ -122,7 +122,7 @@ test("a node that is not the leader names the leader", () => {
 });
 
 test("proposals are rejected with BUSY and a retry time while leadership is transferred", () => {
-  const { proposals, propose } = bench();
+  const { proposals, propose } = setUp();
   const client = createClient();
   proposals.handleOutcomes([{ ticket: propose(client), rejection: "transferring" }]);
   assert.equal(codes(client), ["BUSY"]);
@@ -130,7 +130,7 @@ test("proposals are rejected with BUSY and a retry time while leadership is tran
 });
 
 test("proposals count towards the limit until they are applied, whether they are in the log or not", () => {
-  const { proposals, propose, apply, isFull } = bench({ maxProposals: 2 });
+  const { proposals, propose, apply, isFull } = setUp({ maxProposals: 2 });
   proposals.handleOutcomes([appended(propose(createClient()), 5)]);
   assert.not(isFull());
   propose();
@@ -140,7 +140,7 @@ test("proposals count towards the limit until they are applied, whether they are
 });
 
 test("the bytes of proposals are limited, and released however a proposal ends", () => {
-  const { proposals, propose, apply, isFull } = bench({ maxProposalBytes: PAYLOAD.byteLength });
+  const { proposals, propose, apply, isFull } = setUp({ maxProposalBytes: PAYLOAD.byteLength });
   const fill = (): number => {
     assert.not(isFull());
     const ticket = propose(createClient());
@@ -158,14 +158,14 @@ test("the bytes of proposals are limited, and released however a proposal ends",
 });
 
 test("entries of other leaders and outcomes of unknown tickets have no effect", () => {
-  const { proposals, apply, isFull } = bench();
+  const { proposals, apply, isFull } = setUp();
   apply(5, 1, { type: "outcomes", outcomes: [] });
   proposals.handleOutcomes([appended(99, 5)]);
   assert.not(isFull());
 });
 
 test("entries of the node itself do not keep clients out, however old they are", () => {
-  const { context, proposals, isFull } = bench({ maxProposals: 1 });
+  const { context, proposals, isFull } = setUp({ maxProposals: 1 });
   proposals.propose({ type: "tick", readings: [] });
   context.clock.advance(60_000);
   assert.not(isFull());

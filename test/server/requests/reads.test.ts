@@ -17,7 +17,7 @@ const KiB = 1024;
 const query = (bytes: number): Uint8Array => new Uint8Array(bytes);
 
 /** A node whose machine needs `costMs` for each query, answers it with itself, and throws if it is empty. */
-function bench(limits: object = {}) {
+function setUp(limits: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, executed: 0 };
   const machine = {
@@ -70,7 +70,7 @@ function createClient() {
 const test = suite("node: reads");
 
 test("the queries of one message are answered in slices, each in its own turn", () => {
-  const node = bench();
+  const node = setUp();
   const { answers, answer } = createClient();
   node.costMs = 2;
   node.addStale([query(1), query(1), query(1), query(1), query(1)], answer);
@@ -81,7 +81,7 @@ test("the queries of one message are answered in slices, each in its own turn", 
 });
 
 test("a turn ends in time even if every read fails", () => {
-  const node = bench({ maxMessageBytes: 2 * KiB });
+  const node = setUp({ maxMessageBytes: 2 * KiB });
   const { answers, answer } = createClient();
   node.costMs = 2;
   for (let i = 0; i < 100; i++) node.addStale([query(2 * KiB)], answer);
@@ -90,7 +90,7 @@ test("a turn ends in time even if every read fails", () => {
 });
 
 test("reads that wait for processor time have the same limit as those that wait for a majority", () => {
-  const node = bench({ maxReads: 2 });
+  const node = setUp({ maxReads: 2 });
   const { answers, answer } = createClient();
   node.costMs = 100; // Each turn answers one query.
   const addConfirmed = (): void => node.confirm(node.submit([query(1)], answer), 0);
@@ -102,7 +102,7 @@ test("reads that wait for processor time have the same limit as those that wait 
 });
 
 test("reads are answered in the order in which they become ready", () => {
-  const node = bench();
+  const node = setUp();
   const { answers, answer } = createClient();
   const ticket = node.submit([query(1), query(1)], answer);
   node.addStale([query(1)], answer);
@@ -115,7 +115,7 @@ test("reads are answered in the order in which they become ready", () => {
 });
 
 test("a read whose results do not fit into one message fails as soon as they exceed it", () => {
-  const node = bench({ maxMessageBytes: 10 * KiB });
+  const node = setUp({ maxMessageBytes: 10 * KiB });
   const { answers, answer } = createClient();
   node.addStale(
     Array.from({ length: 100 }, () => query(KiB)),
@@ -126,7 +126,7 @@ test("a read whose results do not fit into one message fails as soon as they exc
 });
 
 test("pending reads are limited in number and bytes, and answered ones no longer count", () => {
-  const node = bench({ maxReads: 3, maxReadBytes: 100 });
+  const node = setUp({ maxReads: 3, maxReadBytes: 100 });
   const { answers, answer } = createClient();
   const first = node.submit([query(60)], answer);
   const second = node.submit([query(60)], answer);
@@ -144,7 +144,7 @@ test("pending reads are limited in number and bytes, and answered ones no longer
 });
 
 test("a query that the machine throws at fails its own message, and the next one is answered", () => {
-  const node = bench();
+  const node = setUp();
   const { answers, answer } = createClient();
   node.addStale([query(1), query(0)], answer);
   node.addStale([query(1)], answer);
@@ -153,7 +153,7 @@ test("a query that the machine throws at fails its own message, and the next one
 });
 
 /** Adds a stale read of a client that has seen `minIndex`, and records the index of the answer, or the code of the error. */
-function readStale({ addStale }: ReturnType<typeof bench>, minIndex: number, link: Origin = null) {
+function readStale({ addStale }: ReturnType<typeof setUp>, minIndex: number, link: Origin = null) {
   const answers: (number | string)[] = [];
   const errors: ConclaveError[] = [];
   const answer: Answer<NodeAnswer> = {
@@ -168,7 +168,7 @@ function readStale({ addStale }: ReturnType<typeof bench>, minIndex: number, lin
 }
 
 test("a stale read waits until the index that its client has seen is applied, and no longer", () => {
-  const node = bench();
+  const node = setUp();
   node.applyTo(1);
   const [third, second, first] = [readStale(node, 3), readStale(node, 2), readStale(node, 1)];
   node.reads.run();
@@ -182,7 +182,7 @@ test("a stale read waits until the index that its client has seen is applied, an
 });
 
 test("each stale read is answered as soon as its index is applied, whatever the order of arrival", () => {
-  const node = bench();
+  const node = setUp();
   const indexes = [4, 2, 7, 3, 6, 1, 5, 3];
   const reads = indexes.map((index) => readStale(node, index));
   for (let applied = 1; applied <= 7; applied++) {
@@ -196,7 +196,7 @@ test("each stale read is answered as soon as its index is applied, whatever the 
 });
 
 test("if entries are applied between the queries of a read, its answer contains the later index", () => {
-  const node = bench();
+  const node = setUp();
   const indexes: number[] = [];
   const answer: Answer<NodeAnswer> = {
     ok: (one) => void indexes.push("index" in one ? one.index : -1),
@@ -211,7 +211,7 @@ test("if entries are applied between the queries of a read, its answer contains 
 });
 
 test("the answer to a linearizable read contains the applied index, not the confirmed one", () => {
-  const node = bench();
+  const node = setUp();
   const answers: NodeAnswer[] = [];
   const ticket = node.submit([query(1)], { ok: (one) => void answers.push(one), fail: () => {} });
   node.applyTo(3);
@@ -221,7 +221,7 @@ test("the answer to a linearizable read contains the applied index, not the conf
 });
 
 test("a node that does not catch up in time rejects the stale read, so that the client asks another node", () => {
-  const node = bench();
+  const node = setUp();
   const first = readStale(node, 1);
   node.clock.advance(MAX_BEHIND_MS - 1);
   const second = readStale(node, Number.MAX_SAFE_INTEGER);
@@ -240,7 +240,7 @@ test("a node that does not catch up in time rejects the stale read, so that the 
 });
 
 test("stale reads that wait for a node to catch up are limited, per connection and in total, and do not block others", () => {
-  const node = bench({ maxReads: 8, maxLinkReads: 2 });
+  const node = setUp({ maxReads: 8, maxLinkReads: 2 });
   const links = Array.from({ length: 6 }, (_, i) => createPeer(`c${i}`));
   const [greedy = null] = links;
   for (let i = 0; i < 2; i++) readStale(node, 1, greedy);
@@ -256,7 +256,7 @@ test("stale reads that wait for a node to catch up are limited, per connection a
 });
 
 test("a read that a majority has confirmed does not expire, unlike stale reads before and after it", () => {
-  const node = bench();
+  const node = setUp();
   const { answers, answer } = createClient();
   const before = readStale(node, 1);
   node.confirm(node.submit([query(1), query(1)], answer), 2);
@@ -269,7 +269,7 @@ test("a read that a majority has confirmed does not expire, unlike stale reads b
 });
 
 test("a node that has stopped leaves no timer, and sets no new one", () => {
-  const node = bench();
+  const node = setUp();
   readStale(node, 1);
   node.context.state.stepReplica({ type: "stop" });
   node.context.timers.setTimer(1, () => {});
@@ -277,7 +277,7 @@ test("a node that has stopped leaves no timer, and sets no new one", () => {
 });
 
 test("all reads can be rejected at once, whatever they wait for, and no longer count towards the limits", () => {
-  const node = bench({ maxReads: 2 });
+  const node = setUp({ maxReads: 2 });
   const submitted = createClient();
   const ticket = node.submit([query(1)], submitted.answer);
   const waiting = readStale(node, 5);

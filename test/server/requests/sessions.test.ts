@@ -10,7 +10,7 @@ import { createContext, createPeer } from "../context.ts";
 const TIMEOUT_MS = 1_000;
 
 /** A replica with sessions 1, 2, 3, … */
-function bench(count: number) {
+function setUp(count: number) {
   const watched: Peer[] = [];
   const actor = { watch: (peer: Peer) => void watched.push(peer) };
   const { clock, replica, ...context } = createContext({ limits: { sessionTimeoutMs: TIMEOUT_MS }, actor });
@@ -35,13 +35,13 @@ function bench(count: number) {
 const test = suite("node: sessions");
 
 test("a session that a connection uses never expires", () => {
-  const { sessions, idsAt } = bench(1);
+  const { sessions, idsAt } = setUp(1);
   sessions.hold(1, createPeer("a"));
   for (let nowMs = 0; nowMs < 10 * TIMEOUT_MS; nowMs += TIMEOUT_MS / 4) assert.equal(idsAt(nowMs), []);
 });
 
 test("a session without a connection expires after the timeout, and not before", () => {
-  const { sessions, moveTo, idsAt, expiredAt } = bench(1);
+  const { sessions, moveTo, idsAt, expiredAt } = setUp(1);
   const peer = createPeer("a");
   sessions.hold(1, peer);
   moveTo(5_000);
@@ -51,14 +51,14 @@ test("a session without a connection expires after the timeout, and not before",
 });
 
 test("the timeout of a session that was never used starts when the leader first checks it", () => {
-  const { idsAt } = bench(1);
+  const { idsAt } = setUp(1);
   assert.equal(idsAt(7_000), []);
   assert.equal(idsAt(7_000 + TIMEOUT_MS - 1), []);
   assert.equal(idsAt(7_000 + TIMEOUT_MS), [1]);
 });
 
 test("a new leader restarts all timeouts", () => {
-  const { sessions, idsAt } = bench(1);
+  const { sessions, idsAt } = setUp(1);
   assert.equal(idsAt(0), []);
   sessions.restartTimeouts();
   assert.equal(idsAt(TIMEOUT_MS), []);
@@ -67,7 +67,7 @@ test("a new leader restarts all timeouts", () => {
 });
 
 test("a session that has moved to another connection does not expire if the first one is lost", () => {
-  const { sessions, idsAt } = bench(1);
+  const { sessions, idsAt } = setUp(1);
   const [first, second] = [createPeer("a"), createPeer("b")];
   sessions.hold(1, first);
   sessions.hold(1, second);
@@ -78,7 +78,7 @@ test("a session that has moved to another connection does not expire if the firs
 });
 
 test("a connection may use several sessions, and all of them expire without it", () => {
-  const { sessions, idsAt } = bench(3);
+  const { sessions, idsAt } = setUp(3);
   const peer = createPeer("a");
   for (const session of [1, 2, 3]) sessions.hold(session, peer);
   sessions.handleLinkLost(peer);
@@ -86,7 +86,7 @@ test("a connection may use several sessions, and all of them expire without it",
 });
 
 test("a session that is used again before its timeout does not expire", () => {
-  const { sessions, idsAt } = bench(1);
+  const { sessions, idsAt } = setUp(1);
   const [before, after] = [createPeer("a"), createPeer("b")];
   sessions.hold(1, before);
   sessions.handleLinkLost(before);
@@ -96,7 +96,7 @@ test("a session that is used again before its timeout does not expire", () => {
 });
 
 test("the node watches a connection from its first session on, and again after it was lost", () => {
-  const { sessions, watched } = bench(2);
+  const { sessions, watched } = setUp(2);
   const peer = createPeer("a");
   sessions.hold(1, peer);
   sessions.hold(1, peer);
@@ -108,14 +108,14 @@ test("the node watches a connection from its first session on, and again after i
 });
 
 test("the proposal contains the next command number of the session, so that a session in use does not end", () => {
-  const { replica, expiredAt } = bench(1);
+  const { replica, expiredAt } = setUp(1);
   replica.apply(2, encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(0)] }));
   expiredAt(0);
   assert.equal(expiredAt(TIMEOUT_MS), [{ id: 1, next: 2 }]);
 });
 
 test("unknown sessions are forgotten with their connection, and ended ones at the next check", () => {
-  const { sessions, replica } = bench(1);
+  const { sessions, replica } = setUp(1);
   for (let i = 0; i < 100; i++) {
     const other = createPeer(`other ${i}`);
     sessions.hold(1_000 + i, other);
@@ -132,7 +132,7 @@ test("unknown sessions are forgotten with their connection, and ended ones at th
 });
 
 test("all idle sessions are ended at once, with at most 1,000 in one entry", () => {
-  const { proposalsAt } = bench(2_500);
+  const { proposalsAt } = setUp(2_500);
   proposalsAt(0);
   assert.equal(
     proposalsAt(TIMEOUT_MS).map(({ length }) => length),

@@ -24,7 +24,7 @@ const infoOf = (index: number): SnapshotInfo => ({
   checksum: index,
 });
 
-function bench() {
+function setUp() {
   const clock = new ManualClock();
   const state = {
     applied: 10,
@@ -77,7 +77,7 @@ function bench() {
 }
 
 test("a backup uses the latest snapshot if it is current; otherwise a new one is written", async () => {
-  const one = bench();
+  const one = setUp();
   one.latest = infoOf(9);
   one.served.begin(linkTo("a"), one.answerTo("a"));
   assert.is(one.writing.length, 1);
@@ -93,7 +93,7 @@ test("a backup uses the latest snapshot if it is current; otherwise a new one is
 });
 
 test("a snapshot that cannot be written does not count towards the limit on backups", async () => {
-  const one = bench();
+  const one = setUp();
   for (const name of ["a", "b", "c"]) one.served.begin(linkTo(name), one.answerTo(name));
   assert.equal(one.got, ["c: BUSY"]);
   one.writing[0]?.reject(new ConclaveError("DISK_FULL", "no space"));
@@ -107,7 +107,7 @@ test("a snapshot that cannot be written does not count towards the limit on back
 });
 
 test("clients that make backups do not keep a node from repairing its state", () => {
-  const one = bench();
+  const one = setUp();
   for (const name of ["a", "b", "c"]) one.served.begin(linkTo(name), one.answerTo(name));
   one.served.begin(createPeer("n2"), one.answerTo("n2"));
   assert.equal(one.got, ["c: BUSY"]);
@@ -115,7 +115,7 @@ test("clients that make backups do not keep a node from repairing its state", ()
 });
 
 test("nodes that have crashed during their repair do not keep others from theirs", () => {
-  const one = bench();
+  const one = setUp();
   for (const id of ["n2", "n3", "n4"]) {
     const peer = createPeer(id);
     one.served.begin(peer, one.answerTo(id));
@@ -125,7 +125,7 @@ test("nodes that have crashed during their repair do not keep others from theirs
 });
 
 test("only the process that requested a snapshot can read it, one part at a time, also after a reconnect", async () => {
-  const one = bench();
+  const one = setUp();
   one.latest = infoOf(10);
   const [own, other] = [linkTo("a"), linkTo("b")];
   one.served.begin(own, one.answerTo("a"));
@@ -151,7 +151,7 @@ test("only the process that requested a snapshot can read it, one part at a time
 });
 
 test("a snapshot is kept for ten minutes after a part was read, or for half a minute after the connection is lost", async () => {
-  const one = bench();
+  const one = setUp();
   one.latest = infoOf(10);
   const [slow, gone, back] = [linkTo("slow"), linkTo("gone"), linkTo("gone")];
   for (const peer of [slow, gone]) one.served.begin(peer, one.answerTo(peer.hello.process));
@@ -175,7 +175,7 @@ test("a snapshot is kept for ten minutes after a part was read, or for half a mi
 });
 
 test("a snapshot of which no part is read counts for half a minute after it was written: its client may have given up", async () => {
-  const one = bench();
+  const one = setUp();
   for (const name of ["a", "b"]) one.served.begin(linkTo(name), one.answerTo(name));
   one.clock.advance(MINUTE_MS);
   for (const writing of one.writing) writing.resolve(infoOf(10));
@@ -190,7 +190,7 @@ test("a snapshot of which no part is read counts for half a minute after it was 
 });
 
 test("a process that starts again after it has lost its connection counts once", async () => {
-  const one = bench();
+  const one = setUp();
   one.latest = infoOf(10);
   for (let i = 0; i < 5; i++) {
     const link = linkTo("a");

@@ -16,7 +16,7 @@ const FOUNDERS = createConfiguration([{ id: "n1", url: "ws://n1:7000" }]);
 const test = suite("node: snapshot writer");
 
 /** A cluster of one node, whose log can be compacted at any entry. */
-function bench(maxLogBytes = MAX_LOG_BYTES) {
+function setUp(maxLogBytes = MAX_LOG_BYTES) {
   const state = {
     /** The indexes of all snapshots. */
     written: [] as number[],
@@ -109,7 +109,7 @@ function bench(maxLogBytes = MAX_LOG_BYTES) {
 }
 
 test("a snapshot is written when the log has reached three quarters of its limit, which it never exceeds", async () => {
-  const one = bench();
+  const one = setUp();
   await one.append(500);
   assert.is(one.written.length, 6);
   const distances = one.written.slice(1).map((index, i) => index - (one.written[i] ?? 0));
@@ -118,7 +118,7 @@ test("a snapshot is written when the log has reached three quarters of its limit
 });
 
 test("a snapshot is also written after 10,000 small entries, which a start would apply again, if it is much smaller than they are", async () => {
-  const one = bench(1_000_000);
+  const one = setUp(1_000_000);
   one.snapshotBytes = 50_000;
   await one.append(40_000);
   // The size is checked every 6,250 entries.
@@ -129,7 +129,7 @@ test("a snapshot is also written after 10,000 small entries, which a start would
 });
 
 test("a snapshot is also written after entries that have taken 5 seconds, and later if it is large", async () => {
-  const one = bench(1_000_000);
+  const one = setUp(1_000_000);
   one.entryMs = 100;
   one.snapshotBytes = 50_000_000;
   await one.append(400);
@@ -137,7 +137,7 @@ test("a snapshot is also written after entries that have taken 5 seconds, and la
 });
 
 test("a log that is too large keeps the entries that are in a fetched snapshot, but not applied yet", async () => {
-  const one = bench();
+  const one = setUp();
   one.isDiskFailing = true;
   await one.append(200);
   one.raft.appliedIndex = logIndex(20);
@@ -147,7 +147,7 @@ test("a log that is too large keeps the entries that are in a fetched snapshot, 
 });
 
 test("a snapshot is written in short slices with pauses, so that commands are not delayed", async () => {
-  const one = bench();
+  const one = setUp();
   await one.append(1);
   one.pieceMs = 1;
   const requested = one.writer.next();
@@ -164,7 +164,7 @@ test("a snapshot is written in short slices with pauses, so that commands are no
 });
 
 test("a node that stops does not finish its snapshot", async () => {
-  const one = bench();
+  const one = setUp();
   await one.append(1);
   one.isDiskBlocked = true;
   const started = codeOf(one.writer.next());
@@ -177,7 +177,7 @@ test("a node that stops does not finish its snapshot", async () => {
 });
 
 test("a failed snapshot is reported, and tried again when the log has grown further", async () => {
-  const one = bench();
+  const one = setUp();
   one.isDiskFailing = true;
   await one.append(100);
   const failures = one.events.filter(({ type }) => type === "snapshot-failed").length;
@@ -188,7 +188,7 @@ test("a failed snapshot is reported, and tried again when the log has grown furt
 });
 
 test("a damaged snapshot is replaced whatever the size of the log", async () => {
-  const one = bench();
+  const one = setUp();
   await one.append(5);
   one.writer.force();
   one.writer.run();
@@ -197,7 +197,7 @@ test("a damaged snapshot is replaced whatever the size of the log", async () => 
 });
 
 test("no snapshot is written, even on request, while the members are not known", async () => {
-  const one = bench();
+  const one = setUp();
   one.setFounders(createConfiguration([]));
   one.writer.force();
   await one.append(80);
@@ -208,7 +208,7 @@ test("no snapshot is written, even on request, while the members are not known",
 });
 
 test("no snapshot is written of a wrong state, and one in progress fails if the state turns out to be wrong", async () => {
-  const one = bench();
+  const one = setUp();
   one.node.stepReplica({ type: "differs", index: 1 });
   await one.append(200);
   assert.equal([one.written, one.events], [[], []]);
