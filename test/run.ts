@@ -1,17 +1,20 @@
 /**
  * Runs the test files in a few processes, on the runtime that runs this file, and adds up the results that uvu reports.
- * With `--full`, each file has its own process. The last line is `N passed, N failed`.
+ * The last line is `N passed, N failed`. Each file declares when and how it runs: see support/test-files.ts.
  *
- *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--without A,B]
+ *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--without TAG] [--list]
  *
- * PATTERN selects files whose path contains it; `--without` excludes files by parts of their paths; `--full` includes
- * slow tests (`test.slow` in support/suite.ts); with `--slow-only` as well, only those run, and random tests with all values.
+ * - PATTERN selects the files whose path contains it.
+ * - `--full` includes slow tests (`test.slow` in support/suite.ts), and gives random tests all their values.
+ * - `--slow-only`, with `--full`, leaves out the tests that a run without `--full` covers.
+ * - `--without` leaves out the files that have a tag.
+ * - `--list` prints the selected files, and runs nothing.
  */
 
-import { readdirSync, readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { parseArgs } from "node:util";
+import { findTestFiles, parseTag, readTestFile, type Tag, type TestFile } from "./support/test-files.ts";
 import { type FileRun, TestProcess } from "./support/test-process.ts";
 
 const PROCESSORS = os.availableParallelism();
@@ -22,43 +25,37 @@ interface Result {
   readonly failed: number;
 }
 
-/** Their files take longest, so they start first. */
-const SLOW_FOLDERS = /^(end-to-end|scripts|tools\/(simulation|cli)|platform\/(security|runtime))/;
-
-/** Their slow tests use all processors or a browser, so each of these files runs alone. */
-const RUN_ALONE = /^hosts|^deployments\/(?!bundlers|git|next|runtimes|windows)|^end-to-end\/page|security\/strangers/;
-
-/** Matches the sources of files that change or measure their whole process. The comment goes on with the reason. */
-const NEEDS_OWN_PROCESS = /^\/\/ Needs its own process: /m;
-/** Matches the sources of files with slow tests. */
-const SLOW_TESTS = /\.slow\b/;
-/** Matches the sources of files whose other tests also do more with `--full`. */
-const LONGER_TESTS = /\bruns\(|IS_QUICK_RUN|\/packed\.ts"|\/hosts\.ts"/;
-
-const folder = import.meta.dirname;
 const { positionals, values } = parseArgs({
   options: {
     full: { type: "boolean", default: false },
     "slow-only": { type: "boolean", default: false },
-    without: { type: "string", default: "" },
+    without: { type: "string", multiple: true, default: [] },
+    list: { type: "boolean", default: false },
   },
   allowPositionals: true,
 });
-const patterns = positionals.length === 0 ? [""] : positionals;
-const without = values.without.split(",").filter((part) => part !== "");
-const sourceOf = (file: string): string => readFileSync(path.join(folder, file), "utf8");
-const files = readdirSync(folder, { recursive: true, encoding: "utf8" })
-  .map((file) => file.replaceAll(path.sep, "/"))
-  .filter((file) => file.endsWith(".test.ts") && patterns.some((pattern) => file.includes(pattern)))
-  .filter((file) => !without.some((part) => file.includes(part)))
-  .filter((file) => !values["slow-only"] || SLOW_TESTS.test(sourceOf(file)) || LONGER_TESTS.test(sourceOf(file)))
-  .sort((a, b) => Number(SLOW_FOLDERS.test(b)) - Number(SLOW_FOLDERS.test(a)) || a.localeCompare(b));
+
+/** Returns the tags of the files that this runtime leaves out. */
+function findTagsOfOtherRuntimes(): Tag[] {
+  const runtime = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
+  if (runtime === "node") return [];
+  return values.full ? ["node-only"] : ["node-only", `${runtime}-in-full`];
+}
+
+const without = [...values.without.map((word) => parseTag(word, "--without")), ...findTagsOfOtherRuntimes()];
+const doesMoreInFull = (file: TestFile): boolean => file.hasSlowTests || file.hasShortenedTests;
+const files = findTestFiles()
+  .filter((name) => positionals.length === 0 || positionals.some((pattern) => name.includes(pattern)))
+  .map(readTestFile)
+  .filter((file) => !without.some((tag) => file.tags.has(tag)))
+  .filter((file) => !values["slow-only"] || doesMoreInFull(file))
+  .sort((a, b) => Number(b.tags.has("long")) - Number(a.tags.has("long")) || a.name.localeCompare(b.name));
 
 const environment = {
   ...process.env,
   FORCE_COLOR: "0",
   // Loading the sources takes Node 0.6 s of CPU time without this cache, and 0.2 s with it. Scripts share it.
-  NODE_COMPILE_CACHE: path.join(folder, "..", "node_modules", ".cache", "conclave"),
+  NODE_COMPILE_CACHE: path.join(import.meta.dirname, "..", "node_modules", ".cache", "conclave"),
 };
 const numberAfter = (output: string, label: string): number => {
   const matches = [...output.matchAll(new RegExp(`^\\s*${label}:\\s+(\\d+)`, "gm"))];
@@ -66,9 +63,9 @@ const numberAfter = (output: string, label: string): number => {
 };
 
 /** Which tests of a file run: see support/suite.ts. */
-function selectTests(file: string): "full" | "quick" | "slow" {
+function selectTests(file: TestFile): "full" | "quick" | "slow" {
   if (!values.full) return "quick";
-  return values["slow-only"] && !LONGER_TESTS.test(sourceOf(file)) ? "slow" : "full";
+  return values["slow-only"] && !file.hasShortenedTests ? "slow" : "full";
 }
 
 const results: Result[] = [];
@@ -93,16 +90,16 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
   for (const note of notes) console.log(`  ${note.replace(/^note: /, "")}`);
 }
 
-async function runFiles(queue: string[], atOnce: number): Promise<void> {
+async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
   const runQueue = async (): Promise<void> => {
     let shared: TestProcess | null = null;
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
       const start = (): TestProcess => new TestProcess({ ...environment, CONCLAVE_TESTS: selectTests(file) });
-      const isShared = !values.full && !NEEDS_OWN_PROCESS.test(sourceOf(file));
+      const isShared = !file.tags.has("own-process") && !(values.full && doesMoreInFull(file));
       if (isShared) shared ??= start();
       const child = (isShared ? shared : null) ?? start();
-      const run = await child.run(file);
-      report(file, run, child.files.slice(0, -1));
+      const run = await child.run(file.name);
+      report(file.name, run, child.files.slice(0, -1));
       if (!isShared) child.close();
       else if (run.hasExited) shared = null;
     }
@@ -111,7 +108,17 @@ async function runFiles(queue: string[], atOnce: number): Promise<void> {
   await Promise.all(Array.from({ length: atOnce }, runQueue));
 }
 
-const isAlone = (file: string): boolean => values.full && RUN_ALONE.test(file);
+const isAlone = (file: TestFile): boolean => values.full && file.tags.has("alone");
+if (files.length === 0) {
+  console.error("No test file is selected. Check the pattern, and the tags of the files that it matches.");
+  process.exit(1);
+}
+if (values.list) {
+  const lines = files.map((file) => `${file.name} ${selectTests(file)}${isAlone(file) ? " alone" : ""}`);
+  console.log(lines.join("\n"));
+  process.exit(0);
+}
+
 await runFiles(
   files.filter((file) => !isAlone(file)),
   // Slow tests mostly wait for sockets, disks and timers; the others mostly compute.
@@ -128,4 +135,4 @@ console.log(
   `  Skipped:   ${sum((result) => result.skipped)}${values.full ? "" : ' ("npm run test:full" includes slow tests)'}`,
 );
 console.log(`${sum((result) => result.passed)} passed, ${failed} failed`);
-process.exitCode = failed > 0 || results.length === 0 ? 1 : 0;
+process.exitCode = failed > 0 ? 1 : 0;

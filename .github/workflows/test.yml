@@ -17,7 +17,7 @@ jobs:
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 60
-    # .ci/run installs packages of Debian as root. Tests kill processes, and `--init` removes their orphans.
+    # .ci/install installs packages of Debian as root. Tests kill processes, and `--init` removes their orphans.
     container:
       image: node:20-bookworm
       options: --init

@@ -205,7 +205,7 @@ export class PostgresServer implements AsyncDisposable {
 
   /** Starts the stopped server on the same port. Resolves when it accepts connections. */
   start(): Promise<void> {
-    // `.ci/run` does not install LLVM, which `jit` needs.
+    // `.ci/install` does not install LLVM, which `jit` needs.
     const own = { listen_addresses: HOST, port: `${this.port}`, unix_socket_directories: "", jit: "off" };
     const settings = Object.entries({ ...own, ...this.#settings }).map(([name, value]) => `--${name}=${value}`);
     return this.#server.start(postgresProgram("postgres"), ["-D", this.dataDir, ...settings], /ready to accept/);

@@ -1,6 +1,6 @@
 /** The spans of commands, queries, locks and jobs, with the SDK of OpenTelemetry. */
 
-// Needs its own process: it registers a global tracer.
+// @own-process: it registers a global tracer.
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -1,5 +1,7 @@
 /** The shared suite with three embedded nodes, in virtual time. */
 
+// @long
+
 import { connect, join } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { suite } from "../support/suite.ts";

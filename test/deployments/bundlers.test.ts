@@ -1,5 +1,7 @@
 /** A bundle of a program with a node runs without node_modules, and needs no options of the bundler. */
 
+// @full-tier @node-only
+
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";

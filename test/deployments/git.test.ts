@@ -1,5 +1,7 @@
 /** A project installs the package from a git URL, and npm builds it. */
 
+// @full-tier @node-only
+
 import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import * as path from "node:path";

@@ -1,5 +1,7 @@
 /** The example scripts/examples/jobs through faults in random order. `CONCLAVE_TEST_SEED=2` chooses another. */
 
+// @full-tier @node-only @alone
+
 import { seededRandom } from "../../src/machine/typed/seeded-random.ts";
 import type { Instance } from "../examples/jobs/application.ts";
 import { Scene, type SceneOptions } from "../examples/jobs/scene.ts";

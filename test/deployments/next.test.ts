@@ -1,5 +1,7 @@
 /** The Next.js application of the guide, with both bundlers and without any configuration for Conclave. */
 
+// @full-tier @node-only
+
 import { cpSync, existsSync, rmSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** `join` on one host, in the workers of pm2 and `node:cluster`, in threads and in containers. */
 
+// @full-tier @node-only @alone
+
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";

@@ -1,5 +1,7 @@
 /** The example scripts/examples/orders under load, with random faults. `CONCLAVE_TEST_SEED=2` chooses others. */
 
+// @full-tier @node-only @alone
+
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";

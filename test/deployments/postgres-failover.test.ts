@@ -1,5 +1,7 @@
 /** Replicas on a PostgreSQL whose standby is promoted. */
 
+// @full-tier @node-only @alone
+
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import {

@@ -1,5 +1,7 @@
 /** Replicas on PostgreSQL under load, through faults in random order. `CONCLAVE_TEST_SEED=2` chooses others. */
 
+// @full-tier @node-only @alone
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { seededRandom } from "../../src/machine/typed/seeded-random.ts";
 import {

@@ -1,5 +1,7 @@
 /** The shared suite through PgBouncer in transaction mode, where no notification arrives. */
 
+// @full-tier @node-only @alone
+
 import { addPostgresTests } from "../adapters/postgres/shared.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";

@@ -1,6 +1,7 @@
 /** Identical replicas and fixed peers: the packed package, a host for each process, a key, and lookups in the DNS. */
 
-// Needs its own process: it runs itself again in namespaces.
+// @full-tier @node-only @alone
+// @own-process: it runs itself again in namespaces.
 
 import { existsSync } from "node:fs";
 import * as path from "node:path";

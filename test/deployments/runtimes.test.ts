@@ -1,5 +1,7 @@
 /** The programs of the guide for `Deno.serve` and `Bun.serve`, and the least permissions of Deno. */
 
+// @full-tier @node-only
+
 import { mkdirSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

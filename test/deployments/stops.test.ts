@@ -1,5 +1,7 @@
 /** The ways in which programs end their process, at the end of a blue/green deployment. */
 
+// @full-tier @node-only @alone
+
 import * as assert from "uvu/assert";
 import { type Command, PROJECT } from "../end-to-end/cluster.ts";
 import { suite } from "../support/suite.ts";

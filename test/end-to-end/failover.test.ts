@@ -1,5 +1,7 @@
 /** Clients while processes are killed, paused and restarted. */
 
+// @long
+
 import { rmSync } from "node:fs";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";

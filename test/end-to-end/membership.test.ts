@@ -1,5 +1,7 @@
 /** Clients while nodes are restarted, added, replaced and removed. */
 
+// @long
+
 import * as assert from "uvu/assert";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { suite } from "../support/suite.ts";

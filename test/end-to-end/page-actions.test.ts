@@ -1,5 +1,7 @@
 /** The data and the actions of the live page, in a browser and with real processes. */
 
+// @full-tier @alone
+
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { createSecret, type Grant } from "../../src/index.ts";

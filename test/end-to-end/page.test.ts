@@ -1,5 +1,7 @@
 /** The live page of real nodes, in a browser. */
 
+// @alone
+
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { Browser, Page } from "playwright-core";

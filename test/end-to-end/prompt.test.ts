@@ -1,5 +1,7 @@
 /** The prompt of `start-cluster` on a real terminal. */
 
+// @long
+
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** Locks and elections while their holders are paused or killed. */
 
+// @full-tier @long
+
 import { writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,5 +1,7 @@
 /** Upgrades from this code to a build of it with a new protocol version, and back. */
 
+// @full-tier @long
+
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import type { Client } from "../../src/client.ts";

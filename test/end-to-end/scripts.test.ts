@@ -1,5 +1,7 @@
 /** The programs in `scripts/`, as users run them. */
 
+// @long
+
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
@@ -12,6 +14,8 @@ import { Cluster, JSON_LOG, type LogLine, leaderOf, PROJECT, Running, scriptComm
 const test = suite("end-to-end: scripts");
 
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
+// The slow tests take minutes, so Deno and Bun run only the quick ones.
+if (!isNode) test.slow = () => {};
 
 /** Returns the path of the Node that is installed on this host, not of the one in node_modules. */
 const systemNode = (): string =>

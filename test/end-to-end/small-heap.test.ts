@@ -1,5 +1,7 @@
 /** Nodes with a heap of 64 MB survive a flood of data. `FLOOD=all` tries all kinds of `programs/flooded-node.ts`. */
 
+// @full-tier @long
+
 import * as assert from "uvu/assert";
 import type { NodeStatus } from "../../src/transport/protocol/node.ts";
 import { runtime } from "../support/network.ts";

@@ -1,5 +1,7 @@
 /** A rolling upgrade to the next version of a state machine, under load. */
 
+// @full-tier @long
+
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { codeOf } from "../support/network.ts";

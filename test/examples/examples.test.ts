@@ -1,5 +1,7 @@
 /** The programs in `scripts/examples`, each in its own process. */
 
+// @deno-in-full @bun-in-full @long
+
 import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";

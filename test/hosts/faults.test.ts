@@ -1,5 +1,7 @@
 /** Connections between hosts that lose all packets without an error, while clients make calls. */
 
+// @full-tier @node-only @alone
+
 import * as assert from "uvu/assert";
 import { leaderOf } from "../end-to-end/cluster.ts";
 import { checkUnderLoad, runUnderLoad, WITHOUT_MAJORITY } from "../end-to-end/recorded-load.ts";

@@ -1,5 +1,7 @@
 /** Nodes on hosts of their own that are restarted, moved, added and removed, while clients make calls. */
 
+// @full-tier @node-only @alone
+
 import * as assert from "uvu/assert";
 import type { MemberView } from "../../src/client.ts";
 import { type LogLine, type Running, untilMembers } from "../end-to-end/cluster.ts";

@@ -1,5 +1,7 @@
 /** The first start of a cluster on hosts of their own, whose names can only be resolved once they run. */
 
+// @full-tier @node-only @alone
+
 import * as assert from "uvu/assert";
 import { CALLS, checkUnderLoad, runUnderLoad, WITHOUT_MAJORITY } from "../end-to-end/recorded-load.ts";
 import { withIdleHosts } from "./cluster.ts";

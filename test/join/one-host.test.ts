@@ -1,6 +1,6 @@
 /** Tests of `join` on one host. test/deployments has those with pm2 and `node:cluster`. */
 
-// Needs its own process: it changes NODE_ENV, and listens for process warnings.
+// @own-process: it changes NODE_ENV, and listens for process warnings.
 
 import { EventEmitter, once } from "node:events";
 import * as fs from "node:fs";

@@ -3,7 +3,7 @@
  * `CONCLAVE_TEST_SEED=100 SEEDS=50` runs the seeds from 100 to 149.
  */
 
-// Needs its own process: it hides process warnings.
+// @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
 import { Prng } from "../../src/tools/simulation/engine/prng.ts";

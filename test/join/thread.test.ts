@@ -1,5 +1,7 @@
 /** A node in a worker thread. Each thread loads the sources, so a test checks several things with one. */
 
+// @long
+
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -1,6 +1,6 @@
 /** After `close`, the globals and the listeners of the process are as they were before `join`. */
 
-// Needs its own process: it compares the globals.
+// @own-process: it compares the globals.
 
 import nodeCrypto from "node:crypto";
 import { EventEmitter, once } from "node:events";

@@ -1,5 +1,7 @@
 /** The state that commands of an account add beside the data of their keys counts for its share, until it is removed. */
 
+// @deno-in-full @bun-in-full @long
+
 import * as assert from "uvu/assert";
 import { actors } from "../../src/features/actors/machine.ts";
 import { GENERATION_MS } from "../../src/features/actors/saved-calls.ts";

@@ -1,5 +1,7 @@
 /** For which account the bytes of the state count. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { Charges } from "../../src/machine/charges.ts";
 import { ByteReader } from "../../src/platform/codec/bytes.ts";

@@ -1,5 +1,7 @@
 /** The replica computes the time of the cluster from the log, and fires the deadlines that are due at a tick. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { Deadlines, MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
 import { type ApplyContext, Replica } from "../../src/machine/index.ts";

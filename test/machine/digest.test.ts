@@ -1,5 +1,7 @@
 /** Equal states have equal digests on every runtime, and different states have different ones. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { Digest } from "../../src/machine/index.ts";
 import { suite } from "../support/suite.ts";

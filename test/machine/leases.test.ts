@@ -1,5 +1,7 @@
 /** The leases of the replica, and their attachments. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";

@@ -1,5 +1,7 @@
 /** The rule by which names share the quota. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { Charges } from "../../src/machine/charges.ts";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";

@@ -3,6 +3,8 @@
  * or not at all.
  */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";

@@ -1,5 +1,7 @@
 /** The replica applies each command of a client once and in order, or never. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";

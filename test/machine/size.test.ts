@@ -1,5 +1,6 @@
 /** The estimated size of a state is near the memory that it takes. */
-// Needs its own process: it measures the heap.
+// @deno-in-full
+// @own-process: it measures the heap.
 
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";

@@ -3,6 +3,8 @@
  * complete ones that end by themselves, are run by `reference.test.ts`.
  */
 
+// @node-only @long
+
 import { spawnSync } from "node:child_process";
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";

@@ -1,5 +1,7 @@
 /** The package for JSR. */
 
+// @full-tier @node-only
+
 import { globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

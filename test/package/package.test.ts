@@ -1,5 +1,7 @@
 /** The package that `npm pack` creates: its files, dependencies and types, on every supported runtime. */
 
+// @node-only @long
+
 import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import * as path from "node:path";

@@ -1,5 +1,7 @@
 /** The client in a browser page, with a cluster of real processes. */
 
+// @node-only
+
 import { readFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import * as path from "node:path";

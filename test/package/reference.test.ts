@@ -13,6 +13,8 @@
  * The complete JavaScript programs with which guides begin run here too, if they end by themselves.
  */
 
+// @full-tier @node-only @long
+
 import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";

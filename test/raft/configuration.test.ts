@@ -1,5 +1,7 @@
 /** Configurations, and the changes that lead from one to the next (thesis, chapter 4). */
 
+// @node-only
+
 import fc from "fast-check";
 import * as assert from "uvu/assert";
 import {

@@ -1,5 +1,7 @@
 /** Only durable entries count (paper, Figure 2; thesis, 10.2.1: a leader sends entries while it writes them). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,5 +1,7 @@
 /** Each rule of Figure 2 of the paper. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import {

@@ -1,5 +1,7 @@
 /** Figure 7 of the paper: a new leader makes all followers' logs equal to its own. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

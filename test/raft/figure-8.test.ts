@@ -1,5 +1,7 @@
 /** Figure 8 of the paper: why a leader does not count the replicas of an entry of an earlier term (5.4.2). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,5 +1,7 @@
 /** Limits on AppendEntries in flight and on entries in memory, and retries (thesis, 10.2: pipelining). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import type { Message } from "../../src/raft/index.ts";
 import { suite } from "../support/suite.ts";

@@ -6,6 +6,8 @@
  *     SCRIPT=figure-8 node test/raft/golden.test.ts     only scripts whose name contains this
  */
 
+// @node-only
+
 import * as path from "node:path";
 import { suite } from "../support/suite.ts";
 import { play } from "./golden/play.ts";

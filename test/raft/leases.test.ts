@@ -1,5 +1,7 @@
 /** Reads under the leader's lease, and what the other servers do so that it is safe (thesis, 6.4.1 and 4.2.3). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,5 +1,7 @@
 /** Lost links start early elections: a crashed process loses its links at once. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,5 +1,7 @@
 /** The class Log. */
 
+// @node-only
+
 import fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Entry, entryBytes, Log, logIndex, term } from "../../src/raft/index.ts";

@@ -1,5 +1,7 @@
 /** Membership changes in a running cluster (thesis, chapter 4). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { encodeConfiguration } from "../../src/raft/configuration.ts";
 import {

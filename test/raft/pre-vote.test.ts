@@ -1,5 +1,7 @@
 /** Pre-vote, check-quorum, and protection of a healthy leader (thesis, 4.2.3, 6.2 and 9.6). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

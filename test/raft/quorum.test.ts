@@ -1,5 +1,7 @@
 /** Majorities and quorums, also of joint configurations (thesis, 4.3). */
 
+// @node-only
+
 import fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Configuration, createMember, type MemberRole } from "../../src/raft/index.ts";

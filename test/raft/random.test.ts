@@ -5,6 +5,8 @@
  *     RUNS=5000 node test/raft/random.test.ts   more runs
  */
 
+// @full-tier @node-only
+
 import * as process from "node:process";
 import * as assert from "uvu/assert";
 import { applyChanges, leaveJoint, promoteLearners } from "../../src/raft/configuration.ts";

@@ -1,5 +1,7 @@
 /** Linearizable reads with ReadIndex, on the leader and on followers (thesis, 6.4). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,5 +1,7 @@
 /** AppendEntries and responses that are delayed, repeated or out of order (paper, 5.3). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

@@ -1,5 +1,7 @@
 /** Elections whose flushes take longer than the election timeout (paper, 5.6). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { heartbeat, requestVote, requestVoteResponse, single } from "./messages.ts";

@@ -1,5 +1,7 @@
 /** Snapshots and log compaction (paper, section 7 and Figure 13; thesis, chapter 5). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import {
   createConfiguration,

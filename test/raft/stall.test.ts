@@ -1,5 +1,7 @@
 /** After a stall of its process, a server waits for heartbeats before it starts an election: they may be unread. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { heartbeat, requestVoteResponse } from "./messages.ts";

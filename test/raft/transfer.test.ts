@@ -1,5 +1,7 @@
 /** Leadership transfer (thesis, 3.10): on request, and to a server with a higher priority. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import type { OutgoingMessage } from "../../src/raft/index.ts";
 import { suite } from "../support/suite.ts";

@@ -1,5 +1,7 @@
 /** Votes: for whom a server votes, and which votes a candidate counts (paper, 5.2 and 5.4.1). */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { Cluster } from "./cluster.ts";

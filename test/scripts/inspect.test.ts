@@ -1,5 +1,7 @@
 /** The output and exit codes of `scripts/inspect.ts`. */
 
+// @node-only
+
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import * as os from "node:os";

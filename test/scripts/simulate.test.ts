@@ -1,5 +1,7 @@
 /** `scripts/simulate.ts` as a user runs it, and its output after a violation. */
 
+// @full-tier @node-only @long
+
 import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import * as path from "node:path";

@@ -1,5 +1,7 @@
 /** Golden tests: scripts with the expected behaviour of whole nodes. See golden/README.md. */
 
+// @long
+
 import * as path from "node:path";
 import { addGoldenTests } from "../raft/golden/runner.ts";
 import { suite } from "../support/suite.ts";

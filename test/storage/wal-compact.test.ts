@@ -1,5 +1,7 @@
 /** Compaction deletes the oldest segments, but no entry that the snapshot does not cover, and neither term nor vote. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";

@@ -1,5 +1,7 @@
 /** After a crash, the log holds all batches that were reported as durable, and the others completely or not at all. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";

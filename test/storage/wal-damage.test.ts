@@ -1,5 +1,7 @@
 /** A log that was closed opens unchanged, or is rejected with file and offset of the damage. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";

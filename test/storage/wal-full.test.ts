@@ -1,5 +1,7 @@
 /** On a full disk, appends wait for space, and then succeed in their order. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";

@@ -1,5 +1,7 @@
 /** Reading entries returns the valid ones, without gaps, and as many as were asked for. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { Batch, Wal, WalEntry } from "../../src/storage/index.ts";

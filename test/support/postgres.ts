@@ -1,4 +1,4 @@
-/** A real PostgreSQL for slow tests. They fail if it is not installed: `.ci/run` installs it. */
+/** A real PostgreSQL for slow tests. They fail if it is not installed: `.ci/install` installs it. */
 
 import { PostgresServer } from "../../scripts/bench/postgres-server.ts";
 import type { Suite } from "./suite.ts";

@@ -1,5 +1,7 @@
 /** The client for etcd: users, certificates, other programs, and what etcd does not have. */
 
+// @full-tier
+
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect, type EtcdOptions } from "../../../src/adapters/etcd/index.ts";

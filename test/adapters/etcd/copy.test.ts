@@ -1,5 +1,7 @@
 /** Copies of a store, between clusters of Conclave and to etcd and back. */
 
+// @full-tier
+
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** Failures of etcd's members and of the connections to them. */
 
+// @full-tier
+
 import { once } from "node:events";
 import { createServer, connect as openSocket, type Server, type Socket } from "node:net";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** `runOnce`, cron jobs, Keyv and rate limits with what etcd lacks: repeated writes, exact times to live, and a clock. */
 
+// @full-tier
+
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";

@@ -1,5 +1,7 @@
 /** Nothing that waits for etcd or holds something in it ends for good because of a failure that passes. */
 
+// @full-tier
+
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect, type EtcdClient, type LeaderContext } from "../../../src/adapters/etcd/index.ts";

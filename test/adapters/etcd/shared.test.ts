@@ -1,5 +1,7 @@
 /** The shared suite with a real etcd cluster of three members. */
 
+// @full-tier
+
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect } from "../../../src/adapters/etcd/index.ts";
 import type { Clients, Store } from "../../backends/feature.ts";

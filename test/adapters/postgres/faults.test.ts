@@ -1,5 +1,7 @@
 /** Real processes under load, through each kind of fault. `deployments/postgres-faults.test.ts` has more. */
 
+// @full-tier
+
 import { PostgresServer } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
 import { assertCompacted, checkFaults, FAULTS } from "./faults/faults.ts";

@@ -1,6 +1,6 @@
 /** `push` with `transaction`, on a real PostgreSQL. Faults are in `outbox-simulation.test.ts`. */
 
-// Needs its own process: it listens for process warnings.
+// @own-process: it listens for process warnings.
 
 import { readFileSync } from "node:fs";
 import pg from "pg";

@@ -1,5 +1,7 @@
 /** The shared suite with a real PostgreSQL. */
 
+// @long
+
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
 import { addPostgresTests } from "./shared.ts";

@@ -3,7 +3,8 @@
  * `CONCLAVE_TEST_SEED=100 SEEDS=500` runs the seeds from 100 to 599.
  */
 
-// Needs its own process: it hides process warnings.
+// @deno-in-full @bun-in-full
+// @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
 import { type ClusterNode, connect, createSecret, defineMachine, saveBackup } from "../../../src/index.ts";

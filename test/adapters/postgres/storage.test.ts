@@ -1,6 +1,6 @@
 /** The lock, the fence and the errors of the storage in PostgreSQL. The features are in the suite of all backends. */
 
-// Needs its own process: it listens for process warnings.
+// @own-process: it listens for process warnings.
 
 import { execFileSync } from "node:child_process";
 import * as fs from "node:fs";

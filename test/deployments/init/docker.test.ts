@@ -1,5 +1,7 @@
 /** The files of `conclave init docker`, with Docker Compose and podman's service in place of the Docker engine. */
 
+// @full-tier @node-only @alone
+
 import * as assert from "uvu/assert";
 import { until } from "./sandbox.ts";
 import { commandsOf, init, installPodman, lastBackupIn, testDeployment } from "./user.ts";

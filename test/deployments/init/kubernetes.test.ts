@@ -1,5 +1,7 @@
 /** The files of `conclave init kubernetes`, in a real cluster. */
 
+// @full-tier @node-only @alone
+
 import { existsSync } from "node:fs";
 import * as assert from "uvu/assert";
 import { startKubernetes } from "./cluster.ts";

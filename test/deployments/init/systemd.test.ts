@@ -1,5 +1,7 @@
 /** The files of `conclave init systemd` on three hosts of systemd-nspawn, and Prometheus as the guide sets it up. */
 
+// @full-tier @node-only @alone
+
 import * as assert from "uvu/assert";
 import { baseSystem, debianPackages } from "./downloads.ts";
 import { quote, type Sandbox, until } from "./sandbox.ts";

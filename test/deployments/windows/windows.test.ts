@@ -1,5 +1,7 @@
 /** The package and the front page's demo on Node for Windows. */
 
+// @full-tier @node-only
+
 import { cpSync, globSync, readdirSync, readFileSync, renameSync, symlinkSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

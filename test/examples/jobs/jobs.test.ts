@@ -1,5 +1,7 @@
 /** The example scripts/examples/jobs, in real processes. test/deployments/jobs.test.ts has more faults. */
 
+// @full-tier @deno-in-full @bun-in-full
+
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";

@@ -1,5 +1,7 @@
 /** The example scripts/examples/orders. test/deployments/orders.test.ts has more faults, and other ways to deploy. */
 
+// @full-tier @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";
 import { Shop } from "./shop.ts";

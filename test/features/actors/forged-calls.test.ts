@@ -1,5 +1,7 @@
 /** Users who choose the ids and numbers in their messages to a host. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { CallOrder } from "../../../src/features/actors/call-order.ts";
 import { Actors } from "../../../src/features/actors/client.ts";

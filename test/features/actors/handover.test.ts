@@ -1,5 +1,7 @@
 /** Actors that move to another process while their methods run. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { slotOf } from "../../../src/features/actors/state.ts";
 import { type Client, defineActor } from "../../../src/index.ts";

@@ -1,5 +1,7 @@
 /** Methods of actors that call state machines. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { defineActor, defineChanges, defineMachine } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

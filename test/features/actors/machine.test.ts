@@ -1,5 +1,7 @@
 /** The state machine that places and stores virtual actors. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/due-actors.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";

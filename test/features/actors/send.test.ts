@@ -1,5 +1,7 @@
 /** One-way calls between actors. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { MAX_TAKEN_CALLS } from "../../../src/features/actors/due-actors.ts";

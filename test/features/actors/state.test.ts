@@ -1,5 +1,7 @@
 /** The state of an actor behaves the same whether or not the actor has slept. So does that of a machine with snapshots. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { defineActor, Rejection } from "../../../src/index.ts";

@@ -1,5 +1,7 @@
 /** The state machine of barriers. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { barriers } from "../../../src/features/barrier/machine.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";

@@ -1,5 +1,7 @@
 /** The change log of the key-value store, as watches read it. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Change, decodeChanges } from "../../../src/features/key-value/answers.ts";

@@ -1,5 +1,7 @@
 /** Transactions on the key-value machine. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {

@@ -1,5 +1,7 @@
 /** The commands, queries and snapshots of the key-value machine. */
 
+// @deno-in-full @bun-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {

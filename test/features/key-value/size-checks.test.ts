@@ -1,5 +1,7 @@
 /** The limits of keys and values on the leader, for clients that do not check them. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { checkSizes } from "../../../src/features/key-value/checks.ts";
 import {

@@ -1,5 +1,7 @@
 /** The key spaces of features: eviction, topics, and the bounds on the work of an entry. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { decodeResult } from "../../../src/features/key-value/answers.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";

@@ -1,5 +1,7 @@
 /** The state machine of locks. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { locks } from "../../../src/features/lock/machine.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";

@@ -1,5 +1,7 @@
 /** The state machine of work queues. */
 
+// @deno-in-full @bun-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";

@@ -1,5 +1,7 @@
 /** The leaky bucket of rate limits. */
 
+// @deno-in-full @bun-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { StoredEntry } from "../../../src/features/key-value/plan.ts";

@@ -1,5 +1,7 @@
 /** The state machine of scheduled jobs. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { MAX_JOBS } from "../../../src/features/schedule/last-runs.ts";
 import { schedules } from "../../../src/features/schedule/machine.ts";

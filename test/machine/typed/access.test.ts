@@ -1,5 +1,7 @@
 /** Machines that users with tokens call. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { defineChanges, defineMachine } from "../../../src/index.ts";
 import { scopesOfCall } from "../../../src/machine/typed/access.ts";

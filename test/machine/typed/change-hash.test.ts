@@ -1,5 +1,7 @@
 /** The hash of a change depends on the states before and after it, and on nothing else. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { PlainState } from "../../../src/machine/typed/plain-state.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,6 +1,7 @@
 /** Clocks, random numbers, loggers and tracers in the functions of a machine. */
 
-// Needs its own process: it waits for a warning.
+// @deno-in-full
+// @own-process: it waits for a warning.
 
 import nodeCrypto from "node:crypto";
 import { once } from "node:events";

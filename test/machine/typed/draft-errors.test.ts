@@ -3,6 +3,8 @@
  * state.
  */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { openDraft, plainCopy } from "../../../src/machine/typed/draft.ts";
 import { formatValue } from "../../platform/codec/plain-values.ts";

@@ -1,5 +1,7 @@
 /** A draft behaves like the state that it was opened for. The state changes only when the draft is committed. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { openDraft, plainCopy, stateCopy } from "../../../src/machine/typed/draft.ts";

@@ -1,6 +1,7 @@
 /** A snapshot of a plain state does not change with the state, and is read again completely or rejected. */
 
-// Needs its own process: it sets flags of V8, and waits for the garbage collector.
+// @deno-in-full
+// @own-process: it sets flags of V8, and waits for the garbage collector.
 
 import * as v8 from "node:v8";
 import * as vm from "node:vm";

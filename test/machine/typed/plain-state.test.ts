@@ -1,5 +1,7 @@
 /** The changes of a command take effect together, or not at all. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { PlainState } from "../../../src/machine/typed/plain-state.ts";
 import { type Containers, formatValue } from "../../platform/codec/plain-values.ts";

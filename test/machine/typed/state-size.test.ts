@@ -1,5 +1,7 @@
 /** The size of a state follows each command, and is always that of a replica that has just read the state. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { sizeOf } from "../../../src/machine/size.ts";

@@ -1,5 +1,7 @@
 /** The tables in which built-in machines keep their state. */
 
+// @deno-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { Tables } from "../../../src/machine/typed/tables.ts";

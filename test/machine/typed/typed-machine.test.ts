@@ -2,6 +2,8 @@
  * Machines that are defined with `defineMachine`: commands and queries, timers, changes, snapshots, backups and upgrades.
  */
 
+// @deno-in-full
+
 import nodeCrypto from "node:crypto";
 import * as assert from "uvu/assert";
 import * as v from "valibot";

@@ -1,6 +1,7 @@
 /** Calls of machines and actors from clients that may send anything. */
 
-// Needs its own process: it writes to built-in objects.
+// @deno-in-full
+// @own-process: it writes to built-in objects.
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";

@@ -1,6 +1,6 @@
 /** The default quota follows from the heap limit and the container, as the guide to limits shows. */
 
-// Needs its own process: it changes NODE_OPTIONS and the memory of the container.
+// @own-process: it changes NODE_OPTIONS and the memory of the container.
 
 import process from "node:process";
 import * as assert from "uvu/assert";

@@ -5,7 +5,7 @@
  *     FRAMES=10000000 node test/platform/security/fuzz.test.ts   more frames
  */
 
-// Needs its own process: it measures the memory.
+// @own-process: it measures the memory.
 
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/index.ts";

@@ -1,6 +1,6 @@
 /** Clients with a valid secret that try to fill the memory of a node. */
 
-// Needs its own process: it measures the heap.
+// @own-process: it measures the heap.
 
 import { Socket } from "node:net";
 import { setFlagsFromString } from "node:v8";

@@ -1,6 +1,7 @@
 /** Processes without a secret that open connections, and then send nothing or almost nothing. */
 
-// Needs its own process: it measures the memory.
+// @alone
+// @own-process: it measures the memory.
 
 import * as net from "node:net";
 import * as tls from "node:tls";

@@ -1,5 +1,7 @@
 /** The golden scripts' own language: text that is written can be read back, and errors name file and line. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";
 import { readMessage, textOfMessage } from "./notation.ts";

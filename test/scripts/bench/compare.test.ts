@@ -1,5 +1,7 @@
 /** `npm run bench:compare`, its checks, and the tables that the guides publish. */
 
+// @full-tier @node-only
+
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";

@@ -1,5 +1,7 @@
 /** The ledger of the benchmark detects wrong results of a store. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { Failure } from "../../../scripts/bench/failure.ts";
 import { keyOf, Ledger, type StoredValue } from "../../../scripts/bench/ledger.ts";

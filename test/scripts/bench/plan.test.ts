@@ -1,5 +1,7 @@
 /** The options of the benchmark. */
 
+// @node-only
+
 import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
 import { define, readPlan } from "../../../scripts/bench/plan.ts";

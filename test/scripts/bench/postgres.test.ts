@@ -1,5 +1,7 @@
 /** `npm run bench:postgres`. */
 
+// @full-tier @node-only
+
 import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
 import { scriptCommand } from "../../end-to-end/cluster.ts";

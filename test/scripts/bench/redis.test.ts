@@ -1,5 +1,7 @@
 /** `npm run bench:redis`. */
 
+// @full-tier @node-only
+
 import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
 import { JobTally, LockTally, PauseTally } from "../../../scripts/bench/redis/tally.ts";

@@ -1,5 +1,7 @@
 /** The results of a benchmark as text and JSON. */
 
+// @node-only
+
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
 import { jsonOf, type Results } from "../../../scripts/bench/results.ts";

@@ -1,5 +1,7 @@
 /** Statistics of a benchmark. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { relativeTo } from "../../../scripts/bench/ceiling.ts";
 import { clientsPerProcess } from "../../../scripts/bench/idle.ts";

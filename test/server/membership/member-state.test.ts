@@ -1,5 +1,7 @@
 /** Every pair of a member's state and an event. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { type MemberState, nextMemberState } from "../../../src/server/membership/member-state.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,5 +1,7 @@
 /** A node is ready only if the next one can be stopped. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";

@@ -1,5 +1,7 @@
 /** A blocked event loop is noticed by the first check or timer after it, and reported without flooding the log. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { StallDetector } from "../../../src/server/monitoring/stall-detector.ts";
 import { suite } from "../../support/suite.ts";

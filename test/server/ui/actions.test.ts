@@ -1,5 +1,7 @@
 /** The actions of the live page: when it allows them, and the consequences that it shows before. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { describeConsequence, processActions, whyReadOnly } from "../../../src/server/ui/browser/actions.ts";
 import { momentAt } from "../../../src/server/ui/browser/moment.ts";

@@ -1,4 +1,5 @@
-// Needs its own process: it replaces `fetch`, `Date.now` and `setInterval`.
+// @deno-in-full @bun-in-full
+// @own-process: it replaces `fetch`, `Date.now` and `setInterval`.
 
 /** A page asks no node while its tab is hidden. */
 

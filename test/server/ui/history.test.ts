@@ -1,5 +1,7 @@
 /** Tests what the live page concludes from the recordings of the nodes. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { Clocks } from "../../../src/server/ui/browser/clocks.ts";
 import { entryToShow, progressOf, timesOf } from "../../../src/server/ui/browser/entry.ts";

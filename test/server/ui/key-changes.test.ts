@@ -1,5 +1,7 @@
 /** How the live page finds the keys that have changed since its last request. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { KeyChanges } from "../../../src/server/ui/browser/key-changes.ts";
 import type { KeyView, Part } from "../../../src/transport/protocol/live-data.ts";

@@ -1,5 +1,7 @@
 /** The legend lists every mark of marks.ts. These tests check that the page draws nothing else. */
 
+// @deno-in-full @bun-in-full
+
 import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

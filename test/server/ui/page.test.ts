@@ -1,5 +1,7 @@
 /** Tests the live page in a browser, with recordings of a small cluster. */
 
+// @deno-in-full @bun-in-full @long
+
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
 import { buildPage } from "../../../src/server/ui/build-page.ts";

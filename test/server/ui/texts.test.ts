@@ -1,5 +1,7 @@
 /** Tests the sentences of the live page: verdicts, explanations and "What happened". */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { electionAt, findElections } from "../../../src/server/ui/browser/elections.ts";
 import { explain, timeOfStep } from "../../../src/server/ui/browser/explanation.ts";

@@ -1,5 +1,7 @@
 /** `conclave backup` with a node in this process. */
 
+// @long
+
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";

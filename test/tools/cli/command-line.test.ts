@@ -1,5 +1,7 @@
 /** The command line as users type it in the repository: `node scripts/conclave.ts`. */
 
+// @long
+
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";

@@ -1,6 +1,6 @@
 /** `status` and the live page name the storage, the holder and the connected processes. */
 
-// Needs its own process: it changes the name of the process.
+// @own-process: it changes the name of the process.
 
 import { mkdtempSync, realpathSync, rmSync } from "node:fs";
 import * as os from "node:os";

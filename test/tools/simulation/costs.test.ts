@@ -3,6 +3,8 @@
  * computer. Benchmarks measure the speed; these tests detect unnoticed increases.
  */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { Client } from "../../../src/features/client.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";

@@ -1,5 +1,7 @@
 /** State machines apply commands wrongly: the nodes have to detect and repair it by themselves. */
 
+// @full-tier @node-only
+
 import * as assert from "uvu/assert";
 import { ReplicaChecker } from "../../../src/tools/simulation/checkers/replica-checker.ts";
 import { simulate } from "../../../src/tools/simulation/index.ts";

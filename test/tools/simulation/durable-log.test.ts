@@ -1,5 +1,7 @@
 /** The simulator's view of a disk is the same as that of a restarted node, also after log segments were deleted. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { EMPTY_CONFIGURATION, encodeConfiguration } from "../../../src/raft/index.ts";

@@ -1,5 +1,7 @@
 /** The adversary has extreme values for every argument. Here they also reach the commands that its token does not allow. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";

@@ -1,5 +1,7 @@
 /** A flipped bit in a partially received snapshot matters once the snapshot is complete. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { checkReceivedSnapshot, type Host } from "../../../src/tools/simulation/cluster/host.ts";

@@ -1,5 +1,7 @@
 /** The invariants that are checked during the faults, and the faults that last long. */
 
+// @full-tier @node-only
+
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { isLongRun, pickSettings } from "../../../src/tools/simulation/cluster/settings.ts";

@@ -1,5 +1,7 @@
 /** The simulated network: cuts, slow links, broken connections and paused processes. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import type { Socket } from "../../../src/platform/runtime/environment.ts";
 import { SimulatedNetwork } from "../../../src/tools/simulation/engine/network.ts";

@@ -1,5 +1,7 @@
 /** The checks of the Raft invariants report violations, and nothing else. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { createConfiguration, createRaft, Log, logIndex, type Raft, term } from "../../../src/raft/index.ts";
 import { DurableLog } from "../../../src/tools/simulation/checkers/durable-log.ts";

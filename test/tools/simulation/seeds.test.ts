@@ -5,6 +5,8 @@
  *     SEEDS=1000 node test/tools/simulation/seeds.test.ts
  */
 
+// @full-tier @node-only @long
+
 import * as assert from "uvu/assert";
 import { formatCommand } from "../../../src/tools/cli/simulate/report.ts";
 import { simulateWithRejections } from "../../../src/tools/cli/simulate/unhandled-rejections.ts";

@@ -1,5 +1,7 @@
 /** `shrink` reduces a failing run to the faults and events that it needs. */
 
+// @full-tier @node-only
+
 import * as assert from "uvu/assert";
 import { NO_COVERAGE } from "../../../src/tools/simulation/coverage.ts";
 import {

@@ -1,5 +1,7 @@
 /** The same seed gives the same run, event by event. test/scripts/simulate.test.ts compares the runtimes. */
 
+// @full-tier @node-only
+
 import { createHash } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 import * as assert from "uvu/assert";

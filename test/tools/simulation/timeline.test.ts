@@ -1,5 +1,7 @@
 /** The bounds for the time between two commands follow from the same entries as the time of a replica. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { EntryKind, logIndex, type Raft, term } from "../../../src/raft/index.ts";
 import { Timeline } from "../../../src/tools/simulation/checkers/timeline.ts";

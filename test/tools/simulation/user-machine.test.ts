@@ -1,5 +1,7 @@
 /** A user's state machine in the simulator, with a workload of its own. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import { defineMachine, type StateMachine } from "../../../src/index.ts";
 import { type SimulationResult, simulate, type Workload } from "../../../src/tools/simulation/index.ts";

@@ -1,5 +1,7 @@
 /** The check of watches detects every kind of wrong change, and accepts correct ones. */
 
+// @node-only
+
 import * as assert from "uvu/assert";
 import type { Change, Client } from "../../../src/client.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";

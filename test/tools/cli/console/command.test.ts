@@ -1,5 +1,7 @@
 /** How a typed line is split into words. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import { splitLine } from "../../../../src/tools/cli/console/index.ts";

@@ -1,5 +1,7 @@
 /** The commands of the prompt: how they call the client, what they print, and what they return for `--json`. */
 
+// @deno-in-full
+
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
 import type { Change, Client, LeaderInfo, NodeReport } from "../../../../src/client.ts";

@@ -1,5 +1,7 @@
 /** Log messages, and `src/guides/reference/log-events.md`, which lists them. `EVENTS=write node test/tools/cli/console/events.test.ts` updates it. */
 
+// @deno-in-full
+
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";

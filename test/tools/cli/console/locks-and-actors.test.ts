@@ -1,5 +1,7 @@
 /** The commands of the prompt that show locks and actors. */
 
+// @deno-in-full
+
 import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";

@@ -1,5 +1,7 @@
 /** Log lines as text and as JSON. */
 
+// @deno-in-full
+
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
 import { describeEvent, formatLog, logEntry, parseLog } from "../../../../src/tools/cli/console/index.ts";

@@ -1,6 +1,7 @@
 /** The prompt on a terminal, while log lines appear above it. */
 
-// Needs its own process: it sets environment variables.
+// @deno-in-full
+// @own-process: it sets environment variables.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";

@@ -1,5 +1,7 @@
 /** Colours (no-color.org, force-color.org) and tables. */
 
+// @deno-in-full
+
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";

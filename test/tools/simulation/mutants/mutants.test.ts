@@ -1,5 +1,7 @@
 /** The edits of every mutant fit the current code, and result in valid code. */
 
+// @node-only
+
 import { readFileSync, writeFileSync } from "node:fs";
 import * as module from "node:module";
 import * as path from "node:path";

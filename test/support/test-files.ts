@@ -1,0 +1,83 @@
+/**
+ * Finds the test files, and reads the tags with which each file declares when and how it runs. Most files need none.
+ * Tags are in a comment above the imports, and a reason may follow after a colon:
+ *
+ *     // @full-tier @node-only
+ *     // @own-process: it measures the heap.
+ */
+
+import { readdirSync, readFileSync } from "node:fs";
+import * as path from "node:path";
+
+const TAGS = [
+  /** Its slow tests take so long that only `.ci/run --full` runs them. */
+  "full-tier",
+  /** It never runs on Deno or Bun, because it does not depend on the runtime, or because it starts Node. */
+  "node-only",
+  /** It runs on Deno only with `--full`. Deno has the engine of Node, so logic in virtual time does the same on both. */
+  "deno-in-full",
+  /** It runs on Bun only with `--full`. */
+  "bun-in-full",
+  /** It changes or measures its whole process, so it shares that process with no other file. */
+  "own-process",
+  /** Its slow tests use all processors or a browser, so no other file runs at the same time. */
+  "alone",
+  /** It takes much longer than most files, so it starts first. */
+  "long",
+] as const;
+
+export type Tag = (typeof TAGS)[number];
+
+export interface TestFile {
+  /** The path within test/. */
+  readonly name: string;
+  readonly tags: ReadonlySet<Tag>;
+  /** It has tests that a quick run skips. */
+  readonly hasSlowTests: boolean;
+  /** It has tests that do less in a quick run, for example with fewer random values. */
+  readonly hasShortenedTests: boolean;
+}
+
+const FOLDER = path.join(import.meta.dirname, "..");
+
+/** @throws Error if the word is not a tag. `place` says where the word was found. */
+export function parseTag(word: string, place: string): Tag {
+  const tag = TAGS.find((known) => known === word);
+  if (tag === undefined) throw new Error(`Unknown tag "${word}" in ${place}. The tags are: ${TAGS.join(", ")}.`);
+  return tag;
+}
+
+/** Returns the tags in the source of a test file. @throws Error if one is misspelt */
+export function parseTags(source: string, name: string): Set<Tag> {
+  const lines = [...source.matchAll(/^\/\/ *(@(?!ts-)[^:\n]*)/gm)];
+  const words = lines.flatMap(([, line = ""]) => line.trim().split(/\s+/));
+  return new Set(words.map((word) => parseTag(word.replace(/^@/, ""), name)));
+}
+
+/** Returns the source of a file, and those of its helpers in test/, because a helper can add tests, too. */
+function readWithHelpers(file: string, sources = new Map<string, string>()): Map<string, string> {
+  const source = readFileSync(file, "utf8");
+  sources.set(file, source);
+  for (const [, specifier = ""] of source.matchAll(/^(?:import .*|\}) from "(\.[^"]+\.ts)";$/gm)) {
+    const imported = path.join(file, "..", specifier);
+    const isHelper = imported.startsWith(FOLDER + path.sep) && !imported.startsWith(import.meta.dirname + path.sep);
+    if (isHelper && !sources.has(imported)) readWithHelpers(imported, sources);
+  }
+  return sources;
+}
+
+export function readTestFile(name: string): TestFile {
+  const sources = [...readWithHelpers(path.join(FOLDER, name)).values()];
+  return {
+    name,
+    tags: parseTags(sources[0] ?? "", name),
+    hasSlowTests: sources.some((source) => /\.slow\b/.test(source)),
+    hasShortenedTests: sources.some((source) => /\bruns\(|IS_QUICK_RUN/.test(source)),
+  };
+}
+
+/** Returns the paths within test/ of all test files. */
+export const findTestFiles = (): string[] =>
+  readdirSync(FOLDER, { recursive: true, encoding: "utf8" })
+    .map((name) => name.replaceAll(path.sep, "/"))
+    .filter((name) => name.endsWith(".test.ts"));
