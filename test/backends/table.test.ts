@@ -10,7 +10,7 @@ import { EMBEDDED, ETCD, FEATURES, POSTGRES } from "./suite.ts";
 const test = suite("backends: table");
 
 const SRC = path.join(import.meta.dirname, "..", "..", "src");
-const GUIDE = path.join(SRC, "guides/how-to/get-a-client.md");
+const GUIDE = path.join(SRC, "guides/reference/backends.md");
 const TABLE = /^\| feature \|.*\n(?:\|.*\n)*/m;
 const BACKENDS = [EMBEDDED, POSTGRES, ETCD];
 
@@ -20,7 +20,8 @@ function createTable(): string {
     ["---", ...BACKENDS.map(() => "---")],
     ...FEATURES.map((one) => [one.title, ...BACKENDS.map(({ lacks }) => (lacks.includes(one) ? "no" : "yes"))]),
   ];
-  return rows.map((cells) => `| ${cells.join(" | ")} |\n`).join("");
+  // The titles link to how-to guides by their file names.
+  return rows.map((cells) => `| ${cells.join(" | ").replaceAll("](", "](../how-to/")} |\n`).join("");
 }
 
 test("the guide lists the features that the shared suite tests with each backend", () => {

@@ -1,14 +1,14 @@
-/** The programs and commands of the how-to guides, and the servers that run them. */
+/** The programs and commands of the guides to deployments, and the servers that run them. */
 
-import { globSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { Running } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { afterTest } from "../support/suite.ts";
 
-const GUIDE = globSync(path.join(PROJECT, "src/guides/how-to/*.md"))
-  .map((file) => readFileSync(file, "utf8"))
+const GUIDE = ["run-replicas", "use-a-web-framework", "use-other-runtimes"]
+  .map((name) => readFileSync(path.join(PROJECT, "src/guides/how-to", `${name}.md`), "utf8"))
   .join("");
 
 /** Returns the text of the guide that begins with `begin`, up to the next `end`. */
