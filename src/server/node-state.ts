@@ -1,6 +1,6 @@
 /**
  * A node has two states beside its role in Raft: that of its replica, and that of its membership. This file owns both, and
- * has the one table that says what they allow. `src/guides/how-it-works/architecture.md` draws them.
+ * has the one table that says what they allow. `src/guides/how-it-works/node-states.md` draws them.
  */
 
 import { busy, ConclaveError } from "../platform/errors.ts";

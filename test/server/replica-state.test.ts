@@ -48,8 +48,8 @@ test("a diverged replica keeps the highest index, so that only a snapshot from t
   );
 });
 
-test("the table in the README is the one that the node asserts", () => {
-  const readme = readFileSync(new URL("../../src/guides/how-it-works/architecture.md", import.meta.url), "utf8");
+test("the table in the guide is the one that the node asserts", () => {
+  const readme = readFileSync(new URL("../../src/guides/how-it-works/node-states.md", import.meta.url), "utf8");
   for (const [name, allowed] of Object.entries(ALLOWED)) {
     const cells = ALLOWED.serving.map((action) => (allowed.includes(action) ? "yes" : "no"));
     assert.match(readme, `| \`${name}\` | ${cells.join(" | ")} |`);

@@ -27,9 +27,12 @@ function listOfEvents(): string {
   const fields = Object.entries(FIELDS).map(([name, meaning]) => `| \`${name}\` | ${meaning} |`);
   return `# Log events
 
-Nodes, directories and \`conclave start\` log these events. \`--log-level\` selects the lowest level that is shown: \`debug\`, \`info\`
-(the default), \`warn\` or \`error\`. With \`--log-format json\` each line is an object with \`time\`, \`level\`, \`process\`, \`type\` and the
-event's own fields:
+This page lists every event that a node, a directory or \`conclave start\` can log. Use it to look up a line of a log, or
+to choose the events on which you alert. [Monitor a cluster](../how-to/monitor-a-cluster.md#log-events) shows how to get
+the events.
+
+The option \`--log-level\` selects the lowest level that is shown: \`debug\`, \`info\` (the default), \`warn\` or \`error\`. With
+\`--log-format json\`, each line is an object with \`time\`, \`level\`, \`process\`, \`type\`, and the [fields](#fields) of the event:
 
 \`\`\`json
 {"time":"2026-01-02T03:04:05.678Z","level":"info","process":"n1","type":"following","term":3,"leader":"n2"}

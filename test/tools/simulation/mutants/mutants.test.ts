@@ -61,8 +61,12 @@ function describeMutants(): string {
   );
   return `# Mutants
 
-Each mutant is the real code with one rule broken. The simulator has to detect it, in the given profile of failures:
-\`node scripts/simulate.ts --mutants --only NAME\`. References are to the Raft paper, or to Ongaro's thesis where it says so.
+A mutant is the real code of Conclave with one rule broken on purpose. The mutants test the
+[simulator](../how-it-works/simulator.md): if it detects a mutant, it would also detect a real bug that breaks the same rule.
+To run one mutant, use \`node scripts/simulate.ts --mutants --only NAME\`.
+
+The table gives the rule that each mutant breaks, and the [profile of faults](../how-it-works/simulator.md#profiles-of-faults)
+in which the simulator detects it. Sections and figures are those of the Raft paper, unless a rule names Ongaro's thesis.
 
 | mutant | broken rule | profile |
 | --- | --- | --- |
@@ -70,7 +74,8 @@ ${rows.join("\n")}
 
 ## Mutants that the simulator does not detect
 
-Another rule makes up for the broken one, or the situation is too rare. They run only with \`--only\`.
+The simulator misses these mutants for one of two reasons. Either a second rule prevents the damage, or the damage needs
+a situation that is too rare in a simulation. These mutants run only if you name them with \`--only\`.
 
 | mutant | broken rule | reason |
 | --- | --- | --- |
