@@ -1,12 +1,12 @@
 /**
  * The state of an awake actor: it is loaded once, and saved after the calls that change it.
  *
- * While a save is in progress, the next calls already run, and their changes are saved together. No caller gets an
- * answer, and no subscriber a message, before everything that it depends on is saved. A save has only what has changed
- * since the last one: see `changes.ts`.
+ * While a save is in progress, the next calls already run, and their changes go into the next save together. An answer
+ * or a broadcast is sent only after all changes that it depends on are saved. A save contains only what has changed
+ * since the previous save: see `changes.ts`.
  *
- * Each call gets a copy of the state that equals the decoded one, and that no earlier call can reach. So a method can't
- * tell whether its actor has slept.
+ * Each call gets its own copy of the state, which equals what decoding the saved bytes would give. A method therefore
+ * behaves the same whether or not its actor was just loaded.
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -44,17 +44,20 @@ export interface ActorStoreOptions {
 }
 
 interface StoreOwner {
-  /** Whether another process can run the actor, or this one runs it again. */
+  /** Whether the actor has stopped, or the host's lease has ended. */
   isLost(): boolean;
-  /** Stops the actor, because the cluster may have another state. */
+  /** Stops the actor, because its state in memory may differ from the saved state. */
   stop(): void;
-  /** The cluster has rejected a save. The calls that wait must not overtake those whose changes are dropped. */
+  /**
+   * Called when the cluster has rejected a save. The waiting calls have to be dropped too, because they would otherwise
+   * overtake the calls of that save.
+   */
   onRejected(): void;
 }
 
-/** A call that has ended, and waits until everything before it is saved. */
+/** A call that has ended, and whose answer waits until its changes and those of all earlier calls are saved. */
 export interface PendingAnswer {
-  /** Null for a timer. */
+  /** Null if the save stores no result: for a scheduled or one-way call, and within a stream. */
   readonly call: ActorCall | null;
   readonly answer: ActorAnswer;
   readonly broadcasts: readonly Uint8Array[];
@@ -75,27 +78,33 @@ const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failur
 export class ActorStore {
   readonly #options: ActorStoreOptions;
   readonly #owner: StoreOwner;
-  /** The result of the last call, saved or not. Null if it has to be decoded. */
+  /** The state after the last call, saved or not. Null if the next call has to decode it from `#bytes`. */
   #state: object | null = null;
   #bytes: Uint8Array = new Uint8Array();
   timers: readonly ActorTimer[] = [];
   #revision = 0;
   /** The state as it was saved last, for methods that interleave. Null if the actor has none. */
   #savedBytes: Uint8Array | null = null;
-  /** The base of the next save. Its state differs from `#savedBytes` if another version has saved it. */
+  /**
+   * The actor as the cluster stores it. The next save is a patch to this. Its state differs from `#savedBytes` if
+   * another version has saved it.
+   */
   #stored: SavedActor | null = null;
   #hasChanged = false;
-  /** The account of the calls that are not saved yet. Each save has one, so that it fails only for its own share. */
+  /**
+   * The account of the calls that are not saved yet. A save has the calls of only one account, so that one user's full
+   * quota can't fail the calls of another user.
+   */
   account: string | null = null;
   /** The actor has no state: no call has changed it, or the last change was `destroy`. */
   #isDestroyed = true;
   #pendingAnswers: PendingAnswer[] = [];
-  /** The one-way calls that the actor has sent and run since its last save began. */
+  /** The one-way calls that the actor has sent since its last save began. The next three lists cover the same time. */
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
   readonly #overtaken: OvertakenCall[] = [];
   readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
-  /** The ids that revoke the secrets whose calls have made changes since the last save began. */
+  /** The ids by which the secrets can be revoked whose calls have made changes since the last save began. */
   readonly #secretIds = new Set<string>();
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
@@ -137,7 +146,7 @@ export class ActorStore {
     this.hasLoaded = true;
   }
 
-  /** Returns to the last save. Neither a save nor a method that can change the state may be in progress. */
+  /** Drops all unsaved changes. Must not be called during a save, or while a method that can change the state runs. */
   rollBack(): void {
     this.#isDestroyed = this.#savedBytes === null;
     this.#bytes = this.#savedBytes ?? this.#bytes;
@@ -158,7 +167,11 @@ export class ActorStore {
     return state;
   }
 
-  /** Keeps the changes of a method that has returned. Returns whether its call is saved. @throws `TOO_LARGE` */
+  /**
+   * Keeps the changes of a method that has returned, for the next save. Returns whether its call will be saved.
+   *
+   * @throws ConclaveError `TOO_LARGE`
+   */
   commit({ result, state, effects }: MethodOutcome, mustSave: boolean, call: ActorCall): boolean {
     const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
     const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
@@ -183,7 +196,7 @@ export class ActorStore {
     }
   }
 
-  /** Saves the outcome of a one-way call that this actor has run. */
+  /** Adds the outcome of a one-way call that this actor has run to the next save. */
   addReceipt({ id, failures }: ActorTimer, hasFailed: boolean): void {
     this.#receipts.push({ id, failures, repeatMs: hasFailed ? repeatDelayMs(failures) : null });
     this.#hasChanged = true;
@@ -224,7 +237,7 @@ export class ActorStore {
     this.#saveSoon();
   }
 
-  /** Ends the calls whose save has not begun. */
+  /** Answers `MOVED` to the calls whose save has not begun, so that their callers send them again. */
   stop(): void {
     for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
   }
@@ -234,7 +247,7 @@ export class ActorStore {
     return isSame(this.#encodeState(state), bytes);
   }
 
-  /** Saves and answers the calls that have ended, unless that is in progress. */
+  /** Starts the loop that saves and answers the finished calls, unless it is already running. */
   #saveSoon(): void {
     this.saving ??= this.#saveAndAnswer().finally(() => {
       this.saving = null;
@@ -242,7 +255,10 @@ export class ActorStore {
     });
   }
 
-  /** Saves the changes of all calls that have ended, and answers them. Repeats that for those that end in between. */
+  /**
+   * Saves the changes of all finished calls, and answers these calls. Repeats that for the calls that finish during the
+   * save.
+   */
   async #saveAndAnswer(): Promise<void> {
     while (this.#pendingAnswers.length > 0) {
       const ended = this.#pendingAnswers.splice(0);
@@ -254,7 +270,8 @@ export class ActorStore {
         } catch (error) {
           const code = error instanceof Rejection ? error.code : null;
           const isLost = this.#owner.isLost() || code === "LOST" || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
-          // Only one of the calls may be at fault. The callers of the others send them again.
+          // `REPEATED` and `REVOKED` may concern only one call of the save, so all callers are asked to send their
+          // calls again.
           const canRetry = isLost || code === "REPEATED" || code === "REVOKED";
           for (const { resolve } of ended) resolve(canRetry ? MOVED : failed(translateRejection(error)));
           this.isRejected = true;
@@ -264,7 +281,8 @@ export class ActorStore {
           return;
         }
       }
-      // A read, too, is only valid as long as no other process can have changed the actor.
+      // The answer of a call that only read is dropped if the actor is lost, because another process may have changed
+      // the state.
       const isValid = !this.#owner.isLost();
       for (const { answer, broadcasts, resolve } of ended) {
         const isFinal = isValid || (answer.type === "done" && answer.isSaved);
@@ -307,7 +325,7 @@ export class ActorStore {
         this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });
         return;
       } catch (error) {
-        // After an unknown outcome, the machine recognizes the same save.
+        // Sending the save again is safe even after an unknown outcome, because the machine recognizes its `saveId`.
         if (hasCode(error, "UNKNOWN_OUTCOME")) unknown = error;
         if (!isRetryable(error) || this.#owner.isLost()) throw unknown ?? error;
         await backoff.wait(error);

@@ -1,4 +1,7 @@
-/** The streams of one awake actor. Each item is like the result of a call: it follows the save of the changes before it. */
+/**
+ * The streams of one awake actor. Like the result of a call, each item is sent only after the changes before it are
+ * saved.
+ */
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
@@ -38,13 +41,13 @@ export class ActorStreams {
     this.#options = options;
   }
 
-  /** The process closes, and does not wait for endless streams. */
+  /** Limits the remaining time of all streams, because a closing process can't wait for an endless stream. */
   limit(nowMs: number): void {
     this.#closingSince ??= nowMs;
     for (const stream of this.open) stream.limit(this.#closingSince);
   }
 
-  /** Runs a method for which the other calls wait. */
+  /** Runs a streaming method that can change the state. The other calls of the actor wait until it ends. */
   produce(items: AsyncIterable<unknown>, method: StreamingMethod, accepted: AcceptedCalls | undefined): Promise<void> {
     const { store } = this.#options;
     const { from, context, resolve } = method;

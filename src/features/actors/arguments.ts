@@ -45,7 +45,9 @@ const RELEASED_SLOT = fields({
 });
 const TIME = number(0, MAX_TIME_MS);
 
-/** A host checks this before it runs a call, which would otherwise fail the save of other calls. */
+/**
+ * A host also checks this before it runs a call, because an invalid value would fail a save that includes other calls.
+ */
 export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
 
 const CALL = fields({

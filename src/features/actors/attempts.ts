@@ -1,6 +1,7 @@
 /**
- * Decides which attempts of calls a host runs. The state machine guarantees that a call is saved at most once. This
- * keeps the method from running again, and an answer that was not saved from being contradicted by a late attempt.
+ * Decides which attempts of calls a host runs. The state machine already guarantees that a call is saved at most once.
+ * This class avoids running the method of a repeated call again. It also ensures that a late attempt can't change the
+ * state after the caller was told that its call has changed nothing.
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -27,15 +28,18 @@ interface OpenAttempt {
   /** The attempt that has arrived last. Only that one gets the answer. */
   call: ActorCall;
   resolve(answer: ActorAnswer): void;
-  /** Resolves when its actor has the call. Null after that. */
+  /** Resolves when the call has been passed to its actor. Null after that. */
   starting: Promise<void> | null;
-  /** It was open at the last sweep. */
+  /** Whether the call was already open at the last sweep. */
   isOld: boolean;
   /** The sweeps since its last attempt. */
   silentSweeps: number;
 }
 
-/** Long calls are kept in the cluster after each such time. */
+/**
+ * The interval of the sweep, which tells the cluster that long calls are still open, and cancels the calls of silent
+ * callers.
+ */
 const SWEEP_MS = GENERATION_MS / 8;
 /** A caller that has not repeated its call for about a minute is gone. */
 const MAX_SILENT_SWEEPS = 4;
@@ -51,8 +55,8 @@ export class Attempts {
   #hasStopped = false;
   readonly #recentAnswers: RecentAnswers;
   /**
-   * The `sinceMs` of calls of which a later attempt has arrived, by id, oldest first. Their first attempts may still
-   * arrive.
+   * The `sinceMs` of each call for which a repeated attempt has arrived, by id, oldest first. If the first attempt of
+   * such a call arrives late, the call may already have run.
    */
   readonly #repeated = new Map<string, number>();
   /** The highest `sinceMs` that was removed from `#repeated`. */
@@ -66,7 +70,8 @@ export class Attempts {
   /** Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     if (call.attempt === 1) return this.#answer(call);
-    // The calls of scheduled methods and of users are never taken for first attempts.
+    // Calls that come from scheduled methods or users need no entry, because the host never takes them for first
+    // attempts.
     if (call.timer === null && rootAccountOf(call) === null) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
   }
@@ -85,10 +90,11 @@ export class Attempts {
     const present = this.#running.get(id);
     if (present !== undefined) return this.#join(present, call);
     if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
-    // A user can state any attempt, and use an id again. Its method then makes calls with the same ids as before.
+    // A user's call never counts as a first attempt, because a user can send any `attempt` and reuse an id. The method
+    // would then make calls with the same ids as before.
     const isFirst = call.attempt === 1 && rootAccountOf(call) === null;
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
-    // It must not reach the actor before an earlier call whose status is still being read.
+    // The call must not reach the actor before its caller's previous call, whose status may still be being read.
     const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;
     return new Promise((resolve) => {
       const open: OpenAttempt = { call, resolve, starting: null, isOld: false, silentSweeps: 0 };
@@ -142,13 +148,14 @@ export class Attempts {
       const { call, isOld } = open;
       open.isOld = true;
       if (++open.silentSweeps > MAX_SILENT_SWEEPS) cancel(call);
-      // After a failure, the next sweep is early enough.
+      // A failure is ignored, because the next sweep is still early enough.
       if (isOld && call.root !== undefined) void orNull(machine().keepCall({ name: call.name, call: attemptOf(call) }));
     }
   }
 
   /**
-   * Before the caller learns that its call has changed nothing, ensures that no earlier attempt can change anything.
+   * Closes a repeated call in the cluster before the caller learns that it has changed nothing, so that no earlier
+   * attempt can still be saved.
    */
   async #close(call: ActorCall, answer: ActorAnswer): Promise<ActorAnswer> {
     const status = this.#options.machine().closeCall({ name: call.name, call: attemptOf(call) });

@@ -1,6 +1,6 @@
 /**
- * An actor in the memory of the process that runs it. It handles its calls one after the other. Its store saves their
- * changes.
+ * An awake actor, which is an actor that is loaded into the process that runs it. It handles its calls one after the
+ * other. Its `ActorStore` saves their changes.
  */
 
 import type { CallOptions } from "../../client/options.ts";
@@ -41,9 +41,9 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly getMachine: GetMachine;
   readonly turns: Turns;
   readonly revocations: Revocations;
-  /** Returns another actor for a method of this one. */
+  /** Returns another actor, so that a method of this actor can call it. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
-  /** The actor has stopped: it was idle, or is lost. */
+  /** Called when the actor has stopped, because it was idle, has moved, or this process has lost it. */
   onStopped(): void;
 }
 
@@ -63,7 +63,7 @@ type QueuedCall = (QueuedMessage | QueuedDue) & {
 };
 
 const MAX_WAITING = 10_000;
-/** The text of an error may quote the arguments. A status has those of many actors. */
+/** Limits `lastError`, because an error may quote large arguments, and a status lists the errors of many actors. */
 const MAX_ERROR_LENGTH = 1_000;
 const IDLE_AFTER_MS = 60_000;
 const MIN_IDLE_CHECK_MS = 10;
@@ -71,17 +71,20 @@ const MIN_IDLE_CHECK_MS = 10;
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
   readonly #runOwner: RunOwner;
-  /** Changes when a save is rejected. */
+  /**
+   * Identifies this actor for `CallOrder`. It is replaced when a save is rejected, so that later calls can't continue
+   * the order of the calls that were dropped.
+   */
   #identity = Symbol();
-  /** The method that runs, and those that interleave. */
+  /** All running methods: at most one ordinary method, and any number of methods that interleave. */
   readonly #runs = new Set<MethodRun>();
   /** Created when a method uses its signal. */
   #controller: AbortController | null = null;
   #signal: AbortSignal | null = null;
   #hasStopped = false;
-  /** Resolves when the actor has stopped after its last call; null until it moves. */
+  /** Resolves when the actor has stopped after its last call. Null until `drain` is called. */
   #drained: Promise<void> | null = null;
-  /** The methods that ran when its process began to close; null before that. */
+  /** The methods that were running when this process began to close; null before that. */
   #lastRuns: readonly MethodRun[] | null = null;
   #onInterleavedEnd: (() => void) | null = null;
   readonly #waiting: QueuedCall[] = [];
@@ -89,7 +92,7 @@ export class AwakeActor {
   #working: Promise<void> | null = null;
   #running: ActorCall | null = null;
   readonly #loading: Promise<void>;
-  /** 1 while it loads, and 1 for each call that interleaves. */
+  /** Keeps the actor awake while it is above 0. Loading the state counts 1, and so does each call that interleaves. */
   #busy = 1;
   #idleTimer: Timer | null = null;
   #usedMs: number;
@@ -109,16 +112,16 @@ export class AwakeActor {
     this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop(), onRejected });
     this.#loading = this.#store.load();
     const ended = (): void => void this.#busy--;
-    this.#loading.then(ended, ended); // The calls report an error.
+    this.#loading.then(ended, ended); // If loading fails, the waiting calls get the error.
     this.#checkIdle();
   }
 
-  /** Another process can run the actor, or this one runs it again. */
+  /** Whether this object may no longer act for the actor, because it has stopped or the host's lease has ended. */
   get #isLost(): boolean {
     return this.#hasStopped || this.#options.lease.aborted;
   }
 
-  /** The changes of the method that runs can't be saved. */
+  /** Whether the changes of the running method can no longer be saved. */
   get #isStale(): boolean {
     return this.#isLost || this.#store.isRejected;
   }
@@ -140,7 +143,7 @@ export class AwakeActor {
     return { name, running, waiting: this.#waiting.length, calls: this.#calls, lastError: this.#lastError };
   }
 
-  /** Created when it is first used, because few actors keep other ones waiting. */
+  /** Created on first use, because at most actors no call of another actor ever has to wait. */
   get deadlocks(): DeadlockDetector {
     this.#deadlocks ??= new DeadlockDetector({
       environment: this.#options.environment,
@@ -187,11 +190,14 @@ export class AwakeActor {
       this.#waiting.push({ due, resolve });
       this.#work();
     });
-    if (answer === MOVED) await this.#store.saving; // The calls that have run must not be taken again.
+    // Waits for the save, so that the host does not take the finished calls again.
+    if (answer === MOVED) await this.#store.saving;
     return answer !== MOVED && !this.#isLost && identity === this.#identity;
   }
 
-  /** Whether a method that runs waits for a call with this chain. */
+  /**
+   * Whether a running method of this actor waits, directly or through other actors, for the call that has this `chain`.
+   */
   isAwaiting(chain: readonly string[]): boolean {
     return [...this.#runs].some(({ call }) => chain.includes(idOf(call)));
   }
@@ -204,7 +210,7 @@ export class AwakeActor {
     if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(givenUpError(call)));
   }
 
-  /** Aborts the methods that run, for an operator. Returns their number. */
+  /** Aborts the running methods for `client.actors.abort`. Returns how many were aborted. */
   abort(): number {
     const abort = (run: MethodRun): boolean =>
       run.abort(new InvalidCall("ABORTED", `An operator has aborted ${run.call.name}.${run.call.method}.`));
@@ -212,10 +218,10 @@ export class AwakeActor {
   }
 
   /**
-   * Stops the actor as soon as no method runs, and its changes are saved. Until then, it answers the calls that do not
-   * delay that. Afterwards another process can run it.
+   * Stops the actor as soon as no method runs and all changes are saved, so that another process can run it. Until
+   * then, the actor still answers the calls that do not delay the stop.
    *
-   * @param isClosing methods that interleave must not keep the actor here by following each other
+   * @param isClosing the process closes. Overlapping methods that interleave must then not keep the actor here forever
    */
   drain(isClosing: boolean): Promise<void> {
     if (isClosing) this.#lastRuns ??= [...this.#runs];
@@ -235,13 +241,13 @@ export class AwakeActor {
     this.stop();
   }
 
-  /** Whether a further call has to wait for the next owner. */
+  /** Whether a new call is left to the actor's next owner, because running it here would delay the move. */
   #isMovingFor(interleaves: boolean): boolean {
     if (interleaves && this.#lastRuns !== null) return !this.#lastRuns.some((run) => this.#runs.has(run));
     return this.#drained !== null && this.#runs.size === 0 && !this.#hasStreams;
   }
 
-  /** Stops at once. The changes of calls without an answer are lost, unless their save is in progress. */
+  /** Stops at once. Changes that are not saved yet are lost, unless their save is already in progress. */
   stop(): void {
     if (this.#hasStopped) return;
     this.#hasStopped = true;
@@ -253,7 +259,10 @@ export class AwakeActor {
     this.#options.onStopped();
   }
 
-  /** The calls behind a rejected save have to be sent again. Methods that interleave do not depend on it. */
+  /**
+   * After a rejected save, drops the waiting calls and aborts the running call, whose callers then send them again.
+   * Methods that interleave continue, because they read only the saved state.
+   */
   #dropUnsaved(): void {
     this.#identity = Symbol();
     this.#rejectWaiting();
@@ -276,7 +285,7 @@ export class AwakeActor {
     for (const { resolve } of this.#waiting.splice(0)) resolve(MOVED);
   }
 
-  /** Handles the waiting calls, unless that is in progress. */
+  /** Starts the loop that handles the waiting calls, unless it is already running. */
   #work(): void {
     this.#working ??= this.#handleWaiting().finally(() => {
       this.#working = null;
@@ -317,14 +326,14 @@ export class AwakeActor {
     }
   }
 
-  /** Returns null if a call can start now. Otherwise ask again after the promise. */
+  /** Returns null if a call can start now. Otherwise returns a promise, after which the caller has to ask again. */
   #waitToStart(call: ActorCall): Promise<void> | null {
     return this.#options.revocations.wait(call) ?? this.#options.turns.wait("call");
   }
 
   /**
-   * Charges the account of a call for encoding the state. Returns false if the account has used up its share of the time,
-   * or the secret is revoked.
+   * Returns whether a call may run. It may not if its secret is revoked, or if its user has used up their share of this
+   * host's processor time. Otherwise charges that user for the time that encoding the state will take.
    */
   #admit(call: ActorCall): boolean {
     const { time } = call;
@@ -356,7 +365,8 @@ export class AwakeActor {
         sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
       const outcome = await callMethod(this.#options, from, context, produce);
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
-      // A user could repeat a call that is not saved, and only some of the method's calls would take effect again.
+      // A due call is always saved, because the save deletes it. A user's call is saved if it has called other actors.
+      // Otherwise the user could repeat it, and only some of the method's calls would take effect again.
       const mustSave = timer !== null || (call.account !== null && from.hasCalled && from.stream === null);
       answer = {
         type: "done",
@@ -370,7 +380,7 @@ export class AwakeActor {
       if (from.stream?.hasLeft !== true) this.#lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       if (timer !== null) warnOfFailure(this.#options, call, error);
-      // Each repetition would end further processes.
+      // The method's call of another actor crashes processes, and each further repetition would crash more of them.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
       answer = failed(error, `${this.#options.name}.${call.method}`);
     } finally {
@@ -401,7 +411,7 @@ export class AwakeActor {
     });
   }
 
-  /** Runs a method that can't change the state, beside others. */
+  /** Runs a method that interleaves: it starts without waiting for other calls, and can't change the state. */
   #interleave(call: ActorCall): Promise<ActorAnswer> {
     const from = new MethodRun(this.#runOwner, call, this.#usedMs + call.timeoutMs, call.sinceMs);
     return new Promise((resolve) => {
@@ -439,7 +449,10 @@ export class AwakeActor {
     }
   }
 
-  /** Runs the first of some due calls, unless it was cancelled. The others take turns with the calls that wait. */
+  /**
+   * Runs the first call of a batch of due calls, unless it was cancelled. The rest of the batch goes to the end of the
+   * queue, so that the calls of clients get their turn.
+   */
   async #runDue({ due: [first, ...due] }: QueuedDue, resolve: PendingAnswer["resolve"]): Promise<void> {
     if (first === undefined) return resolve(MOVED);
     const { id, failures, sent, isDiscarded } = first;
@@ -447,7 +460,7 @@ export class AwakeActor {
       sent === null
         ? this.#store.timers.find((timer) => timer.id === id && timer.failures === failures)
         : { ...sent, id, failures, atMs: 0 };
-    // If the save of its cancellation fails, the call is still due.
+    // The call seems cancelled. Waits until that is saved, because the call is still due if the save fails.
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
     if (this.#isStale) return resolve(MOVED);
     const timer = find();
@@ -462,7 +475,7 @@ export class AwakeActor {
   async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {
     const { id, method, args, failures } = timer;
     const { name, token, definition } = this.#options;
-    // It may have run before, in a process that has crashed.
+    // Counts as a second attempt, because the call may have run before in a process that has crashed.
     const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
     const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null, caller: null, account: null };
     const deadlineMs = Number.POSITIVE_INFINITY;
@@ -474,7 +487,7 @@ export class AwakeActor {
     );
   }
 
-  /** Stops the actor if it had no calls for some time. */
+  /** Stops the actor if it has had no calls for `idleAfterMs`. Otherwise sets a timer to check again. */
   #checkIdle(): void {
     const { clock } = this.#options.environment;
     const { idleAfterMs = IDLE_AFTER_MS } = this.#options.definition;

@@ -38,10 +38,10 @@ export interface CallContextOptions {
 
 export interface CallEffects {
   readonly timers: readonly ActorTimer[];
-  /** The timers have changed. */
+  /** Whether the method has scheduled or cancelled a call. */
   readonly hasTimers: boolean;
   readonly isDestroyed: boolean;
-  /** Encoded. */
+  /** The encoded messages. */
   readonly broadcasts: readonly Uint8Array[];
   readonly sent: readonly SentCall[];
   /** The size of `sent` in a save. */
@@ -54,12 +54,15 @@ type Receiver = Pick<AnyActor, "name" | "args">;
 const MAX_ARGS_BYTES = 32 * 1024;
 /** The largest size of the one-way calls of one method. They have to fit into its save, beside the state. */
 const MAX_SENT_BYTES = 256 * 1024;
-/** At least the bytes that a save adds to the names and arguments of a one-way call. */
+/** An upper bound for the bytes that a one-way call takes in a save, besides its names and arguments. */
 const SENT_OVERHEAD_BYTES = 32;
 /** The largest encoded message to subscribers. */
 const MAX_MESSAGE_BYTES = 1_000_000;
 
-/** Its methods are properties, so that programs can take them out of the object. */
+/**
+ * The context of one call. Its functions are arrow functions, so that methods can destructure it, as in
+ * `{ broadcast }`.
+ */
 export class CallContext implements ActorContext<object> {
   readonly id: string;
   readonly caller: string | null;
@@ -67,7 +70,7 @@ export class CallContext implements ActorContext<object> {
   state: object;
   readonly #options: CallContextOptions;
   readonly #broadcasts: Uint8Array[] = [];
-  /** The room that is left for the messages of this call. */
+  /** The bytes that this call may still broadcast. */
   #bytesLeft = MAX_ANSWER_BYTES;
   readonly #sent: SentCall[] = [];
   #sentBytes = 0;
@@ -101,7 +104,9 @@ export class CallContext implements ActorContext<object> {
     };
   }
 
-  /** Returns the effects since the last item of a stream. `destroy` waits for its end. */
+  /**
+   * Returns and clears the effects since the last item of a stream. `destroy` takes effect only when the stream ends.
+   */
   takeEffects(): CallEffects {
     const { hasTimers, sentBytes } = this.effects;
     this.#hasTimers = false;
@@ -172,7 +177,7 @@ export class CallContext implements ActorContext<object> {
     if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't send calls.");
     const call = [name, method, encode("arguments of a one-way call", args, MAX_ARGS_BYTES)] as const;
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
-    // The receiver can't report invalid arguments to this method.
+    // Checked here, because the receiver can't report invalid arguments back to this method.
     validateArgs(receiver, method, args);
     const bytes = this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method) + call[2].byteLength;
     checkSize("list of one-way calls of one method", bytes, MAX_SENT_BYTES);
@@ -185,7 +190,10 @@ export class CallContext implements ActorContext<object> {
     this.#hasEnded = true;
   }
 
-  /** Returns false if the method has ended. An error would reach a callback, and end the process. */
+  /**
+   * Returns false if the method has ended. It does not throw, because a late use comes from a callback, where an error
+   * would crash the process.
+   */
   #checkRunning(): boolean {
     if (this.#options.run.isAborted) return false;
     if (this.#hasEnded) warnOfLateUse(this.#options.run.call);

@@ -25,7 +25,12 @@ export interface MethodOutcome {
 
 const FAILED = new ConclaveError("ABORTED", "The method has failed.");
 
-/** @param produce runs a method that streams. Null for a scheduled or one-way call, which has no caller */
+/**
+ * Checks the arguments of a call, runs its method, and returns the result with the method's changes.
+ *
+ * @param produce sends the items of a streaming method to the caller. Null for a scheduled or one-way call, which has
+ * no caller
+ */
 export async function callMethod(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
   from: MethodRun,
@@ -56,7 +61,7 @@ export async function callMethod(
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };
   } catch (error) {
-    from.abort(FAILED); // Cancels its calls of other actors, and prevents later ones.
+    from.abort(FAILED); // Cancels the method's open calls of other actors, and prevents new calls.
     throw error;
   } finally {
     from.end();

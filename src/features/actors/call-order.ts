@@ -1,9 +1,11 @@
 /**
- * The order of calls, in their host. An actor accepts a call only directly behind the one that it names, and drops it
- * if it has dropped that one. The caller then sends both again. See `sequences.ts` for its side.
+ * The host's side of the order of calls. Each call names the previous call of its caller. An actor accepts a call only
+ * directly after that previous call, and drops it if it has dropped the previous call. The caller then sends both
+ * again. See `sequences.ts` for the caller's side.
  *
- * A call that has changed nothing is not saved. If its answer is lost, it could run again, and take effect after a later
- * call. So the save of a later call includes these answers, unless the caller is known to have them.
+ * A call that has changed nothing is not saved. If its answer is lost, the call could run again, and this time take
+ * effect after a later call. To prevent that, the save of the later call includes such answers, unless the caller is
+ * known to have them.
  */
 
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -20,20 +22,23 @@ interface UnsavedAnswer {
   readonly answer: ActorAnswer | null;
 }
 
-/** A larger result is not saved. Its method runs again, but can't change anything. */
+/**
+ * The largest result of an overtaken call that is saved. If the result is larger, a repetition runs the method again,
+ * but can't change anything.
+ */
 const MAX_RESULT_BYTES = 1_024;
 const MAX_MESSAGE_LENGTH = 200;
-/** The most answers that a sweep keeps for one account, which may never acknowledge any. */
+/** The most unsaved answers that a sweep keeps for one account. A malicious user might never acknowledge an answer. */
 const MAX_ACCOUNT_UNSAVED = 16 * SEQUENCE_WINDOW;
 const NONE: readonly OvertakenCall[] = [];
 
-/** The calls of one caller that one awake actor has accepted, each behind the one before it. */
+/** An unbroken series of calls from one caller that one awake actor has accepted. */
 export class AcceptedCalls {
   readonly actor: symbol;
   readonly account: string | null;
   /** The number of its calls that have no answer yet. */
   open = 0;
-  /** The actor has dropped one of the calls, so the later ones must not run. */
+  /** The actor has dropped one of the calls, so the later calls must not run. */
   isBroken = false;
   /** No call was answered since the last sweep. */
   isIdle = false;
@@ -62,7 +67,11 @@ export class AcceptedCalls {
     };
   }
 
-  /** Returns the calls that have to be saved together with one that has just run. @param call null within a stream */
+  /**
+   * Records that a call has run. If it is saved, returns the earlier unsaved calls that have to be saved with it.
+   *
+   * @param call null within a stream
+   */
   end(call: ActorCall | null, answer: ActorAnswer): readonly OvertakenCall[] {
     if (call === null) return answer.type === "done" && answer.isSaved ? this.#takeUnsaved() : NONE;
     const [position = 0, first = 0] = call.place ?? [];
@@ -100,7 +109,10 @@ export class CallOrder {
     this.#clock = clock;
   }
 
-  /** Returns null if the actor has not accepted the call before this one, or has forgotten that. */
+  /**
+   * Adds a call to the series of its previous call. Returns null if the actor has not accepted the previous call, or
+   * has forgotten it.
+   */
   accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
     this.#sweep();
     const after = call.place?.[2] ?? null;
@@ -111,7 +123,10 @@ export class CallOrder {
     return accepted;
   }
 
-  /** A call may name one whose answer is still on its way to the caller, so calls are kept for a moment. */
+  /**
+   * Forgets idle series. A series is kept for a moment after its last answer, because the caller may send a call that
+   * names the last call before that answer arrives.
+   */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#sweptMs < REPEAT_MS) return;

@@ -11,27 +11,30 @@ const HASH_LENGTH = 40;
 const hashOf = (...parts: readonly unknown[]): string => sha256(encodeValue(parts)).slice(0, HASH_LENGTH);
 
 /**
- * A method that runs and can call other actors. It may run again, for example because its process has crashed before the save. If it
- * then makes the same calls, they have the same ids, so that each of them takes effect once.
+ * A running method, as the caller of other actors. The method may run again, for example because its process has
+ * crashed before the save. If it then makes the same calls, they get the same ids, so that each call takes effect once.
  */
 export class CallingMethod {
-  /** The ids of the calls that wait for those of this method, and its own. */
+  /** The `chain` for the calls that this method makes: the chain of its own call, and then the id of its own call. */
   readonly chain: readonly string[];
-  /** The attempts that were made to run this method. */
+  /** The number of the attempt that runs this method. Above 1, the method may have run before. */
   attempt: number;
   /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
   sinceMs: number | null;
   timer: CallingTimer | null;
   root: string | undefined;
-  /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
+  /** Returns the signal that is aborted before another process can run this method again, and repeat its calls. */
   readonly getLostSignal: () => AbortSignal;
   readonly call: ActorCall;
   /** The names of the actors whose answers it waits for, by the id of the call. Null before its first call. */
   openCalls: Map<string, string> | null = null;
-  /** It has begun to stream. */
+  /** Whether the method has begun to stream. */
   isStreaming = false;
   hasCalled = false;
-  /** Of the id and the content of the call: a user can send other arguments with the same id. */
+  /**
+   * A hash of the method's own call. It includes the arguments, because a user can send other arguments with the same
+   * id.
+   */
   #hash: string | null = null;
   /** How often this method has made each call, by its content. */
   readonly #counts = new Map<string, number>();
@@ -39,7 +42,7 @@ export class CallingMethod {
   constructor(call: ActorCall, sinceMs: number | null, getLostSignal: () => AbortSignal) {
     this.call = call;
     this.chain = [...call.chain, idOf(call)];
-    // A user can state any number, so it only tells whether the method may have run before.
+    // A user can send any number as `attempt`, so it is reduced to 1 for a first attempt, or 2 for any other.
     this.attempt = call.account === null || call.attempt === 1 ? call.attempt : 2;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
@@ -47,7 +50,10 @@ export class CallingMethod {
     this.getLostSignal = getLostSignal;
   }
 
-  /** A stream never runs again, and may be endless. So its calls are like those of a client. */
+  /**
+   * From now on, the method's calls are treated like those of a client, because a stream never runs again, and may be
+   * endless.
+   */
   startStreaming(): void {
     this.isStreaming = true;
     this.attempt = 1;
@@ -56,7 +62,10 @@ export class CallingMethod {
     this.root = undefined;
   }
 
-  /** Returns the place of a call of this method: a lane of its own, because each run of the method needs the result. */
+  /**
+   * Returns the lane for a call that this method makes, or null if the method streams. Each call has a lane of its own,
+   * because a lane keeps only its last result, and a second run of the method needs all results.
+   */
   placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> | null {
     this.hasCalled = true;
     if (this.isStreaming) return null;

@@ -1,4 +1,7 @@
-/** Calls of actors. Each is sent to the process that runs the actor, and again to the next one if that has changed. */
+/**
+ * The caller's side of calls. Each call is sent to the process that owns the actor, and is sent again if the owner
+ * changes.
+ */
 
 import { type CallStart, Calls } from "../../client/call.ts";
 import { abortedError, closedError, toConclaveError } from "../../client/errors.ts";
@@ -47,13 +50,13 @@ export interface ActorCallsOptions {
 }
 
 interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method"> {
-  /** The method that makes the call; null if none does. */
+  /** The running method that makes the call; null if the caller is not an actor. */
   readonly from: MethodRun | null;
-  /** It takes effect after the earlier calls of its caller. */
+  /** Whether the call has to take effect after the earlier calls of its caller. */
   readonly isOrdered: boolean;
 }
 
-/** A call with a longer timeout may outlast its generation. */
+/** A call with a longer timeout is a long call: it may still be open when its generation is deleted. */
 const LONG_MS = GENERATION_MS / 2;
 /** Calls that are due within this time are repeated together. */
 const CHECK_MS = 25;
@@ -68,15 +71,24 @@ export class ActorCalls implements CallOwner {
   readonly #alarm: Alarm;
   readonly #lanes: Lanes;
   readonly #sequences = new Sequences();
-  /** The methods that interleave although the caller's definition does not say so, as in `room/read`. */
+  /**
+   * The methods, such as `room/read`, that a host has reported as interleaving although the caller's definition does
+   * not say so.
+   */
   readonly #interleaving = new Set<string>();
   /** By the id of the call. */
   readonly #readers = new Map<string, StreamReader>();
   #isClosed = false;
   #isSubscribed = false;
-  /** The requests that calls wait for, by their purpose. They are aborted when the last call has ended. */
+  /**
+   * The requests that have to finish before calls can be sent, by their purpose. They are aborted when the last call
+   * has ended.
+   */
   readonly #preparations = new Map<string, AbortController>();
-  /** For each host that receives nothing, the one call that is repeated soon. The others follow when it arrives. */
+  /**
+   * For each unreachable host, the one call that is repeated soon to test it. The host's other calls are sent when that
+   * call arrives.
+   */
   readonly #probes = new Map<string, Call>();
 
   constructor(options: ActorCallsOptions) {
@@ -93,7 +105,7 @@ export class ActorCalls implements CallOwner {
     const { name, method, from } = called;
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
-    // A method may never look at its calls, and an unhandled rejection would end the process.
+    // A method might not await its call, and an unhandled rejection would crash the process.
     if (from !== null) result.catch(() => {});
     return asIterable(result);
   }
@@ -158,7 +170,8 @@ export class ActorCalls implements CallOwner {
 
   #removeFromSequence(call: Call): void {
     const next = this.#sequences.remove(call);
-    // Calls that were made together expire together.
+    // Skips an expired call. Calls that were made together expire together, and should not be sent just before they
+    // fail.
     if (next !== null && this.#options.environment.clock.nowMs() < next.deadlineMs) this.#send(next);
   }
 
@@ -173,7 +186,7 @@ export class ActorCalls implements CallOwner {
     const [type] = splitName(name);
     const { placement } = this.#options;
     const error = placement.errorOf(type);
-    // A machine that is not active yet only means that no process has run actors so far.
+    // `MACHINE_INACTIVE` is not passed on, because it only means that no process has run actors so far.
     if (error instanceof ConclaveError && error.code !== "MACHINE_INACTIVE" && error.code !== "TIMEOUT") return error;
     let reason = `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
     if (placement.find(name)?.owner != null) reason = `"${name}" could not be reached`;
@@ -181,7 +194,7 @@ export class ActorCalls implements CallOwner {
     return new ConclaveError("TIMEOUT", `${reason}, within ${Math.round(timeoutMs)} ms.`);
   }
 
-  /** Sends a call, and the later ones that have waited for that. */
+  /** Sends a call, and then the later calls of its sequence that have waited for it to be sent. */
   #send(first: Call): void {
     for (let call: Call | undefined = first; call !== undefined; ) {
       this.#sendAttempt(call);
@@ -192,7 +205,7 @@ export class ActorCalls implements CallOwner {
     }
   }
 
-  /** Sends a call to the owner of the actor. Without one, the call waits until the placement changes. */
+  /** Sends a call to the owner of the actor. If the actor has no owner, the call waits until the placement changes. */
   #sendAttempt(call: Call): void {
     const { environment, placement, getHost } = this.#options;
     const host = getHost();
@@ -204,7 +217,7 @@ export class ActorCalls implements CallOwner {
     call.repeatMs = Number.POSITIVE_INFINITY;
     call.isHeldBack = false;
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
-    // Until an attempt may have arrived, the call can have a later generation.
+    // As long as no attempt can have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#lanes.sinceMs;
     const isLocal = host?.id === owner;
     if (call.sinceMs === null) {
@@ -231,7 +244,10 @@ export class ActorCalls implements CallOwner {
     } else void this.#sendToHost(call, owner, message);
   }
 
-  /** Runs a request that calls wait for, and then sends them. A final error ends only the call that has started it. */
+  /**
+   * Runs a request that calls wait for, and then sends these calls. If the request fails for good, only the call that
+   * has started it fails.
+   */
   async #prepare(purpose: string, call: Call, request: (signal: AbortSignal) => Promise<void>): Promise<void> {
     if (this.#preparations.has(purpose)) return;
     const controller = new AbortController();
@@ -247,7 +263,7 @@ export class ActorCalls implements CallOwner {
     for (const waiting of [...this.#open.values()]) if (waiting.isWaiting) this.#send(waiting);
   }
 
-  /** Subscribes to the answers. Once that is done, the signal has no effect. */
+  /** Subscribes to the answers of hosts. The signal only cancels the setup, and does not end the subscription. */
   async #subscribe(signal: AbortSignal): Promise<void> {
     const receive = (message: unknown): void => {
       if (isAnswerMessage(message)) this.#receive(message);
@@ -288,7 +304,8 @@ export class ActorCalls implements CallOwner {
       if (call.attempt === message.attempt) this.#notReceived(call, host);
     } catch (error) {
       if (outcomeOf(error) !== "unknown") markUnsent();
-      else this.#markReceived(call, message.token); // The host may have been the leader, too.
+      // The outcome may be unknown because the host was also the leader, and this call crashed it.
+      else this.#markReceived(call, message.token);
       if (error === WITHDRAWN || call.attempt !== message.attempt) return;
       if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
       else call.cancel(toConclaveError(error));
@@ -304,7 +321,10 @@ export class ActorCalls implements CallOwner {
     for (const call of [...this.#open.values()]) if (call.deadHost === host) this.#send(call);
   }
 
-  /** The owner connects again, or has crashed. Then its actors have no other one until its lease has expired. */
+  /**
+   * Handles a call that the leader could not deliver. The owner is either reconnecting, or has crashed. After a crash,
+   * its actors get a new owner only when its lease has expired.
+   */
   #notReceived(call: Call, host: string): void {
     if (call.isWaiting || holdBack(call)) return;
     call.deadHost = host;
@@ -318,7 +338,8 @@ export class ActorCalls implements CallOwner {
     const call = this.#open.get(id);
     if (call === undefined) return;
     if (answer.type === "moved" && answer.isLost !== true) call.receivedBy = null;
-    // After a later attempt was sent, only a saved result is final: the later attempt gets the same one.
+    // Ignores the answer to an earlier attempt, because the latest attempt may still take effect. A saved result is
+    // final, because every attempt gets the same result.
     const isSaved = answer.type === "done" && answer.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
     const { name, lane } = call.fields;
@@ -350,7 +371,7 @@ export class ActorCalls implements CallOwner {
     }
   }
 
-  /** Ends a call with the reader of its stream. */
+  /** Resolves the call of a streaming method with a reader for its items. */
   #read(call: Call): void {
     const { environment, placement, messenger, getHost } = this.#options;
     const { id, host, from, timeoutMs } = call;
@@ -379,7 +400,7 @@ export class ActorCalls implements CallOwner {
     reader.repeat();
   }
 
-  /** Sends the calls again whose actors have new owners. */
+  /** Sends a call again if its actor has a new owner. */
   #ownersChanged(isAfterCrash: boolean): void {
     for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
@@ -421,5 +442,8 @@ export class ActorCalls implements CallOwner {
 
 const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
-/** The lanes of a method that may run again have only one call, with the number 0. */
+/**
+ * Whether a call has a lane from `Lanes`. Otherwise a method has made it, and its lane has only that call, with the
+ * number 0.
+ */
 const isOwnLane = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;

@@ -1,6 +1,6 @@
 /**
- * The content of a save: what has changed since the save before it, its base. The host describes that, and the machine
- * restores the whole actor.
+ * The content of a save, which is only what has changed since the previous save. The previous save is called the base.
+ * The host describes the change, and the machine rebuilds the whole actor from the change and the base.
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
@@ -10,7 +10,7 @@ import { type ActorContent, type ActorTimer, MAX_STATE_BYTES, type SavedActor } 
 export interface ActorChange extends Omit<ActorContent, "timers"> {
   /** The `saveId` of the base. With it, `state` and `previous` are patches to those of the base. */
   readonly baseId?: number | undefined;
-  /** A number is the position of a timer in the base. */
+  /** The scheduled calls. A number stands for the unchanged timer at that position in the base. */
   readonly timers: readonly (ActorTimer | number)[];
 }
 
@@ -36,7 +36,8 @@ export function describeChange(base: SavedActor | null, actor: ActorContent): Ac
 }
 
 /**
- * A revision does not identify a base: it can be used again after a deletion or a restore.
+ * Returns the whole actor after a change. It checks the base by `saveId`, because a revision can be used again after a
+ * deletion or a restore.
  *
  * @throws Rejection `LOST` if the change has another base; `INVALID_ARGUMENT`
  */

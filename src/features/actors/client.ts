@@ -1,4 +1,4 @@
-/** The part of a client that calls actors, and runs some if it was asked to. */
+/** The part of a client that calls actors. With the option `actors`, it also runs actors in this process. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -25,7 +25,7 @@ export interface ActorsOptions extends Pick<ActorHostOptions, "leases" | "ttlMs"
   /** The types of actors that this process runs. */
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
-  /** Without it, methods can't call state machines. */
+  /** Gives methods their `machine`. If it is missing, methods can't call state machines. */
   readonly getMachine?: GetMachine;
   machine(): ClientOf<typeof actors>;
 }
@@ -75,7 +75,7 @@ export class Actors {
     else this.#host.replace(definitions);
   }
 
-  /** @param from the method that makes calls through this object; null if none does */
+  /** @param from the running method that makes calls through the returned object; null if the caller is not an actor */
   get<State, M>(
     definition: Actor<State, M>,
     id: string,
@@ -93,7 +93,7 @@ export class Actors {
       client[method] = (...args: readonly unknown[]) => {
         const isOrdered = !interleave.includes(method);
         const result = this.#calls.call({ kind: "call", name, version, method, from, isOrdered }, args, options);
-        // The loop gets the error of a stream, even if it begins later.
+        // Prevents an unhandled rejection. The caller's `for await` gets the error, even if that loop starts later.
         if (isAsyncGenerator((methods as AnyActor["methods"])[method])) result.catch(() => {});
         return result;
       };
@@ -113,7 +113,9 @@ export class Actors {
     );
   }
 
-  /** Sends a probe for deadlocks to the owner of an actor. One that is lost is repeated by its origin. */
+  /**
+   * Sends a deadlock probe to the owner of an actor. If the probe is lost, the method that started it sends another.
+   */
   #sendProbe(name: string, probe: Probe): void {
     const id = this.#placement.find(name)?.owner ?? null;
     if (id === null) return;
@@ -121,7 +123,10 @@ export class Actors {
     else this.#messenger.send({ type: "call", topic: name, id }, probe, { timeoutMs: REPEAT_MS }).catch(() => {});
   }
 
-  /** Subscribes to the messages of an actor. If another process runs it now, the last ones may have been lost. */
+  /**
+   * Subscribes to the broadcasts of an actor. Also calls `onGap` when the actor gets a new owner, because the last
+   * messages of the old owner may be lost.
+   */
   async #subscribe(
     name: string,
     onMessage: (message: unknown) => void,
@@ -138,7 +143,7 @@ export class Actors {
         try {
           content = decodeUntrusted(message);
         } catch {
-          return; // A host can send anything.
+          return; // Ignores a malformed message, so that another process can't crash this process.
         }
         onMessage(content);
       },
@@ -161,7 +166,10 @@ export class Actors {
     return { topic: subscription.topic, close, [Symbol.asyncDispose]: close };
   }
 
-  /** Hands over the actors of this process. Returns null if it runs none: then everything has ended. */
+  /**
+   * Hands the actors of this process over to other processes. Returns null if it runs no actors, so that nothing has to
+   * be awaited.
+   */
   close(): Promise<void> | null {
     const end = (): void => {
       this.#calls.close();

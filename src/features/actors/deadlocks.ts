@@ -1,12 +1,13 @@
 /**
  * Finds methods that wait for each other, by edge chasing (Chandy, Misra and Haas, 1983).
  *
- * A method that keeps the call of another method waiting sends a probe along its own open calls. Each actor passes it to
- * the method that runs the call, or that the call waits for. If it comes back with a call that waits for its origin, there
- * is a cycle, and that call is rejected before it starts.
+ * If the call of another method has to wait for a running method, the running method sends a probe along each of its
+ * own open calls. Each actor passes the probe to the method that handles that call, or that makes the call wait. If the
+ * probe returns to its origin along a waiting call, the methods form a cycle, and that waiting call is rejected before
+ * it starts.
  *
- * Only the method with the highest id in a cycle gets its probe back (Chang and Roberts, 1979), so the others continue.
- * Probes may be lost, and are repeated at growing intervals.
+ * Only the method with the highest id in a cycle gets its probe back (Chang and Roberts, 1979), so only one call of the
+ * cycle is rejected. Probes can get lost, and are repeated at growing intervals.
  */
 
 import * as v from "valibot";
@@ -20,14 +21,14 @@ import type { CallingMethod } from "./calling-method.ts";
 import { type ActorCall, idOf, REPEAT_MS } from "./messages.ts";
 
 export interface Probe {
-  /** The id of the method that has started it. */
+  /** The id of the method that has started the probe. */
   readonly origin: string;
   /** Larger for each probe of the origin. */
   readonly round: number;
-  /** The ids of the first and the last call that it has followed. */
+  /** The ids of the first and the last call that the probe has followed. */
   readonly first: string;
   readonly last: string;
-  /** The first methods that it has passed, such as `account/1.transfer`. */
+  /** The first methods that the probe has passed, such as `account/1.transfer`, for the error message. */
   readonly path: readonly string[];
 }
 
@@ -36,7 +37,7 @@ export interface DetectorOwner {
   readonly environment: ClientEnvironment;
   /** The method that runs, and those that interleave. */
   readonly runs: Iterable<CallingMethod>;
-  /** Returns the call that the others wait for. */
+  /** Returns the running call that does not interleave. The waiting calls of the actor wait for this call. */
   getRunning(): ActorCall | null;
   /** Ends a call that waits. */
   reject(call: ActorCall, error: ConclaveError): void;
@@ -44,16 +45,16 @@ export interface DetectorOwner {
   sendProbe(name: string, probe: Probe): void;
 }
 
-/** The probes of a method. */
+/** What the detector remembers about one running method. */
 interface Marks {
-  /** Random. */
+  /** A random id, which is the `origin` of the method's own probes. */
   readonly id: string;
   rounds: number;
-  /** The last round that it has passed on, by origin. */
+  /** The last round that the method has forwarded, by origin, so that it forwards each probe only once. */
   readonly passed: Map<string, number>;
 }
 
-/** Most calls wait for a shorter time, and cause no probe. */
+/** The delay before the first probe. Most calls wait for a shorter time, and so cause no probe. */
 const FIRST_PROBE_MS = 10;
 const PATH_MAX = 8;
 const MAX_ORIGINS = 10_000;
@@ -71,7 +72,7 @@ export class DeadlockDetector {
     this.#alarm = new Alarm(owner.environment.clock, () => this.#probe());
   }
 
-  /** Adds the call of another method, which has to wait. Each cycle is closed by such a call. */
+  /** Adds a call from another method that has to wait at this actor. Only such a call can complete a cycle. */
   add(call: ActorCall, answer: Promise<unknown>): void {
     void answer.then(() => this.delete(call));
     this.#waiting.set(idOf(call), call);
@@ -111,13 +112,19 @@ export class DeadlockDetector {
     return undefined;
   }
 
-  /** However many calls arrive, a method sends about one probe each millisecond at most. */
+  /**
+   * Schedules a probe. The delay is at least 1 ms for each open call, so that a method sends at most about one message
+   * per millisecond.
+   */
   #probeSoon(delayMs = FIRST_PROBE_MS): void {
     const count = this.#running?.openCalls?.size ?? 0;
     this.#alarm.setFor(this.#owner.environment.clock.nowMs() + Math.max(delayMs, count));
   }
 
-  /** A method without open calls needs no probe: if a later call closes a cycle, that causes one. */
+  /**
+   * Sends a probe along each open call of the running method. A method without open calls needs none, because a later
+   * call that completes a cycle starts a probe where it waits.
+   */
   #probe(): void {
     const method = this.#running;
     if (!method?.openCalls?.size) return;

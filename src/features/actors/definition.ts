@@ -88,35 +88,39 @@ export function nameOfActor<State, M>(definition: Actor<State, M>, id: string): 
 
 const ACTOR_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
 const MAX_VERSION = 2 ** 31;
-/** Names that a method can't have, because they mean something else on the client's object. */
+/** Names that a method can't have, because they have another meaning on the object that `client.actor` returns. */
 const RESERVED_NAMES = ["subscribe", "then", "constructor", "__proto__"];
 
 /** The options of `defineActor`. */
 export interface ActorOptions<State, M> {
   /** The name of the type in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
   readonly name: string;
-  /** A whole number; increase it when the state has another structure. Default 1. */
+  /** A whole number. Increase it when the structure of the state changes, and add an `upgrade`. Default 1. */
   readonly version?: number;
   /**
-   * Returns the state of an actor that has saved none: an object, array, `Map` or `Set`. It may contain these, text, numbers,
-   * `bigint`, `Date` and typed arrays. It is called for each call, until one changes the state.
+   * Returns the state of a new actor: an object, array, `Map` or `Set`. The state may contain such containers, text,
+   * numbers, `bigint`, `Date` and typed arrays. This function runs again for each call, until a call changes the state.
    */
   readonly state: () => State;
   /** Converts the state that an earlier version has saved. It runs each time the actor wakes, until a call changes the state. */
   readonly upgrade?: (old: never, version: number) => NoInfer<State>;
   /**
-   * Converts a copy of the state for the version before this one. Each save then has both states, so processes of both
-   * versions can run the actors, and a deployment can be rolled back.
+   * Converts a copy of the state back for the previous version. Each save then stores the state for both versions, so
+   * old and new processes can both run the actors, and a deployment can be rolled back.
    */
   readonly downgrade?: (state: NoInfer<State>) => object;
   /**
-   * Functions of a context and the arguments of the call. They may be asynchronous, and do anything; `async *` streams its
-   * items to the caller. Any other method runs again if its process has crashed, or lost the actor, before the changes were saved.
+   * The methods. Each gets a context, and then the arguments of the call. Methods may be asynchronous and do I/O. An
+   * `async *` method streams its items to the caller. Any other method runs again if its process crashes, or loses the
+   * actor, before the changes are saved.
+   *
+   * To refuse a call, throw a `Rejection`, which the caller gets with its code and details. For an ordinary error, the
+   * caller gets `ACTOR_FAILED`. In both cases, the changes of the method are undone.
    */
   readonly methods: M;
   /**
-   * Methods that run at once, even while another call is handled. They get a copy of the state as it was saved last, and can't
-   * change it.
+   * The names of methods that start at once, even while another call of the actor runs. They get a copy of the last
+   * saved state, and can't change it.
    */
   readonly interleave?: readonly (keyof NoInfer<M> & string)[];
   /** Methods that only `schedule` and other actors can call. Clients get `FORBIDDEN`. */
@@ -126,11 +130,12 @@ export interface ActorOptions<State, M> {
    * that runs the actor checks each call that is not scheduled, and passes the output of the schema to the method.
    */
   readonly args?: { readonly [_ in keyof NoInfer<M>]?: StandardSchema<unknown, readonly unknown[]> };
-  /** An actor without calls for this time leaves the memory, until the next call or timer. Default 60,000 ms. */
+  /** After this time without calls, an actor is unloaded from its process until its next call. Default 60,000 ms. */
   readonly idleAfterMs?: number;
   /**
-   * A method that runs for longer is aborted, and fails with `TIMEOUT`; one that streams has this time for each item.
-   * Default: 30,000 ms, or the `timeoutMs` of the call if that is longer, for a user with a token up to 5 minutes.
+   * A method that runs for longer is aborted, and its call fails with `TIMEOUT`. A streaming method has this time for
+   * each item. Default: 30,000 ms, or the `timeoutMs` of the call if that is longer. The `timeoutMs` of a user with an
+   * access token counts up to 5 minutes.
    */
   readonly maxRunMs?: number;
   /**
@@ -138,7 +143,7 @@ export interface ActorOptions<State, M> {
    * Default: it waits until they end.
    */
   readonly maxCloseMs?: number;
-  /** The `zone` of the processes that run these actors, as long as there are any. */
+  /** The name of a zone. These actors run only in processes with that `zone`, as long as any such process exists. */
   readonly prefer?: string;
 }
 
@@ -147,49 +152,58 @@ export interface ActorContext<State = unknown> {
   /** The id of this actor, such as `lobby`. */
   readonly id: string;
   /**
-   * The subject of the caller's secret, which the cluster has verified; for a limited secret without one, its id. Null for
-   * other secrets, and for scheduled and one-way calls. If another actor calls, it is that of the process which runs that actor.
+   * The subject of the caller's access token or secret, as the cluster has verified it. For a secret with limited
+   * rights and no subject, this is the secret's id. It is null for other secrets, and for scheduled and one-way calls.
+   * If another actor calls, the caller is the process that runs that actor.
    */
   readonly caller: string | null;
   /**
-   * A copy of the state for this call. Saved when the method returns, if it has changed: an object that it contains twice
-   * becomes two. Changes have no effect if the method throws, or after it has returned.
+   * This call's copy of the state. If the method changes it, it is saved when the method returns. Changes have no
+   * effect if the method throws, or after it has returned. An object that the state contains twice is saved as two
+   * objects.
    */
   state: State;
   /**
-   * Aborted if the caller cancels or gives up, after `maxRunMs`, by `client.actors.abort`, and before another process
-   * can run this actor. The method should then stop: its changes are undone, and the actor continues without it. Check
-   * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the process.
+   * Aborted when the method should stop: if the caller cancels or times out, after `maxRunMs`, by
+   * `client.actors.abort`, and before another process can run this actor. The method's changes are then undone, and the
+   * actor starts its next call. Check `signal.aborted` before each step, because that reads the clock. The `abort`
+   * event can be late after a pause of the process.
    */
   readonly signal: AbortSignal;
-  /** A fencing token: larger than that of every process that has run this actor before. */
+  /**
+   * A number that is larger than it was in every process that ran this actor before. Pass it to another service, so
+   * that the service can reject late requests from those processes.
+   */
   readonly fencingToken: number;
   /** Sends a message to the subscribers of this actor, once the state is saved. */
   broadcast(message: unknown): void;
   /**
-   * Calls a method of this actor at a time of day, even if all processes have restarted by then. `at` is a `Date`, or milliseconds
-   * since 1970. The scheduled call is saved with the state. If the method throws, it is called again after a growing delay. Returns an id for `cancel`.
+   * Calls a method of this actor later, even if all processes have restarted by then. `at` is a `Date`, or milliseconds
+   * since 1970. The scheduled call is saved with the state. If the scheduled method throws, it is called again after a
+   * growing delay. Returns an id for `cancel`.
    */
   schedule(at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string;
-  /** Cancels a scheduled call. False if there is none with this id. */
+  /** Cancels a scheduled call. Returns false if no call with this id is scheduled. */
   cancel(id: string): boolean;
   /** Deletes the state and the scheduled calls when the method returns. The next call starts with a new state. */
   destroy(): void;
   /**
-   * Returns another actor. Calls through it fail with `CALL_CYCLE` instead of a deadlock, and wait no longer than the
-   * caller of this method. If this method runs again and makes the same calls, each of them takes effect once. They are not
-   * undone if this method fails afterwards: for a transfer, use `send`.
+   * Returns another actor, for calls with a result. Such a call is not undone if this method fails afterwards, so use
+   * `send` for a transfer. If this method runs again and repeats a call, that call takes effect once. A call that would
+   * deadlock fails with `CALL_CYCLE`, and open calls are cancelled when this method is aborted.
    */
   actor<OtherState, M>(definition: Actor<OtherState, M>, id: string, options?: CallOptions): ActorClient<M>;
   /**
-   * Returns an actor for one-way calls, as in `send(account, to).add(10)`. Such a call is saved with the state, so it is
-   * not sent if this method throws. It then takes effect once, after the earlier ones of this actor to the same one. If
-   * its method throws, it is called again after a growing delay, and later calls do not wait for that.
+   * Returns an actor for one-way calls, as in `send(account, to).add(10)`. A one-way call is saved with the state, so
+   * it is not sent if this method throws. It takes effect once, after this actor's earlier one-way calls to the same
+   * receiver. If the receiver's method throws, it is called again after a growing delay, and later calls do not wait
+   * for that.
    */
   send<OtherState, M>(definition: Actor<OtherState, M>, id: string): OneWayClient<M>;
   /**
-   * Returns a state machine, as `client.machine` does. Its calls wait until `signal` is aborted. A command is not undone if this
-   * method fails, and is applied again if this method runs again: pass an id by which it recognizes a repetition.
+   * Returns a state machine, as `client.machine` does. Its calls wait until `signal` is aborted. A command is not
+   * undone if this method fails, and is applied again if this method runs again. Pass the command an id, so that it can
+   * recognize a repetition.
    */
   readonly machine: GetMachine;
 }
@@ -205,7 +219,7 @@ export type ActorMethods<State> = Readonly<Record<string, (context: ActorContext
 
 /** A type of actors, as returned by `defineActor`. */
 export interface Actor<State, M> extends ActorOptions<State, M> {
-  /** Carries only the type, and is never set. */
+  /** Never set. It only lets TypeScript infer the type of the state. */
   readonly stateType?: State;
 }
 
@@ -237,7 +251,10 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   prefer: "string?",
 };
 
-/** A method that streams returns its items, and any other one a promise. `never` and `any` extend both types. */
+/**
+ * The result of a call: an async iterable for a streaming method, otherwise a promise. The inner check is for results
+ * of the type `never` or `any`, which TypeScript would otherwise take for streams.
+ */
 type CallResult<Result> = [Result] extends [AsyncIterable<infer Item>]
   ? [Result] extends [null]
     ? Promise<Result>

@@ -1,10 +1,11 @@
 /**
- * The actors with due calls, in the machine. A host takes their calls in batches, and has them until the actor saves
- * their outcomes. So the cluster knows which calls ran when a host ends without leaving, and counts a crash for each.
+ * The part of the state machine that hands due calls to hosts. A call is due if it is a one-way call, or a scheduled
+ * call whose time has come. A host takes due calls in batches, and they count as taken until the actor saves their
+ * outcomes. When a host crashes, the cluster therefore knows which calls were running, and counts a crash for each.
  *
- * Most hosts end for other reasons, so the first crash changes nothing. After the second one a call is a suspect, and
- * each host runs one suspect at a time. From the third one on a call is set aside if its host ran no other scheduled
- * call. Otherwise it runs alone next time.
+ * The first crash changes nothing, because most crashes are not caused by a call. After its second crash, a call is a
+ * suspect, and each host runs only one suspect at a time. From its third crash on, a call is set aside if it was the
+ * only due call on its host. Otherwise it runs alone the next time.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
@@ -24,32 +25,40 @@ type Context = CommandContext<DueNotice>;
 
 /** The most actors whose scheduled calls one host runs at a time. */
 export const MAX_TAKEN_ACTORS = 256;
-/** No further actor is added to an answer of about this size. */
+/** Once an answer has about this size, the calls of no further actor are added to it. */
 const MAX_TAKEN_BYTES = 1024 * 1024;
-/** The most calls of one actor in a batch. With the largest arguments, they fit into one answer. */
+/**
+ * The most calls of one actor in a batch. This many calls fit into one answer even if all have the largest arguments.
+ */
 export const MAX_TAKEN_CALLS = 100;
 const TAKEN_CALL_BYTES = 200;
 const CRASHES_OF_SUSPECT = 2;
 export const MAX_CRASHES = 3;
 const MAX_POSTPONED_MS = 60_000;
 
-/** The topic that tells a host to take due calls. No type of actors has this prefix. */
+/**
+ * Returns the topic that notifies a host of due calls. It begins with "/", so it can't be the topic of a type of
+ * actors.
+ */
 export const dueTopic = (host: string): string => `/${host}`;
 
 export interface TakenCalls {
   /** For each actor, its calls in their order. */
   readonly actors: readonly (readonly TakenCall[])[];
-  /** When the host can take further calls, without being told: at once, or when one of its calls has ended. */
+  /**
+   * Whether calls are left, for which the host gets no notice. It can take them `now`, or `later` when one of its calls
+   * has ended.
+   */
   readonly more: "now" | "later" | null;
 }
 
-/** The time of a call has come. */
+/** Makes a call due, and notifies the owner of its actor. */
 export function addDueCall(state: State, call: Pick<DueCall, "name" | "id" | "failures">, context: Context): void {
   setIn(state.due, call.name, call.id, { crashes: 0, returns: 0, isDiscarded: false, ...call });
   updateActor(state, call.name, context);
 }
 
-/** Removes calls of an actor that are due or set aside. Others among the ids are ignored. */
+/** Removes calls of an actor that are due or set aside. Ignores the ids of any other calls. */
 export function removeDueCalls(state: State, name: string, ids: readonly string[], context: Context): void {
   for (const id of ids) state.setAside.delete(id);
   const calls = state.due.get(name);
@@ -65,7 +74,7 @@ export function removeDueCalls(state: State, name: string, ids: readonly string[
   updateActor(state, name, context);
 }
 
-/** Gives a host due calls of its actors, until it has those of `maxActors`. The slots take turns. */
+/** Gives a host the due calls of its actors, until it runs the calls of `maxActors` actors. The slots take turns. */
 export function takeDueCalls(state: State, host: string, maxActors: number): TakenCalls {
   const taken = state.taken.get(host);
   const actors: TakenCall[][] = [];
@@ -114,7 +123,9 @@ function toTakenCall(state: State, { name, id, failures, isDiscarded }: DueCall)
   };
 }
 
-/** Takes back calls that a host could not run. If that happens again, they wait for a growing time. */
+/**
+ * Takes back calls that a host could not run. If the host returns the same calls again, they wait for a growing time.
+ */
 export function returnDueCalls(
   state: State,
   { host, name, ids }: { readonly host: string; readonly name: string; readonly ids: readonly string[] },
@@ -152,13 +163,16 @@ export function resumeSetAside(state: State, id: string, isDiscarded: boolean, c
   const call = state.setAside.get(id)?.call;
   if (call === undefined) return false;
   state.setAside.delete(id);
-  // To run alone, it would hold up all other due calls of its host, until the longest has ended.
+  // Lowers the count, so that the call need not run alone. That would hold up all other due calls of its host until the
+  // longest running call has ended.
   const resumed: DueCall = { ...call, crashes: Math.min(call.crashes, CRASHES_OF_SUSPECT), isDiscarded };
   addDueCall(state, resumed, context);
   return true;
 }
 
-/** Takes back the calls of actors that a host has released, or of all if it has ended. */
+/**
+ * Takes back the due calls of the actors that a host has released. If the host has ended, takes back all of its calls.
+ */
 export function takeBackCalls(state: State, host: string): void {
   const taken = state.taken.get(host);
   const hasEnded = !state.hosts.has(host);
@@ -170,7 +184,10 @@ export function takeBackCalls(state: State, host: string): void {
   if (hasEnded) state.taken.delete(host);
 }
 
-/** Moves the actors that wait in a slot to their present slots, after some were kept or released. */
+/**
+ * Files the waiting actors of a slot under their present slots. An actor's slot changes when a former owner keeps or
+ * releases that actor.
+ */
 export function regroupWaiting(state: State, key: string): void {
   for (const name of [...(state.ready.get(key) ?? [])]) {
     if (slotKeyOf(state, name) === key) continue;
@@ -179,14 +196,17 @@ export function regroupWaiting(state: State, key: string): void {
   }
 }
 
-/** Tells the hosts of all actors that wait. Has to be called when slots have new owners. */
+/** Notifies the owners of all actors with waiting due calls. Has to be called when slots have new owners. */
 export function notifyOwners(state: State, context: Context): void {
   const owners = new Set([...state.suspects].map((name) => ownerOf(state, name)));
   for (const [first = ""] of state.ready.values()) owners.add(ownerOf(state, first));
   for (const owner of owners) if (owner !== null) context.emit(NOTICE, dueTopic(owner));
 }
 
-/** Lets the owner of an actor take its due calls, unless it has taken some. */
+/**
+ * Lists an actor as waiting if it has due calls, and notifies its owner. Does nothing while the owner still runs due
+ * calls of the actor.
+ */
 export function updateActor(state: State, name: string, context: Context): void {
   if (takenByOwner(state, name)?.has(name) === true) return;
   const owner = ownerOf(state, name);
@@ -196,7 +216,7 @@ export function updateActor(state: State, name: string, context: Context): void 
 
 const NOTICE: DueNotice = { isDue: true };
 
-/** Returns false if the actor has waited before. */
+/** Lists an actor in `ready` or `suspects`. Returns false if it was already listed there. */
 function addWaiting(state: State, name: string): boolean {
   const [first] = state.due.get(name)?.values() ?? [];
   const isSuspect = first !== undefined && first.crashes >= CRASHES_OF_SUSPECT;
@@ -215,7 +235,7 @@ function removeWaiting(state: State, name: string, key = slotKeyOf(state, name))
   if (ready.get(key)?.delete(name) === true && ready.get(key)?.size === 0) ready.delete(key);
 }
 
-/** Returns the next calls of an actor: one suspect, or those before the first suspect. */
+/** Returns the next batch of an actor: either a single suspect, or the calls before the first suspect. */
 function firstCalls({ due }: State, name: string): DueCall[] {
   const calls: DueCall[] = [];
   for (const call of due.get(name)?.values() ?? []) {
@@ -225,14 +245,20 @@ function firstCalls({ due }: State, name: string): DueCall[] {
   return calls;
 }
 
-/** Returns the most crashes of the calls that a host has taken. A suspect is the only taken call of its actor. */
+/**
+ * Returns the highest crash count among the calls that a host has taken. Checking the first call of each actor is
+ * enough, because a suspect is always a batch of its own.
+ */
 function mostCrashes({ due }: State, taken: ReadonlyMap<string, ReadonlySet<string>>): number {
   let most = 0;
   for (const [name, [id = ""]] of taken) most = Math.max(most, due.get(name)?.get(id)?.crashes ?? 0);
   return most;
 }
 
-/** An actor that is kept may still run calls for a long time, if one interleaves. */
+/**
+ * Whether a host may take the due calls of an actor. A host that is releasing the slot may not. A host that keeps the
+ * actor may, because a long method that interleaves could otherwise delay these calls.
+ */
 function mayTake(state: State, host: string, name: string): boolean {
   const { slot, owner, isMoving } = findOwner(state, name);
   return owner === host && (isKeptSlot(slot) || (!isMoving && state.hosts.get(host)?.types.length !== 0));

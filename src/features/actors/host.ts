@@ -1,4 +1,4 @@
-/** Runs actors in this process: those in the slots that the log assigns to it. */
+/** Runs the actors in the slots that the state machine has assigned to this process. */
 
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
@@ -49,7 +49,7 @@ export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "
   readonly placement: Placement;
   readonly messenger: Messenger;
   readonly leases: Pick<Leases, "create">;
-  /** The time to live of its lease. The simulator uses shorter ones. Default: that of the client. */
+  /** The time to live of the host's lease. The simulator uses shorter times. Default: the `ttlMs` of the client. */
   readonly ttlMs?: number | undefined;
   machine(): ClientOf<typeof actors>;
 }
@@ -60,7 +60,9 @@ export class ActorHost {
   /** Aborted by `replace` and `close`. */
   #ending = new AbortController();
   #isClosed = false;
-  /** One for each call of `replace`, and the first one, until their memberships have ended. */
+  /**
+   * The loops of `#joinUntil` that have not ended. The constructor starts the first loop, and each `replace` another.
+   */
   readonly #runs = new Set<Promise<void>>();
   #membership: Membership | null = null;
 
@@ -84,7 +86,7 @@ export class ActorHost {
     return this.#membership?.handle(call) ?? Promise.resolve(MOVED);
   }
 
-  /** Passes a probe for deadlocks to an actor, if that is awake. */
+  /** Passes a deadlock probe to an actor, if the actor is awake. */
   receiveProbe(name: string, probe: Probe): void {
     this.#membership?.receiveProbe(name, probe);
   }
@@ -98,7 +100,7 @@ export class ActorHost {
     this.#start();
   }
 
-  /** Ends the present calls, and hands the actors over to other processes. */
+  /** Waits for the running calls, and hands the actors over to other processes. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#leave();
@@ -123,7 +125,8 @@ export class ActorHost {
         await this.#membership.run();
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
-        // Rejected: for example, the secret does not allow it, or there are too many types.
+        // The cluster has rejected this host, for example because its secret lacks the right, or there are too many
+        // types.
         warn(
           "actor-host-failed",
           `This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`,
@@ -134,7 +137,10 @@ export class ActorHost {
   }
 }
 
-/** The time from joining the hosts until the lease ends. Each has a new id, so it owns no slots of an earlier one. */
+/**
+ * This process as a host, from joining the hosts until its lease ends. Each membership has a new id, so it owns none of
+ * the slots of an earlier membership.
+ */
 class Membership {
   readonly id: string;
   readonly streams: Streams;
@@ -205,7 +211,7 @@ class Membership {
 
   /** Hands the actors over to other processes, each after its present call. Does not wait for the cluster. */
   async leave(): Promise<void> {
-    // A process without types gets no slots.
+    // Joining with no types marks this host as closing, so that it gets no new slots.
     if (this.#hasJoined) this.#join([]).catch(() => {});
     await this.#slots.leave();
     void this.#lease.release();
@@ -247,7 +253,7 @@ class Membership {
     return this.#wake(call.name, slot).handle(call);
   }
 
-  /** Aborts the methods that an actor runs, also while it moves. Answers with their number. */
+  /** Aborts the running methods of an actor, even while the actor moves. Answers with the number of aborted methods. */
   #abort({ name, token }: ActorCall): ActorAnswer {
     if (this.#slots.find(name)?.token !== token) return MOVED;
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
@@ -272,7 +278,8 @@ class Membership {
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
     const receivedAtMs = this.#options.environment.clock.nowMs();
     const call = { ...message, name, caller, account, secretIds, receivedAtMs };
-    void this.#revocations.refresh(call); // Starts the query now, beside that for the status of the call.
+    // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
+    void this.#revocations.refresh(call);
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
     await this.#slots.keepUntil(name, this.#answer(call, forwarded.body.byteLength, reply));
   }
@@ -283,14 +290,17 @@ class Membership {
       if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
     } catch (error) {
       if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(answer);
-      // Any other error would tell the caller that the call has changed nothing.
+      // If the call was saved, any code but `UNKNOWN_OUTCOME` would wrongly tell the caller that nothing has changed.
       const code = answer.type === "done" && answer.isSaved ? "UNKNOWN_OUTCOME" : error.code;
       const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
   }
 
-  /** Without an answer, the caller repeats the call. Only this process knows one that is not saved, so the actor stays. */
+  /**
+   * Delays the move of an actor after an answer could not be delivered. The caller will repeat the call, and only this
+   * process knows an answer that was not saved.
+   */
   async #waitForRepetition(answer: ActorAnswer): Promise<void> {
     if (isUnsaved(answer)) await sleep(this.#options.environment.clock, REPEAT_MS, this.#lease.signal);
   }

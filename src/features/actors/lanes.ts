@@ -1,11 +1,16 @@
-/** Gives the calls of a client what the cluster needs to recognize their attempts: see `features/actors/saved-calls.ts`. */
+/**
+ * Gives each call of a client a lane, a number and a generation. The cluster recognizes repeated attempts by these: see
+ * `features/actors/saved-calls.ts`.
+ */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { actors } from "./machine.ts";
 import { type CallAttempt, GENERATION_MS } from "./saved-calls.ts";
 
-/** The generation is read again after this time, so that it outlasts a call with the longest timeout. */
+/**
+ * The generation is read again after this time, so that a call's generation is not deleted before the call times out.
+ */
 const READ_AGAIN_MS = GENERATION_MS / 4;
 
 export class Lanes {
@@ -38,15 +43,15 @@ export class Lanes {
     this.#generation = { sinceMs: await this.#machine().generation({ name }, { signal }), nowMs, timeMs };
   }
 
-  /** Returns the place of a new call. */
+  /** Returns the lane and the number for a new call. */
   take(): Pick<CallAttempt, "lane" | "number"> {
     const number = ++this.#lastNumber;
     return { lane: this.#free.pop() ?? `${this.#id}-${number}`, number };
   }
 
   /**
-   * Frees the lane of a call that has its answer. A call without one may still run, and the next in its lane would
-   * reject it.
+   * Lets a later call reuse the lane of a call that has its answer. The lane of a call without an answer is not reused,
+   * because that call may still run, and saving a higher number in its lane would reject it.
    */
   free(lane: string): void {
     this.#free.push(lane);

@@ -12,7 +12,7 @@ export type GetMachine = <State, Change, C, Q, A>(
 
 type Call = (args?: unknown, options?: CallOptions) => unknown;
 
-/** Returns a client whose calls end when the run of a method is aborted, and by default not before. */
+/** Returns a client whose calls are aborted together with the running method, and have no timeout by default. */
 export function bindToRun<Client extends object>(client: Client, run: { readonly signal: AbortSignal }): Client {
   const withSignal = (options: CallOptions = {}): CallOptions => ({
     ...options,

@@ -1,9 +1,11 @@
 /**
  * The replicated state of virtual actors: which process runs them, and what they have saved.
  *
- * The actors of a type are spread over slots by a hash of their ids. Each slot belongs to one host, a process that runs actors,
- * and has a fencing token, which changes with the owner. A save carries that token, so that a former owner can't save. The owner
- * of a slot changes only after the owner has released it, or the owner's lease has ended.
+ * A hash of its id puts each actor into a slot of its type. Each slot belongs to one host, which is a process that runs
+ * actors. A slot has a fencing token, which grows with each new owner. Every save carries that token, so that a former
+ * owner can't save. A slot gets a new owner only after the old owner has released it, or has lost its lease.
+ *
+ * `src/guides/how-it-works/actors.md` gives an overview.
  */
 
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
@@ -61,7 +63,7 @@ import {
 import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
 export interface HostRequest extends Host {
-  /** The id of the host, which it creates for each lease. */
+  /** The id of the host. A process creates a new id for each of its leases. */
   readonly host: string;
 }
 
@@ -69,27 +71,33 @@ export interface HostRequest extends Host {
 export interface SaveRequest extends Pick<LastSave, "saveId"> {
   /** The type and the id of the actor, such as `room/lobby`. */
   readonly name: string;
-  /** The fencing token of its slot. */
+  /** The fencing token of the actor's slot. */
   readonly token: number;
   /** The revision that the host has loaded or saved last; 0 if there is none. */
   readonly revision: number;
-  /** Null deletes the actor. */
+  /** The changes of the state and the scheduled calls. Null deletes the actor. */
   readonly actor: ActorChange | null;
-  /** The time of day at the host, from which the times of new timers are measured. */
+  /** The time of day at the host. The delay of a new scheduled call is its `atMs` minus this time. */
   readonly timeMs: number;
-  /** The account of the limited secret whose calls have made the changes, if any. Their growth counts for it. */
+  /**
+   * The account of the user whose calls have made the changes, or null. The growth of the state counts for this
+   * account.
+   */
   readonly account: string | null;
-  /** The ids that revoke the secrets of these calls. */
+  /** The ids by which the secrets of these calls can be revoked. The save is rejected if one of the ids is revoked. */
   readonly secretIds?: readonly string[] | undefined;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
-  /** Earlier calls of their callers, which must not take effect after them. */
+  /**
+   * Earlier calls of the same callers that have changed nothing. Saving their answers keeps them from running again,
+   * and from taking effect out of order.
+   */
   readonly overtaken?: readonly OvertakenCall[] | undefined;
-  /** The one-way calls that they have sent, in their order. */
+  /** The one-way calls that the methods have sent, in order. */
   readonly sent?: readonly SentCall[] | undefined;
   /** The one-way calls that the actor has run. */
   readonly receipts?: readonly Receipt[] | undefined;
-  /** The scheduled and one-way calls that have failed, because their calls of other actors end processes. */
+  /** The scheduled and one-way calls to set aside, because their calls of other actors crash processes. */
   readonly setAside?: readonly Pick<DueCall, "id" | "failures">[] | undefined;
 }
 
@@ -156,8 +164,8 @@ export const actors = defineMachine({
   args: ACTOR_ARGS,
   commands: {
     /**
-     * Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. Returns the
-     * types whose earlier versions can't read what it saves.
+     * Adds a host until the lease of the call ends, or changes the host's types. The host gets its share of the slots.
+     * Returns the types for which this host will save states that earlier versions can't read.
      */
     join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
       context.useReserve();
@@ -177,7 +185,10 @@ export const actors = defineMachine({
       return types.filter((hosted) => willConvert(state, hosted)).map(({ name }) => name);
     },
 
-    /** Gives slots of this host, whose actors have stopped or are kept, to the hosts with the fewest. */
+    /**
+     * Takes slots from a host, and gives them to the hosts with the fewest slots. The host has either stopped each
+     * actor in these slots, or lists it as `kept`.
+     */
     release(
       state,
       { host, slots }: Pick<HostRequest, "host"> & { readonly slots: readonly OwnedSlot[] },
@@ -189,7 +200,7 @@ export const actors = defineMachine({
       placeSlots(state, context);
     },
 
-    /** Removes a host whose lease has ended. Others get its slots at once. */
+    /** Removes a host whose lease has ended. Other hosts get its slots at once. */
     leave(state, { host }: Pick<HostRequest, "host">, context): void {
       const isClosed = state.hosts.get(host)?.types.length === 0;
       if (!isClosed) countCrashes(state, host, context);
@@ -202,15 +213,18 @@ export const actors = defineMachine({
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
     },
 
-    /** A host with an older version has not come back. */
+    /** Stops waiting for a host with an older version to restart, so that newer hosts can take over. */
     forgetHost(state, { host }: Pick<HostRequest, "host">, context): void {
       state.outdatedHosts.delete(host);
       placeSlots(state, context);
     },
 
-    /** Saves are not enough to forget old calls: one that is rejected for the quota changes nothing. */
+    /**
+     * Deletes the results of old calls. Saves do that too, but a timer is needed because a save that the quota rejects
+     * changes nothing.
+     */
     forgetCalls(state, _: undefined, context): void {
-      context.chargeTo(null); // The timer serves all accounts, whichever has started it.
+      context.chargeTo(null); // The timer works for all accounts, so the account that has set it is not charged.
       forgetOldCalls(state, context);
       const hasCalls = [state.young, state.old].some(
         ({ calls, deleted, kept }) => calls.size + deleted.size + kept.size > 0,
@@ -219,8 +233,8 @@ export const actors = defineMachine({
     },
 
     /**
-     * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, with `REPEATED` if one
-     * of the calls is not new, and with `REVOKED` if its secret is revoked.
+     * Saves an actor, and returns its new revision. Rejects with `LOST` if the slot has another owner, with `REPEATED`
+     * if one of the calls was already saved or closed, and with `REVOKED` if the secret of a call is revoked.
      */
     save(state, request: SaveRequest, context): number {
       const { name, token, revision, saveId, results, sent, receipts } = request;
@@ -234,9 +248,11 @@ export const actors = defineMachine({
       context.chargeTo(request.account);
       makeRoomForCalls(state, context);
       const before = slot.actors.get(id);
-      // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.
+      // If no last save is known, any revision is accepted, because a destroyed actor can stay awake for longer than
+      // its deletion is remembered.
       const last = before ?? findDeleted(state, name);
-      if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision; // A repeated save.
+      // The host has sent the same save again.
+      if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision;
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
@@ -253,7 +269,7 @@ export const actors = defineMachine({
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
       else if (actor === null || (before !== undefined && sizeOfActor(actor) <= sizeOfActor(before)))
-        context.useReserve(); // For the results.
+        context.useReserve(); // The actor has not grown, so its results may use the reserve.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
@@ -265,10 +281,13 @@ export const actors = defineMachine({
       return save.revision;
     },
 
-    /** The time of a scheduled call has come. */
+    /** Makes a call due. Its timer runs this command when the time has come. */
     callDue: (state, call: Pick<DueCall, "name" | "id" | "failures">, context) => addDueCall(state, call, context),
 
-    /** Gives a host due calls to run. Its `dueTopic` has a change after `revision` when there are further ones. */
+    /**
+     * Gives a host due calls to run. When more calls are due, a change after `revision` is emitted on the host's
+     * `dueTopic`.
+     */
     takeCalls(state, { host, maxActors }: Pick<HostRequest, "host"> & { readonly maxActors: number }, context) {
       context.useReserve();
       return {
@@ -284,7 +303,7 @@ export const actors = defineMachine({
       returnDueCalls(state, request, context);
     },
 
-    /** The calls that a host has returned can be taken again. */
+    /** Lets the host take the calls again that it has returned with `returnCalls`. */
     resumeCalls: (state, { name }: Pick<DueCall, "name">, context) => updateActor(state, name, context),
 
     /** Retries or discards a call that is set aside. Returns false if there is none. */
@@ -293,7 +312,10 @@ export const actors = defineMachine({
       return resumeSetAside(state, id, isDiscarded, context);
     },
 
-    /** A long call is still open: the cluster has to know for some more minutes whether it has taken effect. */
+    /**
+     * Records that a long call is still open, so that the cluster remembers for some more minutes whether it has taken
+     * effect.
+     */
     keepCall(state, { name, call }: CallRequest, context): void {
       context.useReserve();
       context.chargeTo(rootAccountOf(call));
@@ -302,8 +324,8 @@ export const actors = defineMachine({
     },
 
     /**
-     * Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer
-     * be saved.
+     * Returns the status of a call whose method has changed nothing. If the status is `new`, also closes the call, so
+     * that neither this attempt nor an earlier attempt can be saved later.
      */
     closeCall(state, { name, call }: CallRequest, context): CallStatus {
       context.useReserve();
@@ -315,7 +337,10 @@ export const actors = defineMachine({
     },
   },
   queries: {
-    /** Returns the owners of the slots of a type, named `room/`; none if no process has run it. Changes after `revision` follow. */
+    /**
+     * Returns the owners of the slots of a type, such as `room/`. The list is empty if no process has run the type. To
+     * follow later changes, subscribe after `revision`.
+     */
     placement(state, { name }: Pick<SaveRequest, "name">, { revision }): SlotChange & { readonly revision: number } {
       const type = state.types.get(splitName(name)[0]);
       return { ...(type === undefined ? { hosts: [], slots: [] } : encodeSlots(type)), revision };
@@ -327,7 +352,9 @@ export const actors = defineMachine({
       return { actor, revision: (actor ?? findDeleted(state, name))?.revision ?? 0 };
     },
 
-    /** Returns the `sinceMs` for new calls. The name of an actor gives access to it. */
+    /**
+     * Returns the `sinceMs` for new calls. The argument only lets the cluster check that the caller may use some actor.
+     */
     generation: (state, _: Pick<SaveRequest, "name">): number => state.young.sinceMs,
 
     /** Returns whether an attempt of a call may run. */
@@ -345,7 +372,10 @@ export const actors = defineMachine({
     /** Returns the number of one-way calls that have not taken effect, by the type of the sender. */
     sentCounts: (state) => countSent(state.sentCalls),
 
-    /** Returns the saved actors whose names begin with `name`, such as `room/`: those in `slot`, after the first `skip`. */
+    /**
+     * Returns a page of the saved actors in one slot whose names begin with `name`, such as `room/`. Leaves out the
+     * first `skip` actors.
+     */
     list(
       state,
       { name, slot, skip }: Pick<SaveRequest, "name"> & { readonly slot: number; readonly skip: number },
@@ -361,7 +391,6 @@ export const actors = defineMachine({
       return { ids, more: false };
     },
 
-    /** Returns the hosts. */
     hosts: (state) => [...state.hosts].map(([host, described]): HostRequest => ({ ...described, host })),
 
     /** Returns the number of saved actors of each type. */
@@ -407,13 +436,19 @@ const countSent = (sentCalls: State["sentCalls"]): ReturnType<typeof countActors
 const forgetCallsLater = (context: CommandContext<never>): void =>
   context.setTimer("forget calls", GENERATION_MS / 2, "forgetCalls");
 
-/** Forgets old calls. The first call of a generation starts the timer that does so if no other call follows. */
+/**
+ * Deletes the results of old calls. The first call of a generation also starts the timer that deletes them if no later
+ * call does.
+ */
 function makeRoomForCalls(state: State, context: CommandContext<never>): void {
   forgetOldCalls(state, context);
   if (state.young.calls.size + state.young.kept.size === 0) forgetCallsLater(context);
 }
 
-/** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */
+/**
+ * Deletes a type that no host runs, and that has no saved actors. A closing host lists no types, but still runs actors
+ * until it releases its slots.
+ */
 function deleteIfUnused({ types, hosts }: State, type: string): void {
   if ([...hosts.values()].some((host) => host.types.some(({ name }) => name === type))) return;
   const { slots, owners, kept } = types.get(type) ?? newType();

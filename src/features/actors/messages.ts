@@ -1,4 +1,7 @@
-/** The messages between callers and the processes that run actors. The leader passes them on, and they may be lost. */
+/**
+ * The messages between callers and hosts, which are the processes that run actors. The leader forwards these messages,
+ * and they can get lost.
+ */
 
 import * as v from "valibot";
 import type { CallOptions } from "../../client/options.ts";
@@ -31,25 +34,27 @@ export interface Sending {
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
-  /** Only for a call from another process: the ids that revoke its secret, and the time of its arrival. */
+  /**
+   * Set only for a call from another process: the ids by which its secret can be revoked, and the time of its arrival.
+   */
   readonly secretIds?: readonly string[];
   readonly receivedAtMs?: number;
-  /** The time that the host has spent on the calls of the account, if there is one. */
+  /** Measures the processor time that the host spends on the caller's account. Missing if the caller has no account. */
   readonly time?: Pick<TimeShare, "waitMs" | "charge">;
-  /** A later call of its caller has taken effect, so it may only read. */
+  /** A later call of the same caller has already taken effect, so this call may only read the state. */
   readonly isOvertaken?: boolean;
 }
 
 /**
- * The place of a call among the open calls of its caller to the same actor: its position, that of the first one, and
- * the id of the one before it.
+ * The place of a call among its caller's open calls to the same actor: its own position, the position of the first open
+ * call, and the id of the call before it.
  */
 export type CallPlace = readonly [position: number, first: number, after: string | null];
 
 /** The most calls that one caller sends to one actor before the first of them has its answer. */
 export const SEQUENCE_WINDOW = 256;
 
-/** The parts of a call that its caller states. */
+/** The fields of a call that the caller sends. The leader adds the others, which the host can trust. */
 export interface CallMessage extends CallAttempt {
   /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the methods that the actor runs. */
   readonly kind: "call" | "cancel" | "abort";
@@ -64,7 +69,7 @@ export interface CallMessage extends CallAttempt {
   readonly token: number;
   /** The caller no longer waits after this time. */
   readonly timeoutMs: number;
-  /** The ids of the calls that wait for this one. */
+  /** If actors call each other: the ids of the calls that have led to this call, and that wait for its result. */
   readonly chain: readonly string[];
   /** The W3C `traceparent` of the caller; null if the call is not traced. */
   readonly traceparent: string | null;
@@ -89,29 +94,36 @@ export type ActorAnswer =
   /** The method threw an error, or the call is invalid. It has changed nothing. */
   | { readonly type: "failed"; readonly error: FailedCall }
   /**
-   * This process does not run the actor, or this attempt. If the call has changed something, the cluster knows its
-   * result. With `isLost`, the process has lost its lease: the call may have blocked it.
+   * The caller has to send the call again, because this process does not run the actor, or has dropped this attempt. If
+   * the call was saved, the repetition gets the saved result. `isLost` means that the process has lost its lease,
+   * possibly because this call has blocked it.
    */
   | { readonly type: "moved"; readonly isLost?: boolean | undefined }
-  /** The method interleaves, and has not run: later calls would wait for a call with a place. */
+  /**
+   * The method interleaves, but the caller has sent the call as an ordered call, which would make later calls wait. The
+   * method has not run, and the caller sends the call again without a `place`.
+   */
   | { readonly type: "interleaves" };
 
 export const MOVED: ActorAnswer = { type: "moved" };
 
 export interface FailedCall {
-  /** It is a `Rejection`, not a `ConclaveError`. */
+  /** Whether the error is a `Rejection`. Otherwise it is a `ConclaveError`. */
   readonly isRejection: boolean;
-  /** Its text is meant for the caller. Otherwise callers with limited secrets get only the code. */
+  /** Whether every caller may see the message. Otherwise callers with limited secrets get only the code. */
   readonly isPublic: boolean;
   readonly code: string;
   readonly message: string;
   readonly details: unknown;
 }
 
-/** An error of the call itself, whose text every caller gets. */
+/** An error that reveals nothing about the method's internals, so that every caller gets its message. */
 export class InvalidCall extends ConclaveError {}
 
-/** Returns the answer for an error. Other errors than ours become `ACTOR_FAILED`, and this process warns of them. */
+/**
+ * Returns the answer for an error. An error that is neither a `Rejection` nor a `ConclaveError` becomes `ACTOR_FAILED`,
+ * and this process warns of it.
+ */
 export function failed(error: unknown, where = ""): ActorAnswer {
   const message = messageOf(error);
   const isRejection = error instanceof Rejection;
@@ -135,7 +147,10 @@ export function errorOfAnswer({ isRejection, code, message, details }: FailedCal
   return new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details: { ...(details as object) } });
 }
 
-/** Returns details that can be sent, or null. A message has them three levels deep. */
+/**
+ * Returns the details of an error, or null if they can't be encoded. The check wraps them in three arrays, because they
+ * are nested three levels deep in a message, and the encoder limits the depth.
+ */
 function plainOrNull(value: unknown): unknown {
   try {
     return (decodeValue(encodeValue([[[value]]], { maxBytes: MAX_ANSWER_BYTES })) as [[[unknown]]])[0][0][0];
@@ -153,10 +168,10 @@ export interface AnswerMessage {
 /** The present work of an actor. */
 export interface AwakeActorStatus {
   readonly name: string;
-  /** The method that runs; null if none does. */
+  /** The name of the running method; null if no method is running. */
   readonly running: string | null;
   readonly waiting: number;
-  /** The calls since it is awake. */
+  /** The number of calls that it has handled since it was loaded. */
   readonly calls: number;
   /** The message of the last error; null without one. */
   readonly lastError: string | null;
@@ -165,7 +180,10 @@ export interface AwakeActorStatus {
 const urgencyOf = ({ running, lastError }: AwakeActorStatus): number =>
   running !== null ? 2 : lastError !== null ? 1 : 0;
 
-/** Sorts actors by their waiting calls. Those that are stuck or have failed come before those with many calls. */
+/**
+ * Sorts actors by the number of waiting calls. Among equals, running actors come first, then actors with an error, and
+ * then the actors that have handled the most calls.
+ */
 export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[] =>
   [...all].sort((a, b) => b.waiting - a.waiting || urgencyOf(b) - urgencyOf(a) || b.calls - a.calls);
 
@@ -183,7 +201,7 @@ export const REPEAT_MS = 1_000;
 /** A call is repeated at least this often, so that its host knows that the caller still waits. */
 export const MAX_REPEAT_MS = 10 * REPEAT_MS;
 
-/** Broadcast in place of messages that may be lost. */
+/** A host broadcasts this value after a broadcast may have been lost, so that subscribers get `onGap`. */
 export const GAP = null;
 
 /** The most actors in a status. */

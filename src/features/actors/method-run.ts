@@ -1,6 +1,6 @@
 /**
- * One run of a method, with its signal and its deadline. JavaScript can't stop a function, so a run that is aborted is
- * abandoned: its actor no longer waits for it, and ignores all that it does.
+ * One run of a method, with its signal and its deadline. JavaScript can't stop a function, so an aborted run is
+ * abandoned: the actor no longer waits for the method, and ignores everything that the method still does.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -11,7 +11,7 @@ import { CallingMethod } from "./calling-method.ts";
 import type { AnyActor } from "./definition.ts";
 import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "./messages.ts";
 
-/** The actor of a run. */
+/** The parts of the actor that a run needs. */
 export interface RunOwner {
   readonly clock: Clock;
   readonly definition: AnyActor;
@@ -20,27 +20,27 @@ export interface RunOwner {
   getLostSignal(): AbortSignal;
 }
 
-/** The timeout of a user extends the default deadline of a method up to this time. */
+/** A user's `timeoutMs` extends the default deadline of a method to at most this time. */
 const MAX_USER_RUN_MS = 300_000;
 
 /**
- * The error of a call whose caller no longer waits. It is the same as at the caller's own deadline, and an earlier run
- * may have called other actors.
+ * Returns the error for a call whose caller no longer waits. Its code is `UNKNOWN_OUTCOME`, because the caller reports
+ * the same at its own deadline, and because an earlier run of the method may have called other actors.
  */
 export const givenUpError = ({ name, method }: ActorCall): ConclaveError =>
   new InvalidCall("UNKNOWN_OUTCOME", `${name}.${method} was ended, because its caller has cancelled it or timed out.`);
 
 export class MethodRun extends CallingMethod {
   readonly #owner: RunOwner;
-  /** The longest time that the method may run; if it streams, for each item. */
+  /** The longest time that the method may run. A streaming method has this time for each item. */
   readonly limitMs: number;
   #endsAtMs: number;
-  /** When the caller no longer waits. */
+  /** The time at which the caller stops waiting. */
   #expiresAtMs: number;
   /** Created when the signal is first used, because most methods do not need it. */
   #controller: AbortController | null = null;
   #reason: ConclaveError | null = null;
-  /** The error of the call, once the run is aborted. */
+  /** The error that the caller gets; null until the run is aborted. */
   #error: ConclaveError | null = null;
   #timer: Timer | null = null;
   #abandon: ((reason: ConclaveError) => void) | null = null;
@@ -66,7 +66,10 @@ export class MethodRun extends CallingMethod {
     return this.#reason !== null;
   }
 
-  /** Reading it checks the clock, because timers are late after a pause or a long computation. */
+  /**
+   * The signal of the method. Reading `aborted` checks the clock, because timers are late after a pause or a long
+   * computation.
+   */
   get signal(): AbortSignal {
     if (this.#controller !== null) return this.#controller.signal;
     const controller = new AbortController();
@@ -92,7 +95,7 @@ export class MethodRun extends CallingMethod {
     this.#endsAtMs = Number.POSITIVE_INFINITY;
   }
 
-  /** Aborts a method that still runs, although its call has failed. */
+  /** Aborts a streaming method that may still be running after its stream has failed. */
   abandon(): void {
     this.abort(new ConclaveError("ABORTED", "The stream has failed."));
   }
@@ -116,8 +119,8 @@ export class MethodRun extends CallingMethod {
   }
 
   /**
-   * Aborts the run for its caller. Calls of other actors can't be undone, so after one, neither a timeout nor a user
-   * stops the method.
+   * Aborts the run because its caller has cancelled or timed out. Calls of other actors can't be undone. So once the
+   * method has made such a call, neither a timeout nor a user with an access token can abort it.
    */
   cancel(hasTimedOut = false): void {
     this.#expiresAtMs = Number.POSITIVE_INFINITY;
@@ -128,7 +131,7 @@ export class MethodRun extends CallingMethod {
     );
   }
 
-  /** Returns false if the run has ended before. */
+  /** Aborts the run. Returns false if it has already ended. */
   abort(reason: ConclaveError): boolean {
     if (this.#hasEnded) return false;
     const unknown = `${reason.message} It has not changed its actor, but its calls of others may take effect.`;
@@ -143,7 +146,7 @@ export class MethodRun extends CallingMethod {
   }
 
   #abort(reason: ConclaveError, error = reason): void {
-    this.#reason = reason; // First, because some runtimes read `signal.aborted` while they abort it.
+    this.#reason = reason; // Set first, because some runtimes read `signal.aborted` while they abort the signal.
     this.#error = error;
     this.end();
     this.#abandon?.(error);

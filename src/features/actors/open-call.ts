@@ -1,6 +1,7 @@
 /**
- * A call of an actor in its caller. If the caller gives up after an attempt was sent, the call stays, as a request to
- * cancel it. Once that is answered, the method has ended, and no attempt can take effect any more.
+ * One open call of an actor, on the caller's side. If the caller gives up after an attempt was sent, the call turns
+ * into a request to cancel it. Once the host has answered that request, the method has ended, and no attempt can take
+ * effect any longer.
  */
 
 import { type CallStart, OpenCall } from "../../client/call.ts";
@@ -29,10 +30,10 @@ export interface CallOwner {
   remove(call: Call): void;
 }
 
-/** A call is not repeated after this many processes have ended while they had it. */
+/** A call is not repeated after this many hosts have crashed while they were handling it. */
 const MAX_CRASHES = 2;
 
-/** Whether an error, or its cause, is that of a call which may have ended its processes. */
+/** Whether an error, or its cause, comes from a call that was given up because it may have crashed its hosts. */
 export const isCrashError = (error: unknown): boolean =>
   [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
@@ -43,22 +44,22 @@ export class Call extends OpenCall<unknown> {
   readonly signal: AbortSignal | undefined;
   readonly from: MethodRun | null;
   readonly #removeListeners: readonly (() => void)[] | null;
-  /** It has ended, and is no longer sent. */
+  /** Whether the call has ended, and not even a request to cancel it is sent any longer. */
   isReleased = false;
   /** Null if it is not in a sequence. */
   link: SequenceLink | null = null;
-  /** It is not sent until the call before it is sent again, or has ended. */
+  /** Whether the call waits until the previous call of its sequence is sent again, or has ended. */
   isHeldBack = false;
   attempt: number;
   /** Null until the first attempt. */
   sinceMs: number | null;
-  /** The fencing token of the owner that has the last attempt; null without one. */
+  /** The fencing token with which the last attempt was sent; null while the call waits to be sent. */
   token: number | null = null;
   /** The host of the last attempt. */
   host = "";
   /** When the call is sent again. */
   repeatMs = Number.POSITIVE_INFINITY;
-  /** Delays the attempts while the owner does not run the actor. Each owner and leader starts with a new one. */
+  /** Delays the attempts while the owner does not accept the call. It is reset when the owner or the leader changes. */
   backoff: Backoff | null = null;
   /** The host that has not received the last attempt; otherwise null. */
   deadHost: string | null = null;
@@ -67,7 +68,7 @@ export class Call extends OpenCall<unknown> {
   /** The fencing token of an owner that has received an attempt, and has not answered; otherwise null. */
   receivedBy: number | null = null;
   #crashes = 0;
-  /** Ends the publication of the last attempt, if that is still open. */
+  /** Cancels the sending of the last attempt, if that is still in progress. */
   withdraw: (() => void) | null = null;
 
   constructor(
@@ -84,14 +85,15 @@ export class Call extends OpenCall<unknown> {
     this.signal = signal;
     if (from !== null) from.openCalls = (from.openCalls ?? new Map()).set(this.id, fields.name);
     this.from = from;
-    // If the calling method runs again, the cluster may know the result.
+    // If the calling method is itself a repetition, this call counts as a repetition too, so that the host looks for a
+    // saved result.
     this.attempt = (from?.attempt ?? 1) - 1;
     this.sinceMs = from?.sinceMs ?? null;
     this.#removeListeners =
       from && [from.getLostSignal(), from.signal].map((ended) => onAbort(ended, () => this.#abort(ended)));
   }
 
-  /** It has no attempt at its present host. */
+  /** Whether the call waits to be sent to the actor's present owner. */
   get isWaiting(): boolean {
     return this.token === null;
   }
@@ -103,13 +105,19 @@ export class Call extends OpenCall<unknown> {
     this.repeatMs = Number.POSITIVE_INFINITY;
   }
 
-  /** After a pause the event of a signal is late, and another process may have made this call minutes ago. */
+  /**
+   * Reads the signals instead of relying on their events, which are late after a pause of this process. Another process
+   * may have made the same call minutes ago.
+   */
   get canBeSent(): boolean {
     if (this.isReleased || this.#isLost) return false;
     return this.hasEnded || !(this.signal?.aborted === true || this.from?.isAborted === true);
   }
 
-  /** The method that makes the call may run again elsewhere, and make it again. */
+  /**
+   * Whether the calling method has lost its actor, so that another process may run that method and make this call
+   * again.
+   */
   get #isLost(): boolean {
     return this.from?.getLostSignal().aborted === true;
   }
@@ -130,7 +138,10 @@ export class Call extends OpenCall<unknown> {
     else this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
   }
 
-  /** The owner that had the call has ended. Returns false if that ends the call too, because it may be the cause. */
+  /**
+   * Counts a crash of the owner that was handling the call. Returns false if the call is given up, because it may be
+   * the cause of the crashes.
+   */
   countCrash(): boolean {
     if (this.hasEnded || ++this.#crashes < MAX_CRASHES) return true;
     const { name, method } = this.fields;
@@ -141,7 +152,7 @@ export class Call extends OpenCall<unknown> {
     return false;
   }
 
-  /** Ends the call, because its method runs again and makes the same one. */
+  /** Ends the call, because the calling method runs again and has made the same call. */
   supersede(): void {
     this.rejectAsUnknown("the method that has made the call runs again");
     this.release();

@@ -2,15 +2,15 @@
  * Patches between two encoded states, so that a save has about the size of its change. They compare bytes, so the shape
  * of the state does not matter.
  *
- * As in rsync, a rolling hash finds blocks of the base in the target. Large blocks come first: in data that repeats
- * itself, a small one is found in many wrong places. Smaller blocks then fill the gaps around each change.
+ * As in rsync, a rolling hash finds blocks of the base in the target. Large blocks are searched first, because in
+ * repetitive data a small block matches in many wrong places. Smaller blocks then fill the gaps around each change.
  *
  * A patch has the length of the target, and then pairs of new bytes (count, bytes) and a copy (count, offset in the base).
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 
-/** The bytes of the target from `start` to `end` are those of the base from `offset` on. */
+/** A range of the target, from `start` to `end`, that equals the bytes of the base from `offset` on. */
 interface Copy {
   readonly start: number;
   readonly end: number;
@@ -18,12 +18,13 @@ interface Copy {
 }
 
 const BLOCK_SIZES = [8_192, 256, 16];
-/** So few new bytes are not worth a pass over the base. */
+/** If at most this many new bytes are left, another search through the base is not worth its time. */
 const SMALL_BYTES = 256;
 const MULTIPLIER = 0x01000193;
 
 export function createPatch(base: Uint8Array, target: Uint8Array): Uint8Array {
-  // The common start and end may be empty. So each gap lies between two copies.
+  // Begins with the common prefix and suffix as copies, even if they are empty, so that each gap lies between two
+  // copies.
   const first = extend(base, target, { start: 0, end: 0, offset: 0 }, 0, target.length);
   const atEnd = { start: target.length, end: target.length, offset: base.length };
   let copies = [first, extend(base, target, atEnd, first.end, target.length)];
@@ -72,7 +73,7 @@ function extend(base: Uint8Array, target: Uint8Array, copy: Copy, min: number, m
   return { start, end, offset: start + shift };
 }
 
-/** Returns the copies, and between them those that contain a block of this size. */
+/** Searches the gaps between the copies for blocks of this size. Returns the old and the new copies, in order. */
 function fillGaps(base: Uint8Array, target: Uint8Array, copies: readonly Copy[], size: number): Copy[] {
   const blocks = new Blocks(base, size);
   const filled: Copy[] = [];
@@ -88,7 +89,7 @@ function fillGaps(base: Uint8Array, target: Uint8Array, copies: readonly Copy[],
   return filled;
 }
 
-/** The blocks of a base, by their hashes. Of those in one slot it has only the first. */
+/** A hash table of the blocks of a base. If several blocks fall into the same slot, it keeps only the first. */
 class Blocks {
   readonly #base: Uint8Array;
   readonly #size: number;
@@ -96,7 +97,7 @@ class Blocks {
   readonly #power: number;
   readonly #unusedBits: number;
   readonly #hashes: Int32Array;
-  /** 0 in an empty slot. */
+  /** The offset in the base at which each slot's block ends; 0 for an empty slot. */
   readonly #ends: Int32Array;
 
   constructor(base: Uint8Array, size: number) {
@@ -132,7 +133,7 @@ class Blocks {
         const offset = (ends[slot] as number) - size;
         const ahead = extend(this.#base, target, { start, end: start, offset }, start, max);
         if (ahead.end - start >= size) return extend(this.#base, target, ahead, min, max);
-        ends[slot] = 0; // A user can choose bytes that collide at each position.
+        ends[slot] = 0; // Drops a colliding block, because a user could choose bytes that collide at every position.
       }
       if (start + size === max) return null;
       const left = Math.imul(target[start] as number, power);

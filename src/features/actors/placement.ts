@@ -12,7 +12,10 @@ export interface PlacementOptions {
   readonly environment: ClientEnvironment;
   readonly machine: () => ClientOf<typeof actors>;
   readonly signal: AbortSignal;
-  /** Called after each attempt to watch a type that the secret does not allow. The next token may allow it. */
+  /**
+   * Called each time the client's secret does not allow watching a type. The watch is retried, because a renewed token
+   * may allow it.
+   */
   onForbidden(type: string, error: ConclaveError): void;
 }
 

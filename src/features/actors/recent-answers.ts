@@ -1,6 +1,6 @@
 /**
- * Answers that changed nothing, and so were not saved. A caller sends its call again if the answer is late or lost: then the method
- * must not run a second time.
+ * The recent answers of calls that have changed nothing, and that are therefore not saved. If such an answer is late or
+ * lost, the caller sends its call again. The host then repeats the answer, instead of running the method a second time.
  */
 
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -15,7 +15,10 @@ interface RecentAnswer {
   readonly endMs: number;
 }
 
-/** Longer than the delay of a repetition, together with a pause of one of the processes. */
+/**
+ * How long an answer is kept. It covers the longest delay before a caller repeats a call, plus a pause of either
+ * process.
+ */
 const KEPT_MS = 2 * MAX_REPEAT_MS;
 const MAX_BYTES = 16 * 1024 * 1024;
 /** About the memory that an answer takes without its result. */
@@ -24,12 +27,18 @@ const ANSWER_BYTES = 500;
 const sizeOf = (answer: ActorAnswer): number =>
   ANSWER_BYTES + (answer.type === "done" ? answer.result : encodeValue(answer)).byteLength;
 
-/** A scheduled method that is repeated after a failure needs new answers. */
+/**
+ * The key includes the failures of a calling scheduled method, because its repetition must not get the answers of the
+ * failed run.
+ */
 const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `${lane}.${timer.failures}`);
 
 export class RecentAnswers {
   readonly #clock: Clock;
-  /** The last one of each lane, oldest first. A caller continues in a lane only when it has the answer. */
+  /**
+   * The last answer of each lane, oldest first. That is enough, because a caller reuses a lane only after it has the
+   * answer.
+   */
   readonly #answers = new Map<string, RecentAnswer>();
   #bytes = 0;
   #timer: Timer | null = null;
@@ -39,7 +48,10 @@ export class RecentAnswers {
     this.#clock = clock;
   }
 
-  /** Returns null if the call is not a later attempt: then the method that makes it runs again, and needs a new answer. */
+  /**
+   * Returns the answer to an earlier attempt of this call, or null. An attempt that is not later comes from a second
+   * run of the calling method, and needs a new answer.
+   */
   get(call: ActorCall): ActorAnswer | null {
     const recent = this.#answers.get(keyOf(call));
     return recent?.number === call.number && call.attempt > recent.attempt ? recent.answer : null;

@@ -1,6 +1,7 @@
 /**
- * The calls that a host gets from other processes. It relies only on what the leader has added. A caller with a limited
- * secret has lanes of its own and a share of the host, and gets no internal error texts.
+ * The calls that a host gets from other processes. The host trusts only the fields that the leader has added, such as
+ * the account. A caller with an account, which is a user with a limited secret, has its own lanes and a limited share
+ * of the host. It does not get the messages of internal errors.
  */
 
 import * as v from "valibot";
@@ -15,7 +16,7 @@ import { CALLING_TIMER } from "./arguments.ts";
 import { type ActorAnswer, type ActorCall, type CallMessage, failed, InvalidCall, idOf, MOVED } from "./messages.ts";
 import { GENERATION_MS, laneOf } from "./saved-calls.ts";
 
-/** The most calls that wait for one call. */
+/** The longest chain of calls from actor to actor. */
 const MAX_CHAIN = 1_000;
 /** The most calls of one account that run or wait on a host, and their bytes. */
 const MAX_OPEN_CALLS = 256;
@@ -66,7 +67,10 @@ export class RemoteCalls {
   readonly #clock: Clock;
   readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
   readonly #open = new Map<string, { count: number; bytes: number }>();
-  /** By the id of the call. It keeps its first attempt in memory, even after a later one has taken its place. */
+  /**
+   * The open attempts of each call, by its id. They are counted together, because the host keeps a call's first attempt
+   * in memory even after a later attempt has arrived.
+   */
   readonly #attempts = new Map<string, { count: number; bytes: number }>();
   readonly #kept = new Map<string, Kept>();
   #windowStartMs = 0;
@@ -85,13 +89,16 @@ export class RemoteCalls {
     const lane = laneOf(account, call.lane);
     const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
     const kept = this.#keptBy(account);
-    // The caller tries again. An error would tell it that its earlier attempts have changed nothing.
-    const share = call.kind === "cancel" ? 2 : 1; // A user can cancel the calls that fill its share.
+    // Above its share, a user gets `MOVED`, and tries again. An error would wrongly tell it that its earlier attempts
+    // have changed nothing.
+    // Cancelling has twice the limit, so that it still works when the share is full.
+    const share = call.kind === "cancel" ? 2 : 1;
     const used = Math.max(open.count / MAX_OPEN_CALLS, open.bytes / MAX_OPEN_BYTES, kept.bytes / MAX_KEPT_BYTES);
     if (used >= share) return MOVED;
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
-    // Only methods have a chain or a timer. The method of a user may run for longer than the user waits.
+    // The `chain` and `timer` that a user sends are ignored, because only calls from methods have them. Each call of a
+    // user gets a `root`, like a long call, because its method may run for longer than the user waits.
     const root = idOf({ lane, number: call.number });
     const place =
       call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(account, call.place[2])] as const);
@@ -119,7 +126,10 @@ export class RemoteCalls {
     };
   }
 
-  /** Returns the share of whichever window is the present one, because a stream outlasts the window of its call. */
+  /**
+   * Returns an object that always uses the account's time share of the present window, because a stream can outlast the
+   * window in which it began.
+   */
   #timeOf(account: string): NonNullable<ActorCall["time"]> {
     const getShare = (): TimeShare => this.#keptBy(account).time;
     return {

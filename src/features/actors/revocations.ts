@@ -1,6 +1,6 @@
 /**
- * The revoked secrets, as a host knows them. A call can wait for minutes after the leader has checked its secret, so the
- * host checks that again before the method starts, and before each item of a stream.
+ * The revoked secrets, as a host knows them. A call can wait for minutes after the leader has checked its secret. So
+ * the host checks the secret again before the method starts, and before each item of a stream.
  *
  * The host asks the cluster, because a notification could be lost. A secret can still be revoked just after the answer,
  * so the machine also checks each save.
@@ -14,7 +14,7 @@ import type { ActorCall } from "./messages.ts";
 
 export interface RevocationsOptions {
   readonly environment: ClientEnvironment;
-  /** Its end stops all actors of the host. */
+  /** The host's lease. Releasing it stops all actors of the host. */
   readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
   machine(): ClientOf<typeof actors>;
 }
@@ -34,8 +34,9 @@ export class Revocations {
   }
 
   /**
-   * Returns null if `check` can decide about a call. Otherwise ask again after the promise. A call waits for only one
-   * answer, because on a busy host each answer could be outdated before the call has its turn.
+   * Returns null if the list is fresh enough for `check`. Otherwise returns a promise, after which the caller has to
+   * ask again. A call waits for only one query, because on a busy host each answer could be outdated before the call
+   * has its turn.
    */
   wait(call: ActorCall): Promise<void> | null {
     const reading = this.refresh(call);
@@ -50,10 +51,14 @@ export class Revocations {
     return call.secretIds?.some((id) => this.#ids.has(id)) !== true;
   }
 
-  /** Asks the cluster, or returns null if the secret of a call has just been checked. */
+  /**
+   * Reads the revoked secrets from the cluster. Returns null instead if the secret of the call was checked a moment
+   * ago.
+   */
   refresh({ secretIds, account, receivedAtMs = 0 }: ActorCall): Promise<void> | null {
     if (!secretIds?.length) return null;
-    // For a trusted program, the leader's check counts too, so that a call that does not wait needs no query.
+    // For a caller without an account, the leader's check counts too, so that a call that starts at once needs no
+    // query.
     const checkedAtMs = account === null ? Math.max(this.#readAtMs, receivedAtMs) : this.#readAtMs;
     if (this.#options.environment.clock.nowMs() - checkedAtMs < VALID_MS) return null;
     this.#reading ??= this.#read();

@@ -1,8 +1,8 @@
 /**
  * The slots that a host owns, with their awake actors, and their handover to other hosts.
  *
- * A slot that moves does not wait for long calls. The host keeps each actor that is in one, in a slot of its own, and
- * releases that when the call has ended.
+ * A moving slot does not wait for long calls. The host releases the slot, but keeps each actor that is still in a call.
+ * A kept actor gets a special slot of its own, which the host releases when the call has ended.
  */
 
 import { type LeaseHandle, waitAtMost } from "../../client/lease.ts";
@@ -28,9 +28,9 @@ export interface RunningSlotsOptions {
 export interface RunningSlot extends OwnedSlot {
   /** The awake actors, by id. */
   readonly actors: Map<string, AwakeActor>;
-  /** One for each call, with the id of its actor, until the answer is sent. */
+  /** A promise for each call whose answer is not sent yet, with the id of the call's actor. */
   readonly replies: Map<Promise<unknown>, string>;
-  /** While it is moving, no further actor wakes. When it is drained, it has no actors. */
+  /** In a `moving` slot, no further actor is loaded. A `drained` slot has no actors left. */
   phase: "open" | "moving" | "drained";
 }
 
@@ -51,13 +51,13 @@ export class RunningSlots {
     return [...this.#slots.values()].flatMap(({ actors }) => [...actors.values()]);
   }
 
-  /** Returns the slot of an actor, unless that is in another process. */
+  /** Returns the slot of an actor; undefined if the slot belongs to another process. */
   find(name: string): RunningSlot | undefined {
     const [type, id] = splitName(name);
-    // A caller can name any type, and the placement watches each one for good.
+    // A caller can name any type, and `placement.find` would start to watch each of these types forever.
     if (!this.#options.definitions.some((definition) => definition.name === type)) return undefined;
     const present = this.#options.placement.find(name);
-    // This process keeps an actor before the log says so.
+    // This process already keeps an actor before the state machine has recorded that.
     const kept = present?.isMoving === true ? this.#slots.get(`${type}/${keptSlotOf(id)}`) : undefined;
     return kept ?? this.#slots.get(`${type}/${present?.slot}`);
   }
@@ -67,7 +67,7 @@ export class RunningSlots {
     const slot = this.find(name);
     if (slot === undefined || !this.#options.lease.isHeld) return null;
     if ((slot.phase === "open" && !this.#isLeaving) || slot.actors.has(splitName(name)[1])) return slot;
-    // No other process has taken this slot, and one of the last methods may wait for the call.
+    // This process is closing, but still owns the slot. It accepts the call if one of its last methods waits for it.
     return slot.phase === "open" && chain.length > 0 && this.actors.some((one) => one.isAwaiting(chain)) ? slot : null;
   }
 
@@ -77,7 +77,10 @@ export class RunningSlots {
     if (!actors.delete(id)) this.#slots.get(`${type}/${keptSlotOf(id)}`)?.actors.delete(id);
   }
 
-  /** A caller repeats its call when the actor has a new owner, so an answer that is not saved has to be sent before. */
+  /**
+   * Delays the release of an actor's slot until a reply is sent. A caller repeats its call when the actor gets a new
+   * owner, and a method whose answer was not saved would then run again.
+   */
   keepUntil<T>(name: string, reply: Promise<T>): Promise<T> {
     const replies = this.find(name)?.replies;
     if (replies === undefined) return reply;
@@ -104,7 +107,7 @@ export class RunningSlots {
     if (idle.length > 0) void this.#release(idle);
   }
 
-  /** Resolves when the present calls have ended, and those that they make. Does not wait for the cluster. */
+  /** Resolves when the running calls have ended, including the calls that they make. Does not wait for the cluster. */
   async leave(): Promise<void> {
     const { environment, definitions } = this.#options;
     this.#isLeaving = true;
@@ -149,7 +152,7 @@ export class RunningSlots {
     await this.#release([slot]);
   }
 
-  /** Puts the actors of a slot into slots of their own, and returns these. */
+  /** Moves each remaining actor of a slot into a slot of its own, and returns the new slots. */
   #keepActors(slot: RunningSlot): Map<string, RunningSlot> {
     const { type, token, actors, replies } = slot;
     const kept = new Map<string, RunningSlot>();
@@ -173,7 +176,7 @@ export class RunningSlots {
     const { environment, machine, host, lease } = this.#options;
     const { signal } = lease;
     const slots = drained.map(({ type, slot, token, kept }) => ({ type, slot, token, ...(kept && { kept }) }));
-    // The end of the lease releases them as well.
+    // If the command fails, ends the lease instead, which releases all slots.
     await retryUntilAvailable(environment, () => machine().release({ host, slots }, { signal }), signal).catch(
       () => void lease.release(),
     );

@@ -1,16 +1,18 @@
 /**
  * The saved calls of actors. They make a call take effect at most once, however often and however late it arrives.
  *
- * A caller sends its calls in lanes: one after the other in each, with rising numbers. The last saved call of a lane
- * replaces the earlier ones, and its number still rejects them. Lanes are kept in two generations, and forgotten with
- * the older one. Each call names a generation that had begun before its first attempt, so a call that may have been
- * forgotten is rejected as well.
+ * A caller sends its calls in lanes. A lane has one open call at a time, and its calls have rising numbers. So the
+ * machine stores only the last saved call of each lane, and rejects every call with a lower number.
  *
- * A scheduled method can be repeated at any later time, so its calls enter a generation only when its timer is deleted.
- * The same holds for the method of a one-way call.
+ * Lanes are stored in two generations, young and old, and are forgotten when the old generation is deleted. Each call
+ * names a generation that began before its first attempt. If that generation is deleted, the call may have been saved
+ * and forgotten, so it is rejected too.
  *
- * A long call outlasts its generation, as long as a host says in each one that it is still open. So do the calls that
- * its method has made, which it makes again if it runs again.
+ * The method of a scheduled or one-way call can run again at any later time. So the calls that it makes are stored in
+ * `timerCalls`, and enter a generation only when it can no longer run again.
+ *
+ * A long call stays valid after its generation is deleted, as long as its host reports in each generation that it is
+ * still open. The calls that its method has made are kept too, because the method repeats them if it runs again.
  *
  * The calls and deletions of an account count for its share of the quota until their generation is forgotten.
  */
@@ -38,7 +40,7 @@ export interface CallingTimer {
 
 /** One attempt of a call. */
 export interface CallAttempt {
-  /** Chosen by the caller. It is the same for all attempts, and so is `number`. */
+  /** Chosen by the caller. All attempts of a call have the same `lane` and `number`. */
   readonly lane: string;
   /** Larger than that of every earlier call in the lane. */
   readonly number: number;
@@ -47,18 +49,23 @@ export interface CallAttempt {
   /** The start of a generation, which the caller has read before the first attempt. */
   readonly sinceMs: number;
   readonly timer: CallingTimer | null;
-  /** The id of the long call that this one is, or that has led to it. Missing if there is none. */
+  /**
+   * For a long call, its own id. For a call that a long call has led to, the id of that long call. Otherwise missing.
+   */
   readonly root?: string | undefined;
 }
 
-/** A call that has changed nothing, with its encoded answer, which its caller may not have. */
+/**
+ * A call that has changed nothing, with its encoded answer. The answer is saved because the caller may not have
+ * received it.
+ */
 export type OvertakenCall = readonly [call: CallAttempt, answer: Uint8Array];
 
 export type CallStatus =
   /** The call has not taken effect, and this attempt may. */
   | { readonly type: "new" }
   | { readonly type: "saved"; readonly result: Uint8Array }
-  /** The call has changed nothing, and a later one of its caller has taken effect. */
+  /** The call has changed nothing, and a later call of the same caller has taken effect. */
   | { readonly type: "overtaken"; readonly answer: Uint8Array }
   /** This attempt was closed, or the caller has continued with its next call. */
   | { readonly type: "closed" }
@@ -80,14 +87,18 @@ export const newGeneration = (sinceMs: number): CallGeneration => ({
 export function forgetOldCalls(state: State, context: CommandContext<never>): void {
   const nowMs = context.elapsedMs;
   if (nowMs - state.young.sinceMs < GENERATION_MS) return;
-  // The first two generations have the same start, and the older one is empty.
+  // The first two generations have the same start, and therefore the same group of charges. The older one is empty, so
+  // nothing is cleared for it.
   if (state.old.sinceMs !== state.young.sinceMs) context.clearCharges(groupOf(state.old));
   for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1), context);
   state.old = state.young;
   state.young = newGeneration(nowMs);
 }
 
-/** A user could keep one id open forever, and add calls to it. So the calls that are kept count for its account. */
+/**
+ * Copies the calls that a long call has made into the young generation. They count for the account of the long call,
+ * because a user could otherwise keep one call open forever, and pile up calls behind it for free.
+ */
 function moveToYoung({ old, young }: State, root: string, context: CommandContext<never>): void {
   for (const key of old.byRoot.get(root) ?? []) {
     const [type, lane] = splitName(key);
@@ -105,7 +116,7 @@ function addToRoot({ byRoot }: CallGeneration, root: string, key: string): void 
   else keys.add(key);
 }
 
-/** Lets a long call outlast the present generation, unless it has ended. */
+/** Keeps a long call valid after the present generation, unless the call has ended. */
 export function keepCall(state: State, name: string, call: CallAttempt): void {
   if (call.root === undefined || statusOf(state, name, call).type !== "new") return;
   state.young.kept.add(`${call.root}/`);
@@ -116,7 +127,8 @@ const isRoot = ({ lane, number, root }: CallAttempt): boolean => root === `${lan
 
 function isKept({ young, old }: State, call: CallAttempt): boolean {
   if (call.root === undefined) return false;
-  // The calls of a method can outlast its own call, whose attempts must not become new again.
+  // A long call and the calls of its method have separate keys. The method's calls can stay open for longer, and that
+  // must not make an attempt of the long call count as new again.
   const key = isRoot(call) ? call.root : `${call.root}/`;
   return young.kept.has(key) || old.kept.has(key);
 }
@@ -127,7 +139,7 @@ function findLast(state: State, name: string, { lane, timer }: CallAttempt): Sav
   return ofTimer ?? state.young.calls.get(type)?.get(lane) ?? state.old.calls.get(type)?.get(lane);
 }
 
-/** Saves the answer of a call, unless its lane has a result for it, or a later call. */
+/** Saves the answer of an overtaken call, unless its lane already has a result for that call, or has a later call. */
 export function saveOvertaken(
   state: State,
   name: string,
@@ -188,7 +200,10 @@ export function saveDeletion({ young }: State, name: string, save: LastSave, con
   setIn(young.deleted, type, id, save);
 }
 
-/** Returns a lane that only this account has. Those of other callers never begin with a digit and a colon. */
+/**
+ * Puts the account in front of a lane, so that a user can't use the lanes of other callers. The lanes of trusted
+ * callers never begin with digits and a colon.
+ */
 export const laneOf = (account: string, lane: string): string => `${account.length}:${account}${lane}`;
 
 /** Returns the account whose lane this is, or null. */
@@ -197,10 +212,10 @@ export function accountOf(lane: string): string | null {
   return prefix === undefined ? null : lane.slice(prefix.length, prefix.length + Number(length)) || null;
 }
 
-/** Returns the account whose call this is, or has led to this one through other actors; otherwise null. */
+/** Returns the account that has made this call, directly or through other actors; null if no user has. */
 export const rootAccountOf = ({ root }: CallAttempt): string | null => (root === undefined ? null : accountOf(root));
 
-/** Counts a call for the account of its lane, in place of the last call there. */
+/** Charges the account of a lane for a saved call, and refunds the previous call in that lane. */
 function chargeLane(state: State, type: string, lane: string, saved: SavedCall, context: CommandContext<never>): void {
   const account = accountOf(lane);
   if (account === null) return;

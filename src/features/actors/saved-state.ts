@@ -29,7 +29,11 @@ export function readState({ version = 1, upgrade }: AnyActor, name: string, save
   throw new ConclaveError("MACHINE_MISSING", `${why}. The state is kept. ${remedy}.`);
 }
 
-/** Returns an encoded state as it is saved. @throws ConclaveError `ACTOR_FAILED` if `downgrade` fails */
+/**
+ * Returns what a save stores: the encoded state, and its copy for the previous version if there is a `downgrade`.
+ *
+ * @throws ConclaveError `ACTOR_FAILED` if `downgrade` fails
+ */
 export function writeState(definition: AnyActor, name: string, state: Uint8Array, report = warn): SavedState {
   const { version = 1, downgrade } = definition;
   if (downgrade === undefined) return { version, state };
@@ -44,7 +48,7 @@ export function writeState(definition: AnyActor, name: string, state: Uint8Array
   }
 }
 
-/** Warns that the actors of a type will be converted for good, unless its definition has a `downgrade`. */
+/** Warns that a new version without a `downgrade` converts its actors irreversibly, so that there is no rollback. */
 export function warnOfConversion({ name, version = 1, downgrade }: AnyActor, report = warn): void {
   if (downgrade !== undefined) return;
   report(

@@ -1,6 +1,6 @@
 /**
- * The scheduled calls of actors, in the machine. Each has a timer of the cluster. When that fires, the call is due
- * until the actor saves its outcome: see `due-actors.ts`.
+ * The part of the state machine that keeps a timer for each scheduled call. When the timer fires, the call is due until
+ * the actor saves its outcome: see `due-actors.ts`.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
@@ -9,15 +9,16 @@ import { MAX_CRASHES, removeDueCalls } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
 import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
 
-/** Their arguments have to fit into one answer. */
+/** The most calls in a page, so that their arguments fit into one answer. */
 const MAX_SET_ASIDE_PAGE = 100;
 
 export const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;
 
 /**
- * Sets and clears the timers for a save.
+ * Sets timers for the scheduled calls that a save adds or repeats, and clears the timers of the calls that it removes.
  *
- * @param timeMs the time of day at the host that saves. Its clock has chosen the times, so only the difference counts
+ * @param timeMs the time of day at the saving host. Delays are measured from it, because that host's clock has also
+ * chosen each `atMs`
  */
 export function updateTimers(
   state: State,
@@ -29,7 +30,8 @@ export function updateTimers(
   if (before.length + after.length === 0) return;
   const failuresBefore = new Map(before.map(({ id, failures }) => [id, failures]));
   const ended: string[] = [];
-  // Calls whose times have passed all get the same delay, and then run in this order.
+  // Sorted by time, because all calls whose times have passed get the delay 0, and then run in the order of their
+  // timers.
   for (const { id, failures, atMs } of after.toSorted((a, b) => a.atMs - b.atMs)) {
     const isSet = failuresBefore.get(id) === failures;
     failuresBefore.delete(id);

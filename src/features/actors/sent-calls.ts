@@ -1,11 +1,13 @@
 /**
- * The one-way calls of actors, in the machine. The save of the sender adds a call, and the save of the receiver removes
- * it, so it takes effect once.
+ * The part of the state machine that stores one-way calls. The sender's save adds a call, and the receiver's save
+ * removes it, so the call takes effect once.
  *
- * A call is due at once, like a scheduled call of the receiver: see `due-actors.ts`. If its method fails, it is due again
- * by a timer. After too many failures it is set aside, because no method can cancel it.
+ * A one-way call is due at once, and is then handled like a scheduled call of the receiver: see `due-actors.ts`. If its
+ * method fails, a timer makes it due again. After too many failures it is set aside, because no method can cancel a
+ * one-way call.
  *
- * A call counts for the type of its sender and for the account of that save, so a flood does not stop the receiver.
+ * A call counts in the quota for the sender's type and for the account of the sender's save. A flood of calls therefore
+ * stops the sender, and not the receiver.
  */
 
 import { sizeOf, sizeOfKey } from "../../machine/size.ts";
@@ -22,13 +24,13 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
   readonly repeatMs: number | null;
 }
 
-/** About the memory that a call takes among the due ones, without its names. */
+/** The approximate memory of a call's entries in `due` and `ready`, without its names. */
 const DUE_BYTES = 200;
 /** The delays between this many runs add up to about a day. */
 export const MAX_FAILURES = 36;
 const CHARGES = "sent calls";
 
-/** Adds calls to the due ones of their receivers. */
+/** Stores one-way calls, and makes them due for their receivers. */
 export function addSentCalls(
   state: State,
   sender: string,

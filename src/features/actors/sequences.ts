@@ -1,6 +1,7 @@
 /**
- * The order of calls, in their caller. The open calls of one client or method to one actor form a sequence. They are
- * sent without waiting for answers, and each names the one before it. See `call-order.ts` for the host's side.
+ * The caller's side of the order of calls. The open calls of one client or method to one actor form a sequence. The
+ * calls are sent without waiting for answers, and each call names the previous call. See `call-order.ts` for the host's
+ * side.
  */
 
 import { type CallPlace, SEQUENCE_WINDOW } from "./messages.ts";
@@ -27,7 +28,7 @@ export class Sequences {
     else this.#allOf(call).set(call.fields.name, { first: link, last: link });
   }
 
-  /** Removes a call. Returns a call that has waited for that, if there is one. */
+  /** Removes a call from its sequence. Returns a later call that can be sent now, or null. */
   remove(call: Call): Call | null {
     const { link } = call;
     const sequence = link && this.#find(call);
@@ -41,13 +42,16 @@ export class Sequences {
     else this.#allOf(call).delete(call.fields.name);
     if (next === null || next.call.isWaiting) return next?.call ?? null;
     if (previous !== null || !sequence.last.call.isWaiting) return null;
-    // The window has moved. A call that its host has rejected waits for the one before it instead.
+    // The first call has ended, so one more call fits into `SEQUENCE_WINDOW`. A call that is held back does not wait
+    // for the window, but for its previous call.
     let waiting: SequenceLink | null = next;
     while (waiting !== null && !waiting.call.isWaiting) waiting = waiting.next;
     return waiting?.call.isHeldBack === false ? waiting.call : null;
   }
 
-  /** Whether a call has to wait, because the one before it is not sent, or too many are. */
+  /**
+   * Whether a call has to wait, because its previous call is not sent yet, or `SEQUENCE_WINDOW` calls are already sent.
+   */
   mustWait(call: Call): boolean {
     const { link } = call;
     if (link?.previous == null || call.hasEnded) return false;
@@ -79,8 +83,9 @@ export class Sequences {
 }
 
 /**
- * Holds back the calls after one that its host has not accepted, and that one too, unless it is the first. They are
- * sent again after the call before them is, or when that has ended. Returns whether the call itself is held back.
+ * Handles a call that its host has not accepted. Holds back all later calls of its sequence, and also the call itself
+ * unless it is the first. A call that is held back is sent when its previous call is sent again, or has ended. Returns
+ * whether the call itself is held back.
  */
 export function holdBack({ link, hasEnded }: Call): boolean {
   if (link === null || hasEnded) return false;

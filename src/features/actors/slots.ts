@@ -24,7 +24,7 @@ export function releaseSlot(state: State, host: string, released: OwnedSlot, con
     const added = kept.filter((own) => own.startsWith(`${slot}-`) && !present.kept.has(own));
     if (added.length === 0) return;
     for (const own of added) present.kept.set(own, { owner: host, token });
-    // Before the next owner of the slot is reported.
+    // Emitted before the slot's next owner, so that no caller sends a call of a kept actor to that owner.
     context.emit(encodeSlots(present, added), `${type}/`);
   }
   regroupWaiting(state, `${type}/${slot}`);
@@ -77,7 +77,10 @@ export function placeSlots(state: State, context: Context, isAfterCrash = false)
   notifyOwners(state, context);
 }
 
-/** Returns the hosts that may run actors of a type. Of two with the same load, the first gets the next slot. */
+/**
+ * Returns the hosts that may run actors of a type. If two hosts have the same load, the earlier host in this list gets
+ * the next slot.
+ */
 function findHosts(state: State, type: string): readonly string[] {
   const found = [...state.hosts].flatMap(([host, { types, zone }]) =>
     types.filter(({ name }) => name === type).map((hosted) => ({ ...hosted, host, zone })),
@@ -87,7 +90,7 @@ function findHosts(state: State, type: string): readonly string[] {
   return (preferred.length > 0 ? preferred : able).map(({ host }) => host);
 }
 
-/** Counts a slot for the host with the fewest, and returns that host; null if there is none. */
+/** Adds one slot to the load of the host with the fewest slots, and returns that host; null if there is no host. */
 function addToLeast(loads: Map<string, number>): string | null {
   let least: string | null = null;
   for (const [host, load] of loads) if (least === null || load < (loads.get(least) ?? 0)) least = host;

@@ -1,4 +1,7 @@
-/** The state of the machine that places and stores virtual actors. */
+/**
+ * The state of the machine that places and stores virtual actors. `machine.ts` explains hosts and slots,
+ * `saved-calls.ts` lanes and generations, and `due-actors.ts` due calls and suspects.
+ */
 
 import { sha256 } from "../../platform/codec/sha256.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -7,9 +10,9 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 export interface HostedType {
   readonly name: string;
   readonly version: number;
-  /** The version before it can read its saves. */
+  /** Whether the previous version can read what this version saves. */
   readonly hasDowngrade?: boolean | undefined;
-  /** The id or the zone of the hosts that get the slots, as long as there are any. */
+  /** A zone, or the id of a host. Only matching hosts get slots of this type, as long as there are any. */
   readonly prefer: string | null;
 }
 
@@ -17,7 +20,7 @@ export interface HostedType {
 export interface Host {
   readonly types: readonly HostedType[];
   readonly zone: string | null;
-  /** Its `processName`. */
+  /** The `processName` of the host, for operators. */
   readonly process?: string | undefined;
 }
 
@@ -41,13 +44,16 @@ export interface DueCall extends Pick<ActorTimer, "id" | "failures"> {
   readonly crashes: number;
   /** How many times a host has taken it, and could not run it. */
   readonly returns: number;
-  /** Its actor deletes it without calling the method. */
+  /** An operator has removed the call, so the actor deletes it without running the method. */
   readonly isDiscarded: boolean;
 }
 
 /** A due call as its host gets it. */
 export interface TakenCall extends Pick<DueCall, "name" | "id" | "failures" | "isDiscarded"> {
-  /** Null for a scheduled call, which is among the timers of its actor. */
+  /**
+   * The method and arguments of a one-way call. Null for a scheduled call, which the host finds among the actor's
+   * timers.
+   */
   readonly sent: Pick<ActorTimer, "method" | "args"> | null;
 }
 
@@ -63,7 +69,7 @@ export type SentCall = readonly [name: string, method: string, args: Uint8Array]
 export interface PendingCall extends Pick<ActorTimer, "method" | "args" | "failures"> {
   /** The type and the id of the receiver. */
   readonly name: string;
-  /** The account for whose share it counts. */
+  /** The account of the user who has caused the call, and whose share of the quota it uses; null if no user has. */
   readonly account: string | null;
 }
 
@@ -71,7 +77,7 @@ export interface PendingCall extends Pick<ActorTimer, "method" | "args" | "failu
 export interface LastSave {
   /** Increases by one with each save. */
   readonly revision: number;
-  /** A random number, by which a save that is sent again is recognized. */
+  /** A random number. The machine recognizes a repeated save by it. */
   readonly saveId: number;
 }
 
@@ -93,15 +99,18 @@ export interface Slot {
   readonly actors: Map<string, SavedActor>;
 }
 
-/** The slots of a type of actors, by number. The owners are apart from the actors, because reading many small objects is slow. */
+/**
+ * The slots of a type of actors, by number. Owners and tokens have Maps of their own instead of being fields of `Slot`,
+ * because reading hundreds of small objects in a command is slow.
+ */
 export interface TypeState {
   readonly slots: Map<number, Slot>;
   readonly owners: Map<number, string | null>;
-  /** The fencing tokens. Each is larger than that of every earlier owner. */
+  /** The fencing token of each slot. It is larger than the token of every earlier owner. */
   readonly tokens: Map<number, number>;
   /** The slots that their owners are asked to release, so that other hosts get them. */
   readonly moving: Set<number>;
-  /** The former owners that keep actors of a slot until their calls have ended, by `keptSlotOf`. */
+  /** The actors that stay with the former owner of their slot until their long calls have ended, by `keptSlotOf`. */
   readonly kept: Map<string, { readonly owner: string; readonly token: number }>;
   /** The oldest version that can read everything that was ever saved; 0 before the first save. */
   neededVersion: number;
@@ -113,51 +122,69 @@ export interface TypeState {
 export interface SavedCall {
   readonly number: number;
   /**
-   * The encoded result. Null if the call has changed nothing: then the attempts up to `failures` and `attempt` are
-   * closed.
+   * The encoded result. Null if the call has changed nothing. Its attempts up to `failures` and `attempt` are then
+   * closed, which means that they can no longer be saved.
    */
   readonly result: Uint8Array | null;
   readonly failures: number;
   readonly attempt: number;
-  /** Only if the call has changed nothing, and a later one has: its encoded answer, or an encoded null. */
+  /**
+   * Set only if this call has changed nothing, and a later call of its caller was saved. It is the encoded answer, or
+   * an encoded null if the answer was too large.
+   */
   readonly answer?: Uint8Array;
 }
 
-/** The calls and deletions of some minutes, by which repeated calls and saves are recognized. */
+/**
+ * The calls and deletions that were saved within about two minutes. They let the machine recognize repeated calls and
+ * saves.
+ */
 export interface CallGeneration {
   /** By type and lane. Each type has lanes of its own, because a client may have access to only one type. */
   readonly calls: Map<string, Map<string, SavedCall>>;
   /** The last saves of deleted actors, by type and id. */
   readonly deleted: Map<string, Map<string, LastSave>>;
-  /** The ids of long calls that were still open. With a "/" at the end: for the calls that their methods make. */
+  /**
+   * The ids of long calls that were still open in this generation. An id with "/" at its end stands for the calls that
+   * the long call's method makes.
+   */
   readonly kept: Set<string>;
-  /** The calls that the methods of long calls have made, as `type/lane`, by their root. */
+  /** The calls that the methods of long calls have made, as `type/lane`, by the id of the long call. */
   readonly byRoot: Map<string, Set<string>>;
-  /** The elapsed time of the cluster at which it began. */
+  /** The `elapsedMs` of the cluster at which this generation began. */
   readonly sinceMs: number;
 }
 
 export interface State {
-  /** A host without types is closing. */
+  /** The hosts by id. A host without types is closing. */
   readonly hosts: Map<string, Host>;
-  /** The types of hosts that are closing or have just ended, as far as these have newer versions. */
+  /**
+   * The hosts that are closing or have just ended, with those of their types for which a newer version exists. Such a
+   * host may restart, so newer hosts must not yet save states that it can't read.
+   */
   readonly outdatedHosts: Map<string, readonly HostedType[]>;
   readonly types: Map<string, TypeState>;
   young: CallGeneration;
   old: CallGeneration;
-  /** The calls of scheduled methods that may run again, by the id of the timer, and then by `type/lane`. */
+  /**
+   * The calls that scheduled and one-way methods have made, kept while these methods may run again. By the id of the
+   * timer, and then by `type/lane`.
+   */
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
-  /** By the type of the sender, and then by id. An id is that type, "/" and a number. */
+  /**
+   * The one-way calls that have not taken effect, by the sender's type and then by id. An id is that type, "/" and a
+   * number.
+   */
   readonly sentCalls: Map<string, Map<string, PendingCall>>;
-  /** By the name of the actor and the id, in the order in which they fell due. */
+  /** The due calls, by the name of the actor and then by id, in the order in which they fell due. */
   readonly due: Map<string, Map<string, DueCall>>;
   /** The names of the actors whose due calls wait for their host, by `type/slot`. */
   readonly ready: Map<string, Set<string>>;
-  /** The names of the actors that wait like those in `ready`, and whose first call is a suspect. */
+  /** The names of the actors whose due calls wait for their host, and whose first due call is a suspect. */
   readonly suspects: Set<string>;
   /** The ids of the due calls that each host runs, by the name of the actor. */
   readonly taken: Map<string, Map<string, Set<string>>>;
-  /** By id, oldest first. They stay among the timers of their actors. */
+  /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
   readonly setAside: Map<string, { readonly call: DueCall; readonly setAsideAt: number }>;
 }
 
@@ -168,16 +195,18 @@ export interface SlotOwner {
   readonly slot: SlotId;
   readonly owner: string | null;
   readonly token: number;
-  /** The owner stops its actors, and then releases the slot. */
+  /** Whether the owner is asked to stop the slot's actors, and then to release the slot. */
   readonly isMoving: boolean;
 }
 
-/** New owners of some slots of a type. It is compact, because each client receives it. */
+/**
+ * The new owners of some slots of a type. The format is compact, because every client that calls the type receives it.
+ */
 export interface SlotChange {
   readonly hosts: readonly string[];
   /** Four values for each slot: the slot, the position of its owner in `hosts` or -1, the token, and 1 if it is moving. */
   readonly slots: readonly (SlotId | number)[];
-  /** The lease of their last owner has ended, and it had not closed. */
+  /** The previous owner of these slots has lost its lease without closing. */
   readonly isAfterCrash?: true;
 }
 
@@ -193,7 +222,10 @@ export interface OwnedSlot {
 export const MAX_STATE_BYTES = 1024 * 1024;
 /** The number of slots of each type. */
 export const SLOTS = 256;
-/** The most actors that a host keeps when it releases a slot. One account has at most 320 calls and streams there. */
+/**
+ * The most actors that a host keeps when it releases a slot. One user can't reach this limit, because an account has at
+ * most 320 open calls and streams on a host.
+ */
 export const MAX_KEPT = 10_000;
 
 export const newType = (): TypeState => {
@@ -209,7 +241,9 @@ export const newType = (): TypeState => {
   };
 };
 
-/** Describes the owners of all slots, or of some. The slot of an actor that is no longer kept has none. */
+/**
+ * Encodes the owners of the given slots, by default of all. The slot of an actor that is no longer kept has no owner.
+ */
 export function encodeSlots(
   { owners, tokens, moving, kept }: TypeState,
   slots: Iterable<SlotId> = [...owners.keys(), ...kept.keys()],
@@ -254,7 +288,10 @@ export const isSentCall = (id: string): boolean => id.includes("/");
 export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | undefined =>
   isSentCall(id) ? sentCalls.get(splitName(id)[0])?.get(id) : undefined;
 
-/** Returns the slot of an actor, by the FNV-1a hash. A user can choose ids in any slot. */
+/**
+ * Returns the slot of an actor, by the FNV-1a hash of its id. This hash is not secure, so a user can choose an id in
+ * any slot.
+ */
 export function slotOf(id: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < id.length; i++) hash = Math.imul(hash ^ id.charCodeAt(i), 0x01000193);
@@ -262,8 +299,9 @@ export function slotOf(id: string): number {
 }
 
 /**
- * Returns the slot that an actor has while a former owner keeps it. It does not contain the id, because all callers of
- * the type receive it. Its hash has 128 bits, so that a user can't find an id that shares it with another user's actor.
+ * Returns the special slot of a single actor that a former owner keeps. It contains a hash instead of the id, because
+ * all callers of the type receive it. The hash has 128 bits, so that a user can't find an id with the same slot as
+ * another user's actor.
  */
 export const keptSlotOf = (id: string): string => `${slotOf(id)}-${sha256(encodeValue(id)).slice(0, 32)}`;
 

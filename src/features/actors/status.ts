@@ -1,4 +1,7 @@
-/** Lists saved actors and calls that are set aside, and asks the processes that run actors what these do. */
+/**
+ * Implements `client.actors`: lists saved actors and calls that are set aside, and asks the hosts what their actors are
+ * doing.
+ */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
@@ -23,13 +26,16 @@ export interface ActorProcess {
   readonly types: readonly string[];
   /** The number of actors in its memory; null if it does not answer. */
   readonly awake: number | null;
-  /** Up to 100 actors: those with the most waiting calls, then those that run, have failed, or had the most calls. */
+  /**
+   * Up to 100 actors, sorted by their waiting calls. Among equals, running actors come first, then actors with an
+   * error, and then the actors that have handled the most calls.
+   */
   readonly busiest: readonly AwakeActorStatus[];
 }
 
 /**
- * A scheduled or one-way call that no longer runs, because it has ended its process again and again; or a one-way call
- * whose method has thrown for a day.
+ * A call that is kept, but no longer runs. It is a scheduled or one-way call that has crashed its process repeatedly,
+ * or a one-way call whose method has thrown for a day.
  */
 export interface SetAsideCall {
   /** For a scheduled call, the id that `schedule` has returned. */
@@ -125,7 +131,9 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
   },
 });
 
-/** Returns no arguments if they can't be read, so that the call can still be found and removed. */
+/**
+ * Decodes the arguments. Returns an empty list if they can't be read, so that the call can still be listed and removed.
+ */
 function decodeArgs(bytes: Uint8Array | null): readonly unknown[] {
   try {
     const args = bytes && decodeUntrusted(bytes);

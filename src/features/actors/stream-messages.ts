@@ -1,6 +1,7 @@
 /**
- * The messages of streams. The call of a method that streams is answered with `STREAM`, before its code runs. The caller
- * then reads from that host, which sends the items as they come. Both number them, so lost ones are sent again.
+ * The messages of streams. The host answers the call of a streaming method with `STREAM`, before the method's code
+ * runs. The caller then asks that host for items, and the host sends them as they are produced. Both sides count the
+ * items, so that lost items are sent again.
  */
 
 import * as v from "valibot";
@@ -11,11 +12,11 @@ import { type ActorAnswer, ANSWER } from "./messages.ts";
 
 export const STREAM: ActorAnswer = { type: "done", result: new Uint8Array(), isSaved: false, isStream: true };
 
-/** A method waits while its caller has not consumed this many items, or bytes. */
+/** The window: a method pauses while this many of its items, or bytes, are not yet consumed by the caller. */
 export const WINDOW_ITEMS = 256;
 export const WINDOW_BYTES = 128 * 1024;
 
-/** From the caller: whenever it has consumed a part of the window, and every second. */
+/** The caller sends this whenever it has consumed a part of the window, and also once a second. */
 export interface StreamRequest {
   /** The id of the call. */
   readonly stream: string;
@@ -27,9 +28,9 @@ export interface StreamRequest {
 
 export interface StreamItems {
   readonly stream: string;
-  /** The number of items before these. */
+  /** The position of the first of these items in the stream, from 0. */
   readonly start: number;
-  /** Encoded. */
+  /** The encoded items. */
   readonly items: readonly Uint8Array[];
   /** The outcome of the method, after the last item; `MOVED` if the stream is lost. */
   readonly end: ActorAnswer | null;

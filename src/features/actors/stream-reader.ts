@@ -1,4 +1,4 @@
-/** A stream in its caller. See `stream-messages.ts`, and `streams.ts` for the host's side. */
+/** The caller's side of a stream. See `stream-messages.ts`, and `streams.ts` for the host's side. */
 
 import { abortedError, toConclaveError } from "../../client/errors.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
@@ -19,7 +19,7 @@ export interface StreamReaderOptions {
   /** The longest wait for an item. */
   readonly timeoutMs: number;
   readonly signals: readonly AbortSignal[];
-  /** Whether the actor has another host than that of the stream. */
+  /** Whether the actor has moved away from the host that produces the stream. */
   hasMoved(): boolean;
   send(request: StreamRequest): Promise<unknown> | undefined;
   /** Called when the reader no longer needs messages. */
@@ -33,7 +33,9 @@ interface Waiter {
 }
 
 const DONE: IteratorResult<unknown> = { done: true, value: undefined };
-/** The host learns when this share of the window is consumed. */
+/**
+ * The reader reports to the host each time it has consumed this fraction of the window, so that the host sends more.
+ */
 const REPORTED_SHARE = 1 / 4;
 
 export class StreamReader implements AsyncIterableIterator<unknown> {
@@ -63,7 +65,8 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
 
   next(): Promise<IteratorResult<unknown>> {
     const { clock, timeoutMs, signals } = this.#options;
-    // After the last item has arrived, the signals have no listeners.
+    // Checks the signals here, because their listeners are removed once the last item has arrived, while items may
+    // still be unread.
     const aborted = this.#items.length > 0 ? signals.find((signal) => signal.aborted) : undefined;
     if (aborted !== undefined) this.cancel(abortedError(aborted));
     return new Promise((resolve, reject) => {
@@ -170,7 +173,10 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
   }
 }
 
-/** Lets `for await` read the result of a call. A caller may not know which methods stream, so each result can. */
+/**
+ * Makes the promise of a call usable in `for await`. Every call gets this, because a caller may not know which methods
+ * stream.
+ */
 export function asIterable(result: Promise<unknown>): Promise<unknown> {
   (result as Promise<unknown> & AsyncIterable<unknown>)[Symbol.asyncIterator] = iterate;
   return result;

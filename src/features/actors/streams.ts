@@ -26,10 +26,10 @@ export interface StreamsOptions {
 
 type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
-/** The most streams of one host, and of one account there. */
+/** The most streams on one host, and the most streams of one account on that host. */
 const MAX_STREAMS = 10_000;
 const MAX_ACCOUNT_STREAMS = 64;
-/** A stream counts as another one for each time that its arguments have this size. */
+/** A stream counts as one more stream of its account for each this many bytes of its arguments. */
 const ARGS_BYTES = 128 * 1024;
 /** The largest encoded item. It has to fit into one message with the rest of the window. */
 const MAX_ITEM_BYTES = 512 * 1024;
@@ -61,7 +61,8 @@ export class Streams {
     const id = idOf(run.call);
     const stream = new Stream(this.#options, run, isExclusive, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
-      // The method of a user may run on.
+      // The stream counts for its account until its method has ended, because the method may continue without its
+      // reader.
       void stream.produced.then(() => this.#shares.add(account, -weight));
       onClose();
     });
@@ -74,7 +75,7 @@ export class Streams {
     const stream = this.#open.get(account === null ? request.stream : laneOf(account, request.stream));
     if (stream?.run.call.name === name && stream.read(request, send)) return;
     if (request.action === "close") return;
-    // A caller ignores this if it has more items by now.
+    // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
     send({ stream: request.stream, start: request.received, items: [], end: MOVED })?.catch(() => {});
   }
 
@@ -88,7 +89,7 @@ export class Stream {
   readonly #clock: Clock;
   readonly #turns: Turns;
   readonly #revocations: Revocations;
-  /** Other calls of the actor wait for it. */
+  /** Whether the other calls of the actor wait for this stream. False if its method interleaves. */
   readonly #isExclusive: boolean;
   readonly #onClose: () => void;
   readonly #alarm: Alarm;
@@ -96,7 +97,7 @@ export class Stream {
   #reader: { readonly id: string; readonly send: SendItems } | null = null;
   /** The items that can be sent, from `#received` on. */
   readonly #items: Uint8Array[] = [];
-  /** The sizes of the items from `#consumed` on, with those that wait for a save. */
+  /** The sizes of the items from `#consumed` on, including the items that still wait for a save. */
   readonly #sizes: number[] = [];
   #bytes = 0;
   #consumed = 0;
@@ -106,11 +107,11 @@ export class Stream {
   #willSend = false;
   #onRead: (() => void) | null = null;
   #heardAtMs: number;
-  /** When the method has waited too long for its caller. */
+  /** The time at which the stream fails, because its method has waited too long for the caller to read. */
   #stallsAtMs = Number.POSITIVE_INFINITY;
-  /** When its process, which closes, no longer waits for it. */
+  /** The time at which this process, which is closing, stops waiting for the stream. */
   #closesAtMs = Number.POSITIVE_INFINITY;
-  /** The caller gets nothing more. */
+  /** Whether the stream has ended for the caller, which then gets no further items. */
   hasLeft = false;
   /** Resolves when the method has ended. */
   produced = Promise.resolve();
@@ -135,7 +136,8 @@ export class Stream {
   /**
    * Runs the method to its end.
    *
-   * @param save keeps its changes before an item, and passes that to `add` afterwards. It may make the method wait
+   * @param save saves the method's changes before an item, and then passes the item to `add`. If it returns a promise,
+   * the method waits for that
    */
   produce(items: AsyncIterable<unknown>, save: SaveItem): Promise<void> {
     const result = this.#produce(items, save);
@@ -169,19 +171,21 @@ export class Stream {
         if (saving !== null) await run.waitFor(saving);
       }
     } catch (error) {
-      // Runs its `finally`, at once or at its next `yield`.
+      // Aborts the method, and lets it run its `finally` block: at once, or when it reaches its next `yield`.
       run.abandon();
       void (async () => run.builtIns.run(() => iterator.return?.()))().catch(() => {});
       throw error;
     }
   }
 
-  /** Returns null if the method can continue now. Otherwise ask again after the promise. */
+  /**
+   * Returns null if the method can continue now. Otherwise returns a promise, after which the caller has to ask again.
+   */
   #waitToContinue(): Promise<void> | null {
     return this.#revocations.wait(this.run.call) ?? this.#turns.wait("item");
   }
 
-  /** Gets each item in turn, once all that it depends on is saved. */
+  /** Queues an item for the caller. It is called in order, after the changes before the item are saved. */
   readonly add = (answer: ActorAnswer): void => {
     if (this.#end !== null || this.hasLeft) return;
     if (answer.type === "done") this.#items.push(answer.result);
@@ -189,14 +193,17 @@ export class Stream {
     this.#sendSoon();
   };
 
-  /** Gets the outcome of the method. */
+  /** Queues the end of the stream, with the method's result or error. */
   readonly end = (answer: ActorAnswer): void => {
     const { call } = this.run;
     this.#end ??= call.account === null ? answer : withoutInternals(answer, call);
     this.#sendSoon();
   };
 
-  /** Returns false if the caller asks for items that are gone. */
+  /**
+   * Handles a request of the caller. Returns false if the caller closes the stream, or asks for items that are already
+   * deleted.
+   */
   read({ stream: id, action, received, consumed }: StreamRequest, send: SendItems): boolean {
     if (action === "close") this.leave();
     if (action === "close" || received < this.#received) return false;
@@ -213,13 +220,18 @@ export class Stream {
     return true;
   }
 
-  /** The process closes. It waits for the stream as long as for one more item. */
+  /**
+   * Limits the remaining time of the stream, because the process closes. The stream gets as long as one item may take.
+   */
   limit(closingSince: number): void {
     this.#closesAtMs = closingSince + this.run.limitMs;
     this.#alarm.setFor(this.#closesAtMs);
   }
 
-  /** Ends the stream for its caller. If a user can't cancel the method, that runs on until its present deadline. */
+  /**
+   * Ends the stream for its caller. If the caller is a user who can no longer cancel the method, the method continues
+   * until its deadline.
+   */
   leave(): void {
     if (this.hasLeft) return;
     this.hasLeft = true;
@@ -261,7 +273,10 @@ export class Stream {
     else this.#alarm.setFor(Math.min(this.#heardAtMs + SILENT_MS, this.#stallsAtMs, this.#closesAtMs));
   }
 
-  /** If the message is lost, the caller learns at its next request that the stream is gone. */
+  /**
+   * Ends the stream with an error. If that message is lost, the caller learns at its next request that the stream is
+   * gone.
+   */
   #fail(end: ActorAnswer, items: readonly Uint8Array[] = this.#items): void {
     this.#reader?.send({ stream: this.#reader.id, start: this.#received, items, end })?.catch(() => {});
     this.leave();

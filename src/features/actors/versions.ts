@@ -1,12 +1,16 @@
 /**
- * Decides which hosts may run a type of actors while they have different versions of it. A host gets no actors that it
- * can't read while another host can, and none that an older host could not read afterwards.
+ * Decides which hosts may run a type of actors while the hosts have different versions of it. There are two rules. A
+ * host that can't read all saved states gets no actors, if another host can read them. And a host gets no actors while
+ * an older host exists that could not read its saves.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import type { HostedType, SavedActor, State, TypeState } from "./state.ts";
 
-/** An older host that has ended still counts for this time: it may only restart, or have been paused. */
+/**
+ * An older host that has closed, or has lost its lease, still counts for these times, because it may only be restarting
+ * or paused.
+ */
 const CLOSED_MS = 5_000;
 const LOST_MS = 10_000;
 
@@ -20,14 +24,14 @@ export function selectByVersion<Hosted extends HostedType>(
   hosts: readonly Hosted[],
 ): Hosted[] {
   const newest = Math.max(...hosts.map(({ version }) => version));
-  // Without a host that reads all actors, the others still run those that they can.
+  // If no host can read all saved states, the newest hosts still run the actors that they can read.
   const needed = Math.min(state.types.get(name)?.neededVersion ?? 0, newest);
   const oldest = findOldest(state, name, needed);
   const fitting = hosts.filter((host) => host.version >= needed && readerOf(host) <= oldest);
   return fitting.sort((a, b) => b.version - a.version);
 }
 
-/** Whether a host will save actors that an earlier version, which has run them, can't read. */
+/** Whether a host will save states that an earlier version, which has run these actors, can't read. */
 export function willConvert(state: State, hosted: HostedType): boolean {
   const needed = state.types.get(hosted.name)?.neededVersion ?? 0;
   return readerOf(hosted) > (needed === 0 ? findOldest(state, hosted.name, 0) : needed);
@@ -41,7 +45,9 @@ function findOldest({ hosts, outdatedHosts }: State, type: string, needed: numbe
   );
 }
 
-/** Notes the versions that can read a save. Returns true if fewer can read all actors now. */
+/**
+ * Raises `neededVersion` after a save. Returns true if it has risen, so that some hosts may no longer read all actors.
+ */
 export function raiseNeededVersion(type: TypeState, { version, previous }: Pick<SavedActor, "version" | "previous">) {
   const needed = previous === undefined ? version : version - 1;
   if (needed <= type.neededVersion) return false;
@@ -49,7 +55,7 @@ export function raiseNeededVersion(type: TypeState, { version, previous }: Pick<
   return true;
 }
 
-/** Keeps the versions of a host that closes or ends, if there are newer ones. */
+/** Remembers the types of a closing or ended host for which a newer version exists. */
 export function rememberOutdated({ hosts, types, outdatedHosts }: State, host: string): void {
   const outdated = hosts
     .get(host)
