@@ -15,6 +15,7 @@ const test = suite("guides");
 
 const PROJECT = path.join(import.meta.dirname, "..");
 const INDEX = "src/guides/README.md";
+const MAX_README_WORDS = 1_000;
 
 const find = (...patterns: string[]): string[] =>
   patterns
@@ -51,6 +52,17 @@ test(`${INDEX} lists every guide once`, () => {
   assert.equal([...listed, INDEX, "README.md"].sort(), GUIDES);
 });
 
+test("each guide is in the folder of its kind, and a source folder has at most a short README", () => {
+  const isGuide = (file: string): boolean =>
+    file === INDEX || /^src\/guides\/(tutorials|how-to|reference|how-it-works)\/[^/]+$/.test(file);
+  const isShortReadme = (file: string): boolean =>
+    path.basename(file) === "README.md" && textOf(file).split(/\s+/).length <= MAX_README_WORDS;
+  assert.equal(
+    find("src/**/*.md").filter((file) => !isGuide(file) && !isShortReadme(file)),
+    [],
+  );
+});
+
 test("a guide links to the installation before it imports the package, or runs its command", () => {
   const isTooEarly = (text: string): boolean => {
     const use = text.search(/(from |require\()"conclave|npx \S+ conclave/);
@@ -64,7 +76,7 @@ test("a guide links to the installation before it imports the package, or runs i
 
 test("no guide, message or generated file has a command that could fetch another package named conclave", () => {
   const fetches =
-    /\b(npx( -y| --yes)?|bunx|dlx|(npm|pnpm|yarn|bun) (i|install|add|exec)( -\S+)*) conclave\b|npm:conclave/;
+    /\b(npx( -y| --yes)?|bunx|dlx|(npm exec|(npm|pnpm|yarn|bun) (i|install|add))( -\S+)*) conclave\b|npm:conclave/;
   assert.equal(
     [...find("*.md", "{src,scripts,.github}/**/*")].filter((file) => fetches.test(textOf(file))),
     [],
