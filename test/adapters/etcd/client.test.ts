@@ -111,13 +111,13 @@ else {
         await using cluster = await EtcdCluster.start(1, createCertificate("etcd-server"));
         const nodes = cluster.urls;
         const codeWith = async (options: Omit<EtcdOptions, "nodes">): Promise<string> => {
-          await using client = await connect({ nodes, timeoutMs: 2_000, ...options });
+          await using client = await connect({ nodes, ...options });
           return await codeOf(client.put("mine/k", "v"));
         };
         const tls = { ca, ...own };
         const user = { name: "ann", password: "a" };
-        assert.is(await codeWith({}), "TIMEOUT");
-        assert.match(await codeWith({ tls: { ca } }), /TIMEOUT|UNKNOWN_OUTCOME/);
+        assert.is(await codeWith({ timeoutMs: 2_000 }), "TIMEOUT");
+        assert.match(await codeWith({ tls: { ca }, timeoutMs: 2_000 }), /TIMEOUT|UNKNOWN_OUTCOME/);
         await using open = await connect({ nodes, tls, user });
         await open.put("mine/k", "works without users as well");
         await cluster.requireUser("ann", "a", "mine/");
