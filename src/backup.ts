@@ -15,7 +15,7 @@ import { isNotFoundError, readBackup, toDiskError, type VerifiedBackup, verifyBa
 import { encodePayload } from "./transport/protocol/entry.ts";
 
 interface DiskOption {
-  /** The disk of the file. Default: that of this computer. */
+  /** The disk on which the file is written. Default: the real disk. */
   readonly disk?: Disk;
 }
 
@@ -57,7 +57,7 @@ export async function saveBackup(
 }
 
 /**
- * Loads a backup into the memory of this process, as a node loads a snapshot.
+ * Tests whether a backup can be restored, by loading it into the memory of this process as a node loads a snapshot.
  *
  * @param index the last log entry that the backup includes
  * @returns `untested` if it contains a state machine that this program does not have, and only its checksums were
@@ -79,7 +79,7 @@ export async function testRestore(disk: Disk, path: string, index: number): Prom
   }
 }
 
-/** Machines without data have a size, too. */
+/** Compares the machine with a new machine, because a machine without data has a size too. */
 function isEmpty(machine: StateMachine): boolean {
   const empty = machineOf({ checkDeterminism: false });
   const replica = new Replica(empty);
@@ -92,7 +92,8 @@ function isEmpty(machine: StateMachine): boolean {
 async function writeBackup(file: DiskFile, parts: AsyncIterable<BackupPart>): Promise<void> {
   try {
     for await (const { offset, bytes } of parts) {
-      if (offset === 0) await file.truncate(0); // Another node starts the backup again.
+      // The backup starts again at offset 0 if the client has to switch to another node.
+      if (offset === 0) await file.truncate(0);
       await file.write(offset, [bytes]);
     }
     await file.sync();

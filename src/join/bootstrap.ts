@@ -15,12 +15,12 @@ import { configOf, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
 import { isReplica, REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import { resolveBackup } from "./start.ts";
 
-/** The options of `bootstrap` for replicas that run. */
+/** The options of `bootstrap` for replicas, which must already be running. */
 export interface BootstrapReplicasOptions
   extends Pick<ReplicaOptions, "discover" | "secret" | "tls" | "insecure" | "environment"> {
   /**
-   * After a majority of the voters is lost for good: the id of the replica that continues alone with its data. Writes
-   * that it does not have are lost.
+   * The id of the replica from whose data a new cluster starts. Use it only when a majority of the voters is lost
+   * permanently, because writes that this replica lacks are lost.
    */
   readonly forceNewCluster?: string | undefined;
 }
@@ -38,10 +38,11 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * Lets a new cluster start as soon as a majority of its nodes runs. Otherwise the first start needs all of them. With
  * `restore`, the new cluster has the state of that backup.
  *
- * Call it once in the life of a cluster, for one node that is not running, and not at every start of your program: repeated after
- * a disk was lost, it could start a second cluster.
+ * Call it once in the life of a cluster, for one node that is not running. Do not call it at every start of your
+ * program, because it could start a second cluster after a disk was lost.
  *
- * With `discover`, the replicas have to run. One of them founds the cluster, and the call resolves when that leads.
+ * With `discover`, the replicas must already be running. One replica starts the cluster, and the call resolves when
+ * this replica is the leader.
  *
  * @example
  * ```ts
@@ -50,7 +51,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * await bootstrap({ id: "a", peers: { a: url, b: "ws://10.0.0.2:7101" }, dataDir: folder });
  * ```
  *
- * @param options those with which the node calls `join` afterwards
+ * @param options the options with which the node calls `join` afterwards
  * @throws ConclaveError `INVALID_ARGUMENT` if the node has data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
  * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`, `MACHINE_MISSING` if the backup has a machine that is not in `machines`;
  * with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`

@@ -5,20 +5,29 @@
 import type { Client, NodeStatus } from "../client.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 
-/** A node that runs in this process. On one host, it may run in another process, from which this one takes over. */
+/**
+ * The node of this process. On one host and with `storage`, the node may run in another process until this process
+ * takes over.
+ */
 export interface ClusterNode {
-  /** On one host, "local" in all processes. */
+  /** The id of the node. On one host, it is "local" in all processes. */
   readonly id: string;
   /** A client of the cluster, which is closed with the node. It reaches a node in this process without a socket. */
   readonly client: Client;
-  /** True if this node is the leader, as far as it knows. On one host, only in the process that runs it. */
+  /**
+   * True if this node is the leader, as far as it knows. On one host, it is true only in the process that runs the
+   * node.
+   */
   readonly isLeader: boolean;
   /**
-   * Resolves when the node has stopped: with the error if it stopped by itself, or if this process could not take it
-   * over; with null if it was closed.
+   * Resolves when the node has stopped. The value is null after `close()`. It is the error if the node has failed, or
+   * if this process could not take the node over.
    */
   readonly stopped: Promise<ConclaveError | null>;
-  /** On one host, a process that does not run the node is a `follower` without a log. */
+  /**
+   * Returns the node's role, term and log indexes. On one host, a process that does not run the node reports a
+   * `follower` without a log.
+   */
   status(): NodeStatus;
   /** Transfers leadership to another node if this one is the leader, and stops. */
   close(): Promise<void>;

@@ -1,4 +1,4 @@
-/** `connect` of the main entry, which also reaches the node that the processes of a program share. */
+/** The `connect` that "conclave" exports. Unlike that of "conclave/client", it also accepts `dataDir` and `storage`. */
 
 import { type Client, connect as connectToAddresses } from "../client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "../features/options.ts";
@@ -20,15 +20,15 @@ export interface ScriptOptions extends FollowOptions {
 
 const ALL_OPTIONS = { ...CONNECT_OPTIONS, dataDir: "string?", storage: "unknown?" };
 
-/** The folder or the database leads to the node. */
+/** These options conflict with `dataDir` and `storage`, which already say where the node is. */
 const ADDRESS_OPTIONS = ["nodes", "directories", "cluster", "accessToken"];
-/** On one host, the process that runs the node hands out the secret. */
+/** These options conflict with `dataDir`, because the client gets its secret from the process that runs the node. */
 const NETWORK_OPTIONS = ["secret", "tls", "insecure", "environment"];
 
 /**
- * Connects to a cluster: by the addresses of its nodes, or by the `dataDir` or `storage` that a program passes to `join`.
- * Calls wait, within their deadline, for the cluster. The client never runs a node, so it needs no `machines`, and it
- * creates neither a folder nor tables.
+ * Connects to a cluster: by the addresses of its nodes, or by the `dataDir` or `storage` that a program passes to
+ * `join`. If the cluster is not available, each call waits for it until the call's timeout. The client never runs a
+ * node, so it needs no `machines`, and it creates neither a folder nor tables.
  *
  * @example
  * ```ts

@@ -1,4 +1,4 @@
-/** Where the data directory of a program is. */
+/** Finds the data directory of a program. */
 
 import { realpath } from "node:fs/promises";
 import * as path from "node:path";
@@ -7,7 +7,7 @@ import { readOptionalVariable } from "../platform/runtime/permissions.ts";
 
 /** A standalone server of Next.js changes its working directory to this folder, which the next build deletes. */
 const STANDALONE = /(?<=[\\/])\.next[\\/]standalone(?:[\\/].*)?$/;
-/** A command of a package belongs to the project that has installed it. */
+/** A script inside `node_modules` uses the data of the project that has installed it. */
 const NODE_MODULES = /(?<=[\\/])node_modules(?:[\\/].*)?$/;
 /** The files that make a folder a project: for npm and Bun, and for Deno. */
 const PROJECT_FILES = ["package.json", "deno.json", "deno.jsonc"];
@@ -16,7 +16,7 @@ const PROJECT_FILES = ["package.json", "deno.json", "deno.jsonc"];
 export const resolveDataDir = (dataDir: string, ...below: readonly string[]): string =>
   path.resolve(path.resolve().replace(STANDALONE, ""), dataDir, ...below);
 
-/** Where a process was started. */
+/** The paths from which a process searches for its project. */
 export interface ProcessOrigin {
   readonly workingDirectory: string;
   readonly home: string | undefined;
@@ -33,13 +33,15 @@ const getOwnOrigin = (): ProcessOrigin => ({
 interface SharedFolder {
   /** Absolute. The folder may not exist yet. */
   readonly path: string;
-  /** If it does not exist: the same folder of an outer project, such as the root of a workspace. */
+  /**
+   * If `path` does not exist: an existing folder of the same name in an outer project, such as the root of a workspace.
+   */
   readonly outer: string | undefined;
 }
 
 /**
- * Finds a folder that the processes of a project share. A relative path starts at the project, unless it exists only
- * from the working directory, or there is no project.
+ * Finds a folder that the processes of a project share. A relative path starts at the project. It starts at the working
+ * directory instead if there is no project, or if the folder exists only there.
  */
 export async function findSharedFolder(given: string, origin?: ProcessOrigin): Promise<SharedFolder> {
   if (path.isAbsolute(given)) return { path: path.resolve(given), outer: undefined };
@@ -53,8 +55,8 @@ export async function findSharedFolder(given: string, origin?: ProcessOrigin): P
 }
 
 /**
- * Returns the projects around the working directory, the nearest first. The home folder and the root are none. cron
- * and systemd start a process there, so the search then begins at its script.
+ * Returns the project folders that contain the working directory, the nearest first. The home folder and the root never
+ * count as projects. cron and systemd start processes in these two folders, so the search then begins at the script.
  */
 async function findProjects({ workingDirectory, home, script }: ProcessOrigin): Promise<string[]> {
   const isTop = (folder: string): boolean => folder === path.dirname(folder) || folder === (home && path.resolve(home));
@@ -70,7 +72,10 @@ async function findProjects({ workingDirectory, home, script }: ProcessOrigin): 
   return projects;
 }
 
-/** A crontab may name a link to the script. Links within `node_modules` may lead out of the project. */
+/**
+ * Resolves symbolic links, because a crontab may name a link to the script. Links within `node_modules` stay
+ * unresolved, because they may lead out of the project.
+ */
 const followLinks = async (file: string): Promise<string> =>
   !NODE_MODULES.test(file) && (await exists(file)) ? realpath(file).catch(() => file) : file;
 

@@ -1,4 +1,4 @@
-/** Starts directories as a configuration describes them. */
+/** Starts the directories (the name servers for clients) that a configuration lists. */
 
 import { type Config, hostOf, portOf } from "../platform/config/index.ts";
 import { deriveLimits } from "../platform/limits.ts";
@@ -19,7 +19,7 @@ export function startConfiguredDirectory(
 }
 
 /**
- * Starts all directories of a node. If one fails, closes the others.
+ * Starts all directories of a node. If one directory fails to start, closes those that have started.
  *
  * @param listenerOf returns the `onEvent` of the directory at a URL
  * @throws ConclaveError as `startDirectory`

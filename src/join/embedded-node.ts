@@ -63,7 +63,8 @@ export async function startOnThisThread(
     ...sharedOptionsOf(config, options, environment),
   });
   let leaving = Promise.resolve();
-  // Clients in other processes can no longer connect, so this node must not lead. To leave, it needs its links.
+  // Once the shared server has closed, clients can't connect, so this node must not lead. A replica that is leaving
+  // finishes that first, because it needs its links for it.
   onServerClose = () => leaving.then(node.transferLeadership);
   const leaveAtExit = (): boolean => !node.keepsVote();
   const leave = (): Promise<boolean> => {

@@ -18,7 +18,8 @@ interface EnvironmentOptions extends SecurityOptions {
 }
 
 /**
- * @param read from `loadSecurityFiles`. Without it, files of secrets and certificates are read with blocking calls
+ * @param read the result of `loadSecurityFiles`. Without it, files of secrets and certificates are read with blocking
+ * calls
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect
  */
 export function environmentOf(options: EnvironmentOptions, config: Config, read?: SecretReader): Environment {
@@ -39,7 +40,8 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
   }
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
   if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
-  // Not a copy of all properties: `security` of the real environment reads variables that `secret` replaces.
+  // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
+  // overrides it.
   const { clock, random, network, disk, memoryBytes, resolver, processName, warn } =
     options.environment ?? realEnvironment;
   return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn };

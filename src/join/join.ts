@@ -23,16 +23,16 @@ import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
 import { THREAD_FILE } from "./thread/start.ts";
 
 /**
- * Runs a node of a cluster in this process, with the directories that the configuration assigns to it. A process can
- * run only one node with the same data directory or port: `join` rejects a second one with `DATA_LOCKED` or
- * `ADDRESS_IN_USE`.
+ * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to
+ * the node. A process can run only one node with the same data directory or port: `join` rejects a second one with
+ * `DATA_LOCKED` or `ADDRESS_IN_USE`.
  *
- * Without options that name other nodes, all processes of this host with the same data directory share one node. One
- * of them runs it, and the others take over when that ends.
+ * Without `peers`, `config`, `discover` or `storage`, all processes of this host with the same data directory share one
+ * node. One process runs the node, and another process takes over when the first one ends.
  *
- * With `discover`, the node is one of several identical replicas. `join` then resolves once it has caught up, or has
- * warned that it finds no leader. It gives its vote away when it is closed, at SIGTERM and SIGINT, and, if it has
- * a thread, when the process exits.
+ * With `discover`, the node is one of several identical replicas. `join` resolves once the replica has the data, or has
+ * warned that it finds no leader. The replica hands its vote to another replica at `close()`, SIGTERM and SIGINT. If
+ * the node runs in a worker thread, it also does so when the process exits.
  *
  * With `storage`, all processes with the same database share one node, as on one host, and need no disks.
  *
@@ -101,7 +101,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
       environment,
       readSecret,
       onFatal: (error) => {
-        // The program runs on, with one node less in the cluster.
+        // The program keeps running without its node, so the failure must not go unnoticed.
         if (options.onEvent === undefined) warn("node-stopped", `Node ${id} has stopped: ${error.message}`);
         stop(error);
       },
@@ -128,13 +128,16 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
   try {
     node = await starting;
     await node.settle();
-    if (listeners?.isEnding()) await new Promise(() => {}); // Without the listeners, the process would have ended.
+    // Never resolve if a signal is ending the process: without our listeners, the program would not have continued.
+    if (listeners?.isEnding()) await new Promise(() => {});
     client = await connectTo(node, options, config, environment);
   } catch (error) {
     await closeOnce().catch(() => {});
     throw error;
   }
-  /** While a node closes it may still lead, but its program should no longer act as the leader. */
+  /**
+   * Reports "stopped" as soon as closing begins. The node may still lead, but the program must not act as the leader.
+   */
   const status = (): NodeStatus => {
     const last = node.status();
     return isStopped ? { ...last, role: "stopped", leader: null } : last;

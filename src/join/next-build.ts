@@ -13,15 +13,15 @@ const IN_BUILD =
   '"next build" does not connect to the cluster. Call `await connection()` of "next/server" first, so that the page ' +
   "is rendered for each request, or move the call to instrumentation.js.";
 
-/** Its connections never open. */
+/** A network whose connections never open. */
 const NO_NETWORK: Network = {
   listen: realEnvironment.network.listen,
   connect: () => ({ bufferedBytes: 0, send: () => {}, close: () => {}, terminate: () => {} }),
 };
 
 /**
- * Returns a node that never reaches a cluster. A real one would take singletons, jobs and actors from the running
- * release, and leave its data and secret in an image.
+ * Returns a node that never reaches a cluster. A real node would take singletons, jobs and actors from the running
+ * release, and could leave its data and secret in the built image.
  */
 export function joinNothing(): ClusterNode {
   const { clock, random } = realEnvironment;

@@ -1,4 +1,4 @@
-/** The node of a program, on whichever thread it runs. */
+/** The interface of a program's node, which is the same whether or not the node runs in a worker thread. */
 
 import type { NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
@@ -8,26 +8,41 @@ import type { Loopback } from "../platform/runtime/loopback.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
 
-/** The part of a deployment's shape that runs on the thread of the node. `Own` has the options that only it reads. */
+/**
+ * Describes how one kind of deployment (one host, PostgreSQL, a cluster) starts its node. `Own` has the options that
+ * only this kind reads.
+ */
 export interface Shape<Own = unknown> {
-  /** The file that passes `start` to `serveNode`: its name without an extension, and the URL of a module beside it. */
+  /**
+   * The entry file of the worker thread, which passes `start` to `serveNode`. `name` has no extension, and `beside` is
+   * the URL of a module in the same folder.
+   */
   readonly threadFile: { readonly name: string; readonly beside: string | undefined };
-  /** The reason why this node can't have a thread, if only the shape knows it. */
+  /** A reason why the node can't have a thread that is specific to this kind of deployment. */
   readonly obstacle?: string | undefined;
   /** @param onTurn is called after each turn of the node */
   start(given: EmbeddedNodeOptions<Own>, loopback: Loopback, onTurn?: () => void): Promise<EmbeddedNode>;
 }
 
 export interface EmbeddedNodeOptions<Own = unknown> {
-  /** A thread gets a copy. It calls the functions among them on the program's thread, so they return promises there. */
+  /**
+   * A worker thread gets a copy of these options. Their functions still run on the program's thread, so the worker
+   * thread gets promises from them.
+   */
   readonly options: JoinOptions & Pick<DiscoveryOptions, "claim"> & Own;
   readonly hooks: JoinHooks;
   readonly config: Config;
-  /** With a thread, this locks the data directory and sets the quota. The node has the real one there. */
+  /**
+   * If the node has a thread, this environment only locks the data directory and supplies the memory limit. The thread
+   * uses the real environment for the rest.
+   */
   readonly environment: Environment;
-  /** Has the files of secrets and certificates, if there are any. A pipe can be read only once. */
+  /**
+   * Returns the content of a secret or certificate file that was read before. A file may be a pipe, which can be read
+   * only once.
+   */
   readonly readSecret?: (path: string, source: string) => string;
-  /** The node has stopped by itself. */
+  /** Called when the node has stopped because of an error. */
   onFatal(error: ConclaveError): void;
 }
 
@@ -36,11 +51,14 @@ export interface EmbeddedNode {
   /** The network for the program's client. It reaches this node without a socket. */
   readonly network: Network;
   status(): NodeStatus;
-  /** See `StartedNode`. */
+  /** Resolves when the program may start to use the node. See `StartedNode`. */
   settle(): Promise<void>;
-  /** See `RunningNode`. Returns false if the replica keeps its vote. */
+  /** Lets a replica give its vote away, see `RunningNode`. Returns false if the replica keeps its vote. */
   leave(): Promise<boolean>;
-  /** Like `leave`, but blocks the program's thread. So a node on that thread can't act, and only gives the answer. */
+  /**
+   * Like `leave`, but synchronous, for the exit of the process. A node without a thread can't leave then, so it only
+   * returns whether it has left before.
+   */
   leaveAtExit(): boolean;
   close(): Promise<void>;
 }

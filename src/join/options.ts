@@ -20,74 +20,87 @@ import { isUrl } from "../transport/mailbox/index.ts";
 
 /** The options of `join`. */
 export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<ConnectOptions, "actors" | "zone" | "ttlMs"> {
-  /** For one host, see `OneHostOptions`. */
+  /** Must not be true with these options. To run on one host, see `OneHostOptions`. */
   readonly oneHost?: false | undefined;
   /** The id of this node. */
   readonly id: string;
   /** The configuration of the cluster: the path of a file such as `cluster.config.json`, or its content as an object. */
   readonly config?: string | object;
   /**
-   * In place of `config`: the ids and URLs of the nodes with which the cluster starts. If the URLs of all nodes change at the same
-   * time, start every node with the new ones.
+   * The ids and URLs of the nodes with which the cluster starts. Pass either this option or `config`. To change the
+   * URLs of all nodes at the same time, start every node with the new URLs.
    */
   readonly peers?: Readonly<Record<string, string>>;
-  /** The name of the cluster, together with `peers`. Default: "conclave". */
+  /** The name of the cluster. With `config`, set the name there instead. Default: "conclave". */
   readonly cluster?: string;
   /**
-   * Together with `peers`: the most memory for the replicated state, in bytes, from 4 MiB on. The lowest value of all
-   * members applies. Default: about a quarter of this process's heap limit, or of its container's memory if that is less.
+   * The most memory that the replicated state may use, in bytes, at least 4 MiB. The lowest value among all members
+   * applies. With `config`, set the quota there instead. Default: about a quarter of this process's heap limit, or of
+   * its container's memory if that is less.
    */
   readonly quotaBytes?: number;
-  /** The URL of this node, if it is not the configured one. A node that is not configured needs it at its first start. */
+  /**
+   * The URL of this node, in place of its URL in `peers` or `config`. A node that is not listed there needs this option
+   * at its first start.
+   */
   readonly url?: string;
   /** The host name or IP address on which to listen. Default: the host of the URL. */
   readonly host?: string;
   /** URLs of running members through which a new node joins the cluster. Later starts need none. */
   readonly joinUrls?: readonly string[];
   /**
-   * After the majority is lost for good: starts a new cluster from the data of this node alone, as `--force-new-cluster`
-   * does. Writes that this node did not have are lost. The value is the id of the node. Remove the option afterwards.
+   * Starts a new cluster from the data of this node alone, as `--force-new-cluster` does. Use it only when a majority
+   * of the nodes is lost permanently, because writes that this node lacks are lost. Pass the id of this node, and
+   * remove the option afterwards.
    */
   readonly forceNewCluster?: string | undefined;
   /**
    * The path of a backup. If none of the configured nodes has data, the cluster starts with the state of this backup,
    * as soon as all of them run. Otherwise nothing is restored, and the node warns. If several nodes have this option,
-   * only the first of them by id reads its file.
+   * only the node whose id sorts first reads its file.
    */
   readonly restore?: string | undefined;
   /**
-   * `restore` and `forceNewCluster` take their revisions and fencing tokens from the clock. If the clocks of the old
-   * cluster were ahead of this one, pass by how many milliseconds. Default 0.
+   * The milliseconds by which the clocks of the old cluster were ahead of this host's clock. `restore` and
+   * `forceNewCluster` derive new revisions and fencing tokens from the time, and these numbers must be higher than all
+   * old ones. Default: 0.
    */
   readonly clockOffsetMs?: number | undefined;
-  /** The data directory. Each node keeps its data in a folder of its own in it, named after its id. */
+  /** The data directory. The node keeps its data in a subfolder that is named after its id. */
   readonly dataDir: string;
   /** The state machines that the cluster replicates in addition to the key-value store. */
   readonly machines?: readonly AnyMachine[] | undefined;
-  /** Replaces the key-value store by a state machine of bytes, for `client.command` and `client.query`. */
+  /**
+   * Replaces the key-value store with a low-level state machine, which `client.command` and `client.query` call with
+   * bytes.
+   */
   readonly machine?: StateMachine | undefined;
   /**
-   * An HTTP server of the program, of `node:http`, Express or Fastify (`app.server`). Others reach this node at the path of its
-   * URL, such as `/conclave`, through the server's port and its TLS. All other requests and WebSockets remain the program's. The
-   * program closes the server, before or after the node. A URL with wss:// needs this option.
+   * Lets the node share an HTTP server of `node:http`, Express or Fastify (`app.server`). Other processes reach the
+   * node through the server's port and TLS, at the path of the node's URL, such as `/conclave`. The program still
+   * handles all other requests and WebSockets. The program closes the server, before or after the node. A URL with
+   * wss:// needs this option.
    *
    * No other process may share the port: `join` rejects with `ADDRESS_IN_USE` in workers of a cluster (`node:cluster`, pm2
    * in cluster mode), but does not notice a server that listens with `reusePort`.
    */
   readonly server?: Server;
-  /** Receives the events of the node, for a log. By default, failures and a nearly used quota become process warnings. */
+  /**
+   * Receives the events of the node, for example to log them. Without this option, failures and a nearly full quota
+   * become process warnings.
+   */
   readonly onEvent?: (event: NodeEvent) => void;
   /**
-   * While a command runs, clocks give the time of its log entry, and `Math.random` is seeded. It must be the same on all
-   * nodes. Default: true.
+   * Makes commands deterministic: while a command runs, clocks return the time of its log entry, and `Math.random` is
+   * seeded. All nodes must have the same value for this option. Default: true.
    */
   readonly checkDeterminism?: boolean | undefined;
   /**
-   * Runs the node in a worker thread, so that it keeps answering while the program blocks its event loop. With true, `join`
-   * rejects with the reason if that is not possible. Default: a thread where it is possible.
+   * Runs the node in a worker thread, so that it keeps answering while the program blocks its event loop. With true,
+   * `join` rejects with the reason if that is not possible. By default, the node uses a thread if it can.
    */
   readonly thread?: boolean | undefined;
-  /** Clock, random numbers, network and disk. Default: the real ones. */
+  /** Replaces the clock, random numbers, network and disk, for tests. Default: those of the runtime. */
   readonly environment?: Environment;
 }
 
@@ -130,11 +143,11 @@ export interface JoinHooks
     NodeOptions,
     "onStart" | "recorder" | "hasGracePeriod" | "discovery" | "shared" | "hosting" | "processes"
   > {
-  /** As long as this returns true, the start waits until the node is ready, as that of a replica does. */
+  /** While this returns true, `join` waits until the node is ready, as it does for a replica. */
   readonly awaitsReadiness?: (() => boolean) | undefined;
   /**
-   * Lets leases age while no process runs the node, see `Downtime`.
-   * `hostId` is the same for processes that share the clock of a host, and null if the host is not known.
+   * Counts the time in which no process runs the node towards the expiry of leases, see `Downtime`. `hostId` is the
+   * same for processes that share the clock of a host, and null if the host is not known.
    */
   readonly downtime?: { readonly hostId: string | null; readonly idleMs: number };
   /** Replaces the signals and the exit of the real process. */
@@ -145,11 +158,13 @@ export interface JoinHooks
   readonly machine?: StateMachine;
   /** Replaces the configured limits. They may be lower than a configuration allows. */
   readonly limits?: Limits;
-  /** Replaces the configured quota, in the same way. */
+  /** Replaces the configured quota. It may be lower than a configuration allows. */
   readonly quotaBytes?: number | undefined;
 }
 
-/** The options of `connect` that have an effect if a folder or a database leads to the node. */
+/**
+ * The options of `connect` for a client that finds its node through `dataDir` or `storage`, instead of by addresses.
+ */
 export interface FollowOptions
   extends Omit<ConnectOptions, "nodes" | "directories" | "cluster" | "accessToken" | "environment"> {
   /** Clock, randomness and network. Default: those of the runtime. */
@@ -212,7 +227,7 @@ export async function configOf({
   return parseConfig({ cluster: cluster ?? "conclave", nodes, quotaBytes }, "peers");
 }
 
-/** The options of the shapes of `join` that find their nodes by themselves. */
+/** The cluster settings in the options of `join`, for deployments that have no list of nodes. */
 export interface Settings extends Pick<JoinOptions, "cluster" | "quotaBytes"> {
   readonly config?: object | undefined;
 }
@@ -224,6 +239,7 @@ export function configOfSettings({ config, cluster, quotaBytes }: Settings): Con
     throw invalidArgument(`"${named}" in "config" has no effect beside "discover" or "storage". Leave it out.`);
   }
   const own = Object.fromEntries(Object.entries({ cluster, quotaBytes }).filter(([, value]) => value !== undefined));
-  const nodes = [{ id: "a", url: "ws://127.0.0.1:1" }]; // A configuration needs one.
+  // A placeholder, because `parseConfig` requires at least one node.
+  const nodes = [{ id: "a", url: "ws://127.0.0.1:1" }];
   return { ...parseConfig({ cluster: "conclave", ...config, ...own, nodes }, "the configuration"), nodes: [] };
 }

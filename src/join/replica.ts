@@ -30,14 +30,15 @@ import { REPLICA_FOLDER } from "./start.ts";
 export interface ReplicaOptions
   extends Omit<JoinOptions, "id" | "dataDir" | "config" | "peers" | "joinUrls" | "forceNewCluster"> {
   /**
-   * A host name with a port, such as `app.internal:7101`. The name has the addresses of all replicas, also of those that
-   * are not ready, and each of them listens on that port. Can also be a list of names or addresses.
+   * A host name with a port, such as `app.internal:7101`. The name must resolve to the addresses of all replicas,
+   * including replicas that are not ready. Each replica listens on that port. Can also be a list of names or addresses.
    */
   readonly discover: string | readonly string[];
   /**
-   * Founds the cluster in place of the command `conclave bootstrap`. A replica without data that finds no cluster calls
-   * this with its id, until it gets an answer. It must return true for only one id in the life of the cluster, for
-   * example the first one that was inserted into a table.
+   * Chooses the replica that starts the cluster, in place of the command `conclave bootstrap`. A replica that has no
+   * data and finds no cluster calls this function with its id, and retries until it gets an answer. The function must
+   * return true for only one id in the life of the cluster, for example for the first id that was inserted into a
+   * table.
    */
   readonly claim?: ((id: string) => boolean | Promise<boolean>) | undefined;
   /** The replica keeps its id and its data here. Default: ".conclave" in the working directory. */
@@ -57,10 +58,10 @@ export const REPLICA_OPTIONS: OptionTypes<ReplicaOptions> = {
   config: "object?",
 };
 
-/** A new container is listed under its name within this time. */
+/** The longest wait until DNS lists the address of a new container. */
 const MAX_LISTED_MS = 30_000;
 const LOOKUP_RETRY_MS = 500;
-/** It is a text in the hello of each link. */
+/** The zone is limited because the hello message of each link contains it. */
 const MAX_ZONE_CHARS = 255;
 
 export const isReplica = <Options extends object = ReplicaOptions>(options: object | null): options is Options =>
@@ -98,7 +99,7 @@ export async function prepareReplica(given: ReplicaOptions): Promise<PreparedRep
   return { options: { ...common, id, url, dataDir, claim }, config, discovery: { urls, place } };
 }
 
-/** Operators recognize the host or the pod by the start of the id. */
+/** Returns a random id that begins with the host name, so that operators can recognize the host or pod. */
 function createId(hostName: string | null, random: Random): string {
   const [name = "replica"] = /^[a-z0-9][a-z0-9-]{0,47}/.exec(hostName?.toLowerCase() ?? "") ?? [];
   return `${name}-${random
@@ -139,8 +140,9 @@ async function findOwnAddress(
 }
 
 /**
- * Returns the own address that is listed. Before one is, the one that is most like those of the others, or the only one.
- * Returns undefined if there is no such address.
+ * Chooses the address at which other replicas reach this host. An own address that DNS lists wins. If DNS lists none
+ * yet, the result is the own address that shares the longest prefix with a listed address, or the only own address.
+ * Returns undefined if the choice is ambiguous.
  */
 export function chooseOwnAddress(own: readonly string[], listed: readonly string[]): string | undefined {
   const byVersion = own.toSorted((a, b) => ipVersionOf(a) - ipVersionOf(b));

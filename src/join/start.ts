@@ -9,7 +9,7 @@ import { type NodeOptions, resolveAddress, type StartedNode, startNode } from ".
 import { resolveDataDir } from "./data-dir.ts";
 import { closeAll, startDirectories } from "./directories.ts";
 
-/** The folder of a replica in its data directory. Its id is not known before that is read. */
+/** A replica's subfolder of the data directory. It can't be named after the id, because the id is stored in it. */
 export const REPLICA_FOLDER = "replica";
 
 type PassedOptions =
@@ -36,7 +36,7 @@ export interface ConfiguredNodeOptions
   readonly config: Config;
   /** Replaces the configured limits. */
   readonly limits?: Limits | undefined;
-  /** The node keeps its data in the folder of this one that is named after its id. */
+  /** The node keeps its data in a subfolder that is named after its id. */
   readonly dataDir: string;
   /** The address on which to listen, if it is not the configured one. */
   readonly host?: string | undefined;
@@ -48,12 +48,12 @@ export interface ConfiguredNodeOptions
   getDirectoryListener(url: string): DirectoryOptions["onEvent"];
 }
 
-/** A node that closes its directories with itself. */
+/** A started node whose `close` also closes its directories. */
 export interface ConfiguredNode extends StartedNode {
   readonly url: string;
 }
 
-/** Returns the absolute path of a backup. An empty one, as from a variable without a value, counts as none. */
+/** Returns the absolute path of a backup. An empty path, as from an empty environment variable, means no backup. */
 export const resolveBackup = (file: string | undefined): string | undefined =>
   file === undefined || file === "" ? undefined : path.resolve(file);
 

@@ -1,4 +1,4 @@
-/** From the start of its node, a replica gives its vote away before its process ends, or reports `vote-kept`. */
+/** Makes a replica give its vote away before its process ends. If that fails, the replica emits `vote-kept`. */
 
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { onProcessStop } from "../platform/runtime/signals.ts";
@@ -13,7 +13,10 @@ interface StopListeners {
   remove(): void;
 }
 
-/** Returns null for a node that is not a replica, or whose network is simulated. */
+/**
+ * Listens for signals and the exit of the process. Returns null if the node is not a replica, or its network is
+ * simulated.
+ */
 export function leaveAtStop(
   starting: Promise<EmbeddedNode>,
   close: () => Promise<void>,
@@ -28,10 +31,12 @@ export function leaveAtStop(
     return result;
   });
   started.catch(() => {}); // `join` rejects with the error.
-  // A started node leaves at once, because the next listener may close its server.
+  // A started node begins to leave synchronously, because the program's own signal listener runs next, and may close
+  // the shared server.
   const leave = async (): Promise<boolean> => (node ?? (await started)).leave();
   const leaveAndClose = async (): Promise<void> => {
-    // It leaves first, because a program may crash when its client is closed. `close` would repeat a failed attempt.
+    // Leave before closing, because the program may crash once its client is closed. If leaving fails, skip `close`,
+    // which would only try again.
     if (await leave()) await close();
   };
   let ending: Promise<void> | null = null;

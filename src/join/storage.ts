@@ -1,4 +1,7 @@
-/** The options of `join` for replicas that keep their data in a database. `adapters/postgres` implements this shape. */
+/**
+ * The options of `join` for replicas that keep their data in a database. `adapters/postgres` implements this kind of
+ * deployment.
+ */
 
 import type { Client } from "../client.ts";
 import { invalidArgument } from "../platform/errors.ts";
@@ -17,7 +20,7 @@ export interface NodeStorage {
   connect(options: FollowOptions): Promise<Client>;
 }
 
-/** The options of other shapes that have no effect beside `storage`. */
+/** The options of other kinds of deployment, which have no effect together with `storage`. */
 const OTHER_OPTIONS = [
   "oneHost",
   "id",
@@ -35,15 +38,16 @@ const OTHER_OPTIONS = [
 export interface StorageOptions extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url"> {
   readonly storage: NodeStorage;
   /**
-   * While this process runs the node, it also listens on this port: for browsers, `/metrics`, and direct links of other
-   * replicas. That requires a secret. Default: the port of `url`, or none, so that all links go through the database.
+   * A port on which this process listens while it runs the node. Browsers, `/metrics` and direct links from other
+   * replicas use it. A port requires a secret. Default: the port of `url`. Without either option, all messages go
+   * through the database.
    */
   readonly port?: number | undefined;
-  /** The address on which it listens then. Default: all. */
+  /** The address on which the process listens at `port`. Default: all addresses. */
   readonly host?: string | undefined;
   /**
-   * The URL at which other replicas reach that port, such as `ws://10.0.0.5:7101`. Default: made of `host` and `port`;
-   * without `host`, replicas have no direct links.
+   * The URL at which other replicas reach `port`, such as `ws://10.0.0.5:7101`. By default, the URL is built from
+   * `host` and `port`. Without `url` and `host`, replicas do not connect to each other directly.
    */
   readonly url?: string | undefined;
 }

@@ -16,13 +16,14 @@ const BLOCKED =
   "long work to a worker thread, or run the nodes in processes of their own, and `connect` to them.";
 
 /**
- * Reports the events that need a person as warnings. Among them are the errors of machines: clients do
- * not get those, because they may differ between replicas.
+ * Emits a process warning for each event that needs an operator's attention. That includes errors that state machines
+ * throw: clients do not get their texts, because the texts may differ between nodes.
  */
 export function warnOfFailures(event: NodeEvent): void {
   const report = (text: string, detail?: string): void => warn(event.type, text, detail);
   if (event.type === "machine-failed") report(`A state machine has failed: ${event.error}`);
-  // A process warning is printed later. By then the process may have exited, or hang in the command.
+  // These two use the console, because a process warning is printed asynchronously. By then the process may have
+  // exited, or may hang in the command.
   else if (event.type === "vote-kept") console.warn(`ConclaveWarning: ${VOTE_KEPT}`);
   else if (event.type === "command-resumed") console.warn(`ConclaveWarning: ${describeResumed(event)}`);
   else if (event.type === "command-not-deterministic")

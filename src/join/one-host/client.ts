@@ -16,7 +16,11 @@ export async function connectToOneHost(dataDir: string, options: FollowOptions):
   return followNode({ lock: folder, environment: folder.environment, exists: () => folder.exists() }, options);
 }
 
-/** Returns a client that runs the node while no program does. @throws ConclaveError `INVALID_ARGUMENT`, and as `join` */
+/**
+ * Returns the client for a `conclave` command. The command runs the node itself while no program does.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`, and as `join`
+ */
 export async function joinAsCommand(folder: HostFolder, options: CommandOptions): Promise<Client> {
   if (!(await folder.exists())) throw noDataError(folder.place);
   const participant = new Participant<OneHostOptions & CommandOptions, HeldFolder>({
@@ -26,7 +30,7 @@ export async function joinAsCommand(folder: HostFolder, options: CommandOptions)
     starterOf: (merged) => nodeStarter(folder, merged),
   });
   const { client, stopped } = await participant.join(options);
-  // After Ctrl-Z, the command would keep the lock from a program that starts.
+  // Release the lock before Ctrl-Z pauses the command. Otherwise a program that starts could not run the node.
   void stopped.then(beforePause(() => participant.handOver()));
   return client;
 }

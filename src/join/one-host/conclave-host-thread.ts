@@ -1,4 +1,4 @@
-/** The file of the thread of the node on one host. */
+/** The entry file of the worker thread that runs the node on one host. */
 
 import { serveNode } from "../thread/serve.ts";
 import { ONE_HOST } from "./node.ts";

@@ -33,7 +33,7 @@ import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts
 
 export const DEFAULT_DATA_DIR = ".conclave";
 const FOLDER = "one-host";
-/** The interval at which a process looks for the address while the holder starts its node. */
+/** The interval at which a process polls the file `address` while the holder of the lock starts its node. */
 const ADDRESS_POLL_MS = 10;
 const OTHER_USERS = 0o077;
 
@@ -45,17 +45,20 @@ interface Address {
 }
 
 export interface HeldFolder extends HeldNodeLock {
-  /** The secret that the node has to use, and to offer. */
+  /** The secret that the node must use, and must offer to the other processes. */
   readonly secret: string;
-  /** Has to be called before `publish`. */
+  /** Sets the offer of the secret that `publish` writes into the file `address`, so call it first. */
   onOffer(offer: SecretOffer): void;
 }
 
 export class HostFolder implements NodeLock<HeldFolder> {
   readonly path: string;
-  /** Empty until a script has found the folder. */
+  /** The content of the file `id`. After `find`, it is empty until `exists` has returned true. */
   id: string;
-  /** A process that takes over keeps the secret of the last holder, so the other processes need not ask again. */
+  /**
+   * The secret of the node. A process that takes over keeps the secret of the last holder, so that other processes need
+   * not request it again.
+   */
   #secret = createSecret();
   #environment: Environment | null = null;
   readonly #processId = realEnvironment.random.id();
@@ -74,7 +77,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       warn("second-data-dir", `This project starts with empty data of its own, in ${given}. ${remedy}`);
     }
     return onDisk(given, async () => {
-      requireLockPermissions(); // Now, and not at a takeover.
+      requireLockPermissions(); // Fail now if Deno lacks a permission, and not later at a takeover.
       await realEnvironment.disk.makeFolder(given);
       await makePrivate(given);
       const folder = await fsp.realpath(given);
@@ -100,7 +103,9 @@ export class HostFolder implements NodeLock<HeldFolder> {
     });
   }
 
-  /** The environment for a client. Its secret changes to that of each holder. */
+  /**
+   * The environment for this process's client. Its secret is updated to the secret of the current holder of the lock.
+   */
   get environment(): Environment {
     this.#environment ??= {
       ...environmentOf({ id: NODE_ID, secret: this.#secret }, sharedConfigOf({})),
@@ -115,7 +120,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   findHolder(): Promise<Holder | null> {
     return onDisk(this.path, async () => {
-      // The client of this process would silently go on with the data of another cluster.
+      // If the folder was replaced, the client of this process would silently continue with the data of another
+      // cluster.
       if ((await readId(this.path)) !== this.id) {
         const message = `The folder ${this.path} was deleted or replaced while this process used it. Start it again.`;
         throw new ConclaveError("DATA_FOREIGN", message);
@@ -135,7 +141,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   tryAcquire(): Promise<HeldFolder | null> {
     return onDisk(this.path, async () => {
-      await checkOwner(path.join(this.path, "id")); // The program could not use the files of a command of root.
+      // A command that root runs must not start the node, because the program could not use the files that it writes.
+      await checkOwner(path.join(this.path, "id"));
       const lock = await lockFolder(this.path).catch((error: unknown) => {
         if (hasCode(error, "DATA_LOCKED")) return null;
         throw error;
@@ -162,7 +169,10 @@ export class HostFolder implements NodeLock<HeldFolder> {
     await (await this.#registered)?.();
   }
 
-  /** Only when there is a node: without one, nothing would delete the files of a process that does not call `close`. */
+  /**
+   * Registers this process in the folder. Call it only when a node exists, because only a node deletes the files of
+   * crashed processes.
+   */
   async #register(): Promise<void> {
     this.#registered ??= registerProcess(this.path, this.#processId);
     await this.#registered;
@@ -172,11 +182,11 @@ export class HostFolder implements NodeLock<HeldFolder> {
     const secret = await onDisk(this.path, () => requestSecret(this.path, offer, signal));
     if (secret === null) return;
     this.#secret = secret;
-    // A client keeps this object, and reads it for each connection.
+    // Update the object in place, because the client keeps a reference to it, and reads it for each connection.
     Object.assign(this.environment.security ?? {}, createSecurity({ secret }));
   }
 
-  /** Returns null while the file is missing, incomplete, or that of an earlier owner. */
+  /** Returns null while the file `address` is missing or incomplete, or was written by an earlier owner of the lock. */
   async #readAddress(owner: Owner): Promise<Address | null> {
     try {
       const address: Address = JSON.parse(await fsp.readFile(path.join(this.path, "address"), "utf8"));
@@ -219,7 +229,10 @@ const readId = (folder: string): Promise<string | null> =>
     .readFile(path.join(folder, "id"), "utf8")
     .catch((error) => (isNotFoundError(error) ? null : Promise.reject(error)));
 
-/** Returns the id. Of several processes, only one can link its file, and none reads a part of it. */
+/**
+ * Creates `.gitignore` and `id`, and returns the id. A hard link creates `id` atomically, so only one process wins, and
+ * no process reads a partial file.
+ */
 async function createFiles(folder: string): Promise<string> {
   await fsp.writeFile(path.join(folder, ".gitignore"), "*\n");
   const id = realEnvironment.random.id();
@@ -235,7 +248,10 @@ async function createFiles(folder: string): Promise<string> {
   }
 }
 
-/** A copy, or Kubernetes with `fsGroup`, may have opened the folder to others. On Windows it inherits its rights. */
+/**
+ * Restricts the folder to its owner, because a copy or `fsGroup` of Kubernetes may have opened it to other users. On
+ * Windows, the folder keeps its inherited permissions.
+ */
 async function makePrivate(folder: string): Promise<void> {
   await checkOwner(folder);
   const isOpen = async (): Promise<boolean> => ((await fsp.stat(folder)).mode & OTHER_USERS) !== 0;
@@ -248,7 +264,9 @@ async function makePrivate(folder: string): Promise<void> {
   );
 }
 
-/** Another user could have created the file in advance, to pose as the holder. */
+/**
+ * Throws if another user owns the file. That user could have created it in advance, to pose as the holder of the lock.
+ */
 async function checkOwner(file: string): Promise<void> {
   const own = getUserId();
   const { uid } = await fsp.lstat(file);

@@ -1,4 +1,7 @@
-/** `join` on one host: processes with the same data directory share a node, and the calls of one process a client. */
+/**
+ * `join` on one host. Processes with the same data directory share a node, and all calls of `join` in a process share a
+ * client.
+ */
 
 import { machineOf } from "../../features/machines.ts";
 import { GlobalMap } from "../../platform/runtime/global-map.ts";
@@ -16,7 +19,7 @@ const participants = new GlobalMap<string, Participant<OneHostOptions, HeldFolde
 /** @throws ConclaveError as `join` */
 export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
   const options = await checkOneHostOptions(given);
-  // These must fail now, and not at a takeover.
+  // Validate the options now, because this process may not start the node until a much later takeover.
   sharedConfigOf(options);
   machineOf(options);
   if (options.thread) await requireThread(ONE_HOST, options);

@@ -15,7 +15,10 @@ import type { OneHostOptions } from "./options.ts";
 import { FolderProcesses } from "./processes.ts";
 import { offerSecret, type SecretOffer } from "./secret-exchange.ts";
 
-/** A process or thread that ends does not release its two locks in the same instant. */
+/**
+ * The start retries the lock of the node's data, because a dying holder may release it slightly after the lock of the
+ * shared folder.
+ */
 const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
 
@@ -25,8 +28,8 @@ interface OfferOptions {
 }
 
 /**
- * The thread of the node also offers the secret and watches the processes, so that they can come and go while the
- * holder's program is blocked.
+ * Starts the node of one host. Offering the secret and watching the processes also run on the node's thread, so that
+ * processes can start and end while the holder's program is blocked.
  */
 export const ONE_HOST: Shape<OfferOptions> = {
   threadFile: { name: "conclave-host-thread", beside: import.meta.url },

@@ -56,7 +56,7 @@ const ONE_HOST_OPTIONS: OptionTypes<OneHostOptions> = {
   thread: JOIN_OPTIONS.thread,
 };
 
-/** Each of these options chooses another shape. */
+/** Each of these options selects a deployment other than one host. */
 const SHAPE_OPTIONS = ["peers", "config", "discover", "storage"];
 
 const SHAPES =
@@ -71,10 +71,14 @@ export const isOneHost = (options: object): options is OneHostOptions =>
   options !== null &&
   ((options as OneHostOptions).oneHost === true || namesIn(options).every((name) => !SHAPE_OPTIONS.includes(name)));
 
-/** Returns the options that have a value. @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID` */
+/**
+ * Validates the options, and returns them without undefined values.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`
+ */
 export async function checkOneHostOptions(given: OneHostOptions): Promise<OneHostOptions> {
   const isOwn = (name: string): boolean => Object.hasOwn(ONE_HOST_OPTIONS, name);
-  // With the table of all shapes, so that the error for "peer" suggests "peers".
+  // Check against the options of all deployments, so that the error for "peer" suggests "peers".
   checkOptions<OneHostOptions>("join", given, {
     ...REPLICA_OPTIONS,
     ...{ discover: "unknown?", storage: "unknown?" },

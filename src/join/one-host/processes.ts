@@ -1,10 +1,11 @@
 /**
  * Lets the node of one host see that a process has ended. Each process that uses the node registers in the folder: it
- * listens on a socket, and describes itself in a file, as the owner of a lock does. `data-lock-owner.ts` says why that
- * is proof.
+ * listens on a socket, and describes itself in a file, as the owner of a lock does. `data-lock-owner.ts` explains why a
+ * closed socket proves that the process has ended.
  *
- * The node deletes the files of a process when its log has the end. Missing files prove nothing, so deleting them is
- * always safe: the leases of that process then end by their time to live.
+ * The node deletes the files of a process once the end of that process is in the log. Deleting the files is always
+ * safe, because the node never takes missing files for the end of a process. The leases of that process then expire
+ * after `ttlMs`.
  */
 
 import * as fsp from "node:fs/promises";
@@ -17,9 +18,14 @@ import { retryWhileInUse } from "../../platform/runtime/folders.ts";
 import type { ProcessWatch } from "../../server/options.ts";
 
 const FILE = /^live\.([\w-]+)(?:\.socket|\.new)?$/;
-/** Files that prove nothing are deleted at this age. Younger ones may belong to a process that is registering. */
+/**
+ * Incomplete registrations are deleted at this age. Younger files may belong to a process that is still registering.
+ */
 const MAX_AGE_MS = 60_000;
-/** A process without free file descriptors ends each wait at once. */
+/**
+ * The pause between two waits. It prevents a busy loop, because a process without free file descriptors ends each wait
+ * at once.
+ */
 const RECHECK_MS = 20;
 
 const fileOf = (folder: string, id: string): string => path.join(folder, `live.${id}`);
@@ -30,7 +36,7 @@ const filesOf = (folder: string, id: string): string[] => [
   ...[socketOf(id), newSocketOf(id)].map((name) => path.join(folder, name)),
 ];
 
-/** A named pipe has no file. */
+/** On Windows, the socket is a named pipe, which has no file. */
 const hasSocketFile = ({ socket }: Owner): boolean => socket !== null && process.platform !== "win32";
 
 async function removeFiles(folder: string, id: string): Promise<void> {
@@ -38,8 +44,8 @@ async function removeFiles(folder: string, id: string): Promise<void> {
 }
 
 /**
- * Registers this process, or worker thread. Returns the function that undoes this. Neither rejects: a process that may
- * not register, or finds the disk full, can still use the node.
+ * Registers this process or worker thread, and returns a function that unregisters it. Neither function rejects,
+ * because a process can use the node even if it lacks the permission or the disk space to register.
  */
 export async function registerProcess(folder: string, id: string): Promise<() => Promise<void>> {
   const claim = await claimOwnership(folder, newSocketOf(id)).catch(() => null);
@@ -48,7 +54,10 @@ export async function registerProcess(folder: string, id: string): Promise<() =>
   return () => removeFiles(folder, id).then(() => claim.end().catch(() => {}));
 }
 
-/** A worker thread that ends deletes its socket, and with it the proof, unless the socket has got another name. */
+/**
+ * Renames the socket, and writes the file that describes its owner. Without the renaming, a worker thread would delete
+ * its socket file when it ends, and the node needs that file as proof of the end.
+ */
 async function writeOwner(folder: string, id: string, owner: Owner): Promise<void> {
   const isRenamed = hasSocketFile(owner);
   if (isRenamed) await fsp.rename(path.join(folder, newSocketOf(id)), path.join(folder, socketOf(id)));
@@ -59,11 +68,11 @@ export class FolderProcesses implements ProcessWatch {
   readonly ended = new Set<string>();
   onEnd = (): void => {};
   readonly #folder: string;
-  /** Each has its own signal: Node warns of many listeners on one. */
+  /** The watched processes by id. Each has its own signal, because Node warns about many listeners on one signal. */
   readonly #watched = new Map<string, AbortController>();
   #isClosed = false;
   #lastLook: Promise<void> = Promise.resolve();
-  /** Calls share the look that has not begun yet. */
+  /** The next scan of the folder. All calls of `look` share it until it begins. */
   #nextLook: Promise<void> | null = null;
 
   constructor(folder: string) {
@@ -107,12 +116,12 @@ export class FolderProcesses implements ProcessWatch {
     this.#watched.delete(id);
   }
 
-  /** Reports a process that has ended, and returns one that runs. */
+  /** Returns the owner if the process still runs. Otherwise returns null, and calls `onEnd` if the end is certain. */
   async #check(id: string): Promise<Owner | null> {
     const owner = await this.#read(id);
     const state = owner === null ? "unknown" : await ownerState(this.#folder, owner).catch(() => "unknown");
     if (state === "running") return owner;
-    // `ownerState` also calls an owner dead whose socket was deleted.
+    // `ownerState` also returns "dead" if the socket file was merely deleted, so check that the files still exist.
     if (state === "dead" && owner !== null && (await this.#hasFiles(id, owner))) {
       this.ended.add(id);
       this.onEnd();

@@ -19,12 +19,18 @@ const NONCE_BYTES = 32;
 const MAX_BYTES = 256;
 const TIMEOUT_MS = 5_000;
 
-/** The holder publishes this in the folder. Nothing in it is confidential. */
+/**
+ * Tells other processes where to request the secret. The node's process publishes it in the folder, so it contains
+ * nothing confidential.
+ */
 export interface SecretOffer {
   readonly url: string;
-  /** Part of each hash. A program that has got the port of an ended holder can't pass a nonce on to the next holder. */
+  /**
+   * A random part of each hash, new for each offer. If an attacker takes over the port of an ended process, the nonces
+   * that it receives there are useless with the next offer.
+   */
   readonly salt: string;
-  /** Identifies the secret, so that another program at this URL can't hand out its own. */
+  /** The hash of the secret, by which a process detects a false secret from another program at this URL. */
   readonly secretHash: string;
 }
 
@@ -39,7 +45,7 @@ const remove = (file: string): Promise<void> => retryWhileInUse(() => fsp.rm(fil
 export const isOffered = (secret: string, offer: SecretOffer): boolean =>
   hashOf(offer.salt, secret) === offer.secretHash;
 
-/** Listens for requests until `close` is called. */
+/** Answers requests for the secret until `close` is called. */
 export async function offerSecret(
   folder: string,
   secret: string,
@@ -49,7 +55,8 @@ export async function offerSecret(
     if (name.startsWith(PROOF_PREFIX)) await remove(path.join(folder, name));
   const { network, clock, random } = realEnvironment;
   const salt = random.id();
-  // No connection ends its handshake, so the limits for unknown peers apply, and `maxConnections` is never reached.
+  // These connections never complete a handshake, so the limits for unauthenticated peers apply instead of
+  // `maxConnections`.
   const limits = { maxMessageBytes: MAX_BYTES, maxHandshakeBytes: MAX_BYTES, maxConnections: 1 };
   const { port, close } = await network.listen({ host: HOST, port: 0, allowedOrigins: [], ...limits }, (socket) => {
     const end = (): void => socket.terminate();
@@ -64,7 +71,9 @@ export async function offerSecret(
   return { offer: { url: `ws://${HOST}:${port}`, salt, secretHash: hashOf(salt, secret) }, close };
 }
 
-/** Returns null if the holder has ended or does not answer, or if the signal is aborted. */
+/**
+ * Requests the secret. Returns null if the offering process has ended or does not answer, or if the signal is aborted.
+ */
 export async function requestSecret(folder: string, offer: SecretOffer, signal: AbortSignal): Promise<string | null> {
   const nonce = randomBytes(NONCE_BYTES);
   const file = proofFileOf(folder, offer.salt, nonce);

@@ -1,9 +1,11 @@
 /**
- * Decides which process should run the node. A process defers to one that has a machine that it lacks, and a command
- * defers to any program: it hands the node over, and leaves the free lock to the others for a while.
+ * Decides which process should run the shared node. A process defers to another process that has a state machine that
+ * it lacks, and a `conclave` command defers to any program. To defer means to stop the node, and to let other processes
+ * take the free lock first.
  *
- * A process asks for the node only if it has all active machines. Its own machines then become active, too, so the
- * node never moves back. The messages are broadcasts of actors, which the tokens of users can't send.
+ * A process asks for the node only if it has all active machines. Its additional machines then become active too, so
+ * the node never moves back. The processes announce their machines in broadcasts of actors, which the tokens of users
+ * can't send.
  */
 
 import type { Client } from "../../features/client.ts";
@@ -20,27 +22,39 @@ import type { CommandOptions } from "./data.ts";
 import { isMachineLacking } from "./node.ts";
 import type { Takeover } from "./takeover.ts";
 
-/** The names of actors have a slash, so these topics are free. Each names the processes that listen. */
+/**
+ * The topics on which programs and `conclave` commands listen. They can't collide with actors, whose names contain a
+ * slash.
+ */
 const PROGRAMS = "programs";
 const COMMANDS = "commands";
-/** Stands for the option `machine`, which has no name. */
+/** The name under which a process announces the option `machine`, which has no name of its own. */
 const ROOT = "";
-/** The interval at which a process that can't run its new machine looks whether another process has started it. */
+/**
+ * The interval at which a process that can't run its new machine checks whether another process has activated that
+ * machine.
+ */
 const RECHECK_MS = 250;
 
 type Program = Pick<JoinOptions, "machines" | "machine"> & Pick<CommandOptions, "command">;
 
-/** The machines of the sender. The holder sends this when it begins to listen, so that the others ask again. */
+/**
+ * Lists the machines of the sender. The holder of the lock sends this when it begins to listen, so that the other
+ * processes announce their machines again.
+ */
 interface Announcement {
   readonly names: readonly string[];
   readonly isHolder: boolean;
 }
 
-/** The result of comparing the machines of this process with the active ones. */
+/** The result of comparing the machines of this process with the machines that are active in the cluster. */
 export interface MachineComparison {
-  /** This process has an active machine, but not its version. */
+  /** Set if this process has an active machine, but lacks the active version of it. */
   readonly outdated: ConclaveError | null;
-  /** This process has a new machine, but can't run the node for it, because it lacks an active one. */
+  /**
+   * Set if this process has a new machine, but can't run the node to activate it, because it lacks another machine that
+   * is active.
+   */
   readonly conflict: ConclaveError | null;
 }
 
@@ -52,7 +66,7 @@ interface CandidateOptions {
 }
 
 export class Candidate {
-  /** Null until the present node has answered. */
+  /** Null until the current node has listed its machines. */
   comparison: MachineComparison | null = null;
   readonly #options: CandidateOptions;
   #program: Program = {};
@@ -91,7 +105,10 @@ export class Candidate {
     });
   }
 
-  /** A final error means that the round has ended, or that the secret lacks a right. */
+  /**
+   * Retries a call. Final errors are ignored, because they mean that the round was aborted, or that the secret lacks a
+   * right.
+   */
   #repeat(signal: AbortSignal, call: () => Promise<void>): void {
     retryUntilAvailable(this.#options.environment, call, signal).catch(() => {});
   }
@@ -132,7 +149,8 @@ export class Candidate {
     const { takeover } = this.#options;
     const own = this.#names;
     if (isHolder && takeover.node === null) this.#repeat(signal, () => this.#announce(signal));
-    // The list of the active machines does not show the root machine, so the sender may lack it.
+    // Never defer to a sender that lacks the option `machine`. The sender can't know that it needs it, because the list
+    // of active machines omits it.
     if (own.includes(ROOT) && !names.includes(ROOT)) return;
     if (this.#program.command === undefined && names.every((name) => own.includes(name))) return;
     takeover.isDeferring = true;

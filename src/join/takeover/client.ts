@@ -6,7 +6,7 @@ import type { Environment } from "../../platform/runtime/environment.ts";
 import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
 
-/** An attempt to connect costs nothing while no process runs the node. */
+/** The client can redial this often, because an attempt opens no socket while no process runs the node. */
 const MAX_REDIAL_MS = 20;
 
 export function createClient(
@@ -27,7 +27,7 @@ interface Followed {
   exists(signal: AbortSignal): Promise<boolean>;
 }
 
-/** Returns a client that never runs the node itself. It closes the lock with itself. */
+/** Returns a client that never runs the node itself. Closing the client also closes the lock. */
 export async function followNode({ lock, environment, exists }: Followed, options: ConnectOptions): Promise<Client> {
   const takeover = new Takeover({ environment, lock, exists, start: null, onFailure: () => {} });
   try {

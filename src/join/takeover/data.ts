@@ -8,10 +8,16 @@ import { readIdentity, toDiskError } from "../../storage/index.ts";
 import type { JoinOptions } from "../options.ts";
 import { NODE_URL } from "./node.ts";
 
-/** Exists if a program with the option `machine` has used the data. The key-value store would misread its log. */
+/**
+ * This file marks data that was written with the option `machine`. The key-value store would misread the log of such
+ * data.
+ */
 const OWN_MACHINE_FILE = "own-machine";
 
-/** The options with which a command joins. It runs the node only while no program does, and only on existing data. */
+/**
+ * The options with which a `conclave` command joins. The command runs the node only while no program does, and only on
+ * existing data.
+ */
 export interface CommandOptions extends Pick<JoinOptions, "thread" | "onEvent"> {
   readonly command?:
     | {
@@ -27,7 +33,7 @@ export const noDataError = (place: string): ConclaveError =>
       "--postgres and --schema.",
   );
 
-/** Returns the options that only a shared node has. */
+/** Returns the additional options of a node that processes share. Returns none for any other node. */
 export function sharedOptionsOf(
   config: Config,
   { command, machine }: CommandOptions & Pick<JoinOptions, "machine">,
@@ -41,7 +47,7 @@ export function sharedOptionsOf(
       throw toDiskError(error, `${folder} can't be used`);
     });
   };
-  // Without a limit of its own, the node of a command keeps the quota of the program.
+  // A command reports unlimited memory, so that its node keeps the quota that the program has set.
   return command === undefined ? { checkData } : { checkData, environment: { ...environment, memoryBytes: Infinity } };
 }
 

@@ -9,7 +9,10 @@ import { DAMAGE_ADVICE } from "../../storage/index.ts";
 import { configOfSettings, type JoinHooks, type Settings } from "../options.ts";
 
 export const NODE_ID = "local";
-/** The URL in the log and in clients. It stays the same, although each process listens at another address. */
+/**
+ * The placeholder URL of the node in the log and in clients. It never changes, although each process listens at a
+ * different address.
+ */
 export const NODE_URL = "ws://127.0.0.1:0";
 
 /** @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` */
@@ -18,7 +21,10 @@ export const sharedConfigOf = (settings: Settings): Config => ({
   nodes: [{ id: NODE_ID, url: NODE_URL }],
 });
 
-/** Returns the names that the status shows. Call it on the thread of the program, which knows the name of that. */
+/**
+ * Returns the names of the storage and of this process, for the status. Call it on the program's thread, because a
+ * worker thread has another name.
+ */
 export const hostingOf = (
   storage: string,
   { processName = "a process without a name" }: Environment,
@@ -27,14 +33,17 @@ export const hostingOf = (
   holder: processName,
 });
 
-/** Replaces the remedy for damaged data: there are no other nodes from which this one could copy its own. */
+/**
+ * Replaces the usual remedy for damaged data, because a shared node has no other nodes from which it could fetch the
+ * data.
+ */
 export function withRemedy(error: ConclaveError, remedy: string): ConclaveError {
   if (!error.message.includes(DAMAGE_ADVICE)) return error;
   const message = error.message.replace(DAMAGE_ADVICE, () => remedy);
   return new ConclaveError(error.code, message, { details: error.details });
 }
 
-/** Whether a process lacks a whole machine, and not only a version of it. */
+/** Whether the error says that this process lacks a whole machine, and not only one version of it. */
 export const isMachineLacking = (error: unknown): boolean =>
   hasCode(error, "MACHINE_MISSING") && "machine" in error.details;
 

@@ -1,4 +1,7 @@
-/** The part of a process in sharing a node: its takeover, its client, and the results of its calls of `join`. */
+/**
+ * One process's part in a shared node: its `Takeover`, its client, and the nodes that its calls of `join` have
+ * returned.
+ */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -17,10 +20,10 @@ import { FOLLOWER_STATUS, isMachineLacking, NODE_ID } from "./node.ts";
 import { replaceEarlierWork } from "./reload.ts";
 import { type HeldNodeLock, type NodeLock, type StartNode, Takeover } from "./takeover.ts";
 
-/** After this time without the node, a process warns, and `join` no longer waits for another process. */
+/** After this time without a connection to the node, a process warns, and `join` stops waiting for another process. */
 const WAIT_MS = 5_000;
 
-/** The options with the code of the program, which a later call of `join` can replace. */
+/** The options that contain the program's code. A later call of `join`, as at a hot reload, can replace them. */
 type Program = Pick<JoinOptions, "machines" | "machine" | "actors"> & Pick<CommandOptions, "command">;
 
 type StarterOf<Options, Held> = (options: Partial<Options>) => StartNode<Held>;
@@ -33,14 +36,14 @@ export interface ParticipantOptions<Options, Held extends HeldNodeLock> {
   onClosing?(): void;
 }
 
-/** It ends with its client, or when all results of `join` are closed. */
+/** A participant ends when its client is closed, or when all nodes that `join` has returned are closed. */
 export class Participant<Options extends Program, Held extends HeldNodeLock = HeldNodeLock> {
   readonly client: Client;
   readonly #environment: Environment;
   readonly #takeover: Takeover<Held>;
   readonly #candidate: Candidate;
   readonly #sinceMs: number;
-  /** The options of all calls of `join`. Later ones take precedence. */
+  /** The merged options of all calls of `join`. Later calls take precedence. */
   #options: Partial<Options> = {};
   #starterOf: StarterOf<Options, Held>;
   #joinCount = 0;
@@ -74,7 +77,10 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     this.#warnIfAway(true);
   }
 
-  /** @param starterOf from the caller's copy of the package, whose classes its machines use */
+  /**
+   * @param starterOf comes from the caller's copy of the package, because the caller's machines use the classes of that
+   * copy
+   */
   async join(options: Options, starterOf: StarterOf<Options, Held> = this.#starterOf): Promise<ClusterNode> {
     this.#joinCount++;
     this.#openCount++;
@@ -86,7 +92,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     }
   }
 
-  /** Stops the node if this process runs it. A command then leaves the lock to the others for a while. */
+  /** Stops the node if this process runs it. A `conclave` command then lets other processes take the lock first. */
   handOver(): Promise<void> {
     return this.#takeover.handOver();
   }
@@ -113,11 +119,11 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   }
 
   /**
-   * Returns the error if this process fails before it has reached the node, or can't reach it. If it lacks a machine,
-   * a process that has it may be starting, so that error counts only at the end of the wait.
+   * Waits until this process has reached the node, and returns null or the error with which `join` rejects. A missing
+   * machine counts as an error only at the end of the wait, because a process that has the machine may be starting.
    *
-   * A process with an outdated machine could never take over. If it started, a rollback without a pin would go on until
-   * no process can run the node.
+   * An outdated version of a machine is an error at once, because this process could never take over. Otherwise a
+   * rollback without `pin-machine` would seem to work, until no process is left that can run the node.
    */
   async #waitForNode(): Promise<ConclaveError | null> {
     const { promise, resolve } = withResolvers<ConclaveError | null>();
@@ -130,7 +136,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     };
     const check = (): void => {
       const { obstacle, started } = this.#takeover;
-      if (obstacle !== null) resolve(obstacle); // The start would wait for its end.
+      // Do not wait for `started`, which would not resolve while the obstacle lasts.
+      if (obstacle !== null) resolve(obstacle);
       void started.then(() => resolve(findError()));
       timer = clock.setTimer(WAIT_MS, check);
     };
@@ -176,7 +183,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
         return status().role === "leader";
       },
       get stopped() {
-        stopped ??= Promise.race(ends); // Not earlier: a program may call `join` for each request.
+        // Created lazily, because a program may call `join` for each request, and each race would stay in memory.
+        stopped ??= Promise.race(ends);
         return stopped;
       },
       status,
@@ -190,27 +198,34 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   }
 
   async #close(closeClient: () => Promise<void>): Promise<void> {
-    await closeClient(); // First, because it may need a takeover to release its locks.
+    await closeClient(); // Close the client first, because it may need a takeover to release its locks.
     this.#warnIfAway(false);
     await this.#takeover.close();
     this.#closed.resolve(null);
   }
 
-  /** A process that lacks a machine has not failed: it waits for one that has it. */
+  /**
+   * The failure of this process. A missing machine does not count, because the process just waits for a process that
+   * has the machine.
+   */
   get #failure(): ConclaveError | null {
     const { failure } = this.#takeover;
     return isMachineLacking(failure) ? null : failure;
   }
 
   #fail(error: ConclaveError): void {
-    const isCommandStarting = this.#options.command !== undefined && !this.#hasJoined; // Its user waits.
+    // A `conclave` command fails at once even for a missing machine, because a person is waiting for it.
+    const isCommandStarting = this.#options.command !== undefined && !this.#hasJoined;
     if (this.#failure === null && !isCommandStarting) return;
     if (this.#hasJoined) warn("takeover-failed", `This process can't run the node: ${error.message}`);
     this.#failed.resolve(error);
     for (const reject of this.#joining) reject(error);
   }
 
-  /** Locks and singletons wait without a deadline, so no error would name the reason. */
+  /**
+   * Warns if the node stays unreachable. Locks and singletons wait without a timeout, so no error would tell the user
+   * why.
+   */
   #warnIfAway(isAway: boolean): void {
     this.#warning?.cancel();
     if (!isAway) return;
@@ -220,7 +235,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   }
 }
 
-/** Returns the same array if nothing is new. */
+/** Adds items, and replaces earlier items of the same name. Returns `before` itself if nothing is new. */
 function mergeByName<T extends { readonly name: string }>(
   before: readonly T[] | undefined,
   added: readonly T[] = [],

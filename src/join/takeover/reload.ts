@@ -14,13 +14,16 @@ interface Work {
 }
 
 /**
- * Changes `runSingleton` and `queue.work` of a client: they first stop the work of the same name from earlier loads.
+ * Wraps `runSingleton` and `queue.work` of a client for hot reload. Each call first stops the singleton or workers of
+ * the same name that were started before the latest call of `join`.
  *
  * @param getLoad returns how often `join` has returned this client
  */
 export function replaceEarlierWork(client: Client, getLoad: () => number): void {
   const running = new Set<Work>();
-  /** Returns a function to call when the work has ended. */
+  /**
+   * Stops older work of this name, and registers the new work. Returns a function to call when the new work has ended.
+   */
   const add = (name: string, stop: () => void): (() => void) => {
     const work = { name, load: getLoad(), stop };
     if (work.load > 1) {
@@ -46,7 +49,7 @@ export function replaceEarlierWork(client: Client, getLoad: () => number): void 
     try {
       return await runSingleton(name, run, { ...options, signal: linkAbort(ended, options.signal) });
     } catch (error) {
-      if (isReplaced) return undefined; // As after `close`.
+      if (isReplaced) return undefined; // A replaced singleton resolves without an error, as it does after `close`.
       throw error;
     } finally {
       remove();

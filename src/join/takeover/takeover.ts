@@ -1,6 +1,7 @@
 /**
- * Lets several processes share one node. The process that holds a lock runs the node, and publishes its address. The
- * others connect to that, and take over when the lock is free. `NodeLock` decides what the lock is.
+ * Lets several processes share one node. The process that holds a lock (the holder) runs the node, and publishes its
+ * address. The other processes follow: they connect to that address, and take over when the lock is free. A `NodeLock`
+ * implements the lock, with a folder or with a database.
  */
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -10,32 +11,32 @@ import type { EmbeddedNode } from "../node-interface.ts";
 import { isMachineLacking } from "./node.ts";
 
 /**
- * The right to run the node, which one process has at a time. Its methods throw `ConclaveError`. Their signal is aborted
- * when this process no longer wants to follow or to hold.
+ * The lock that lets one process at a time run the node. Its methods throw `ConclaveError`. The signal that they get is
+ * aborted when this process no longer needs their result.
  */
 export interface NodeLock<Held extends HeldNodeLock = HeldNodeLock> {
-  /** For messages: where the node has its data, such as the path of a folder. */
+  /** The location of the node's data, such as the path of a folder, for error messages. */
   readonly place: string;
   /** Returns null if the lock is free. */
   findHolder(signal: AbortSignal): Promise<Holder | null>;
   /** Returns null if another process was faster. */
   tryAcquire(signal: AbortSignal): Promise<Held | null>;
-  /** Returns what keeps this process from the node, if the lock knows of something. */
+  /** Returns the error that currently keeps this process from reaching the node, if the lock knows of one. */
   findObstacle?(): ConclaveError | null;
   close?(): Promise<void>;
 }
 
 export interface Holder {
-  /** For messages, such as "process 12". */
+  /** The name of the process in error messages, such as "process 12". */
   readonly name: string;
-  /** Null until it has published the address of its node, and this process can connect to it. */
+  /** The URL of the holder's node. Null until the holder has published it, and this process is able to connect. */
   readonly url: string | null;
   /** Resolves when the holder or its URL may have changed, or the signal is aborted. */
   waitForChange(signal: AbortSignal): Promise<void>;
 }
 
 export interface HeldNodeLock {
-  /** Aborted if the lock was taken away. The failures of the node that follow from that are not reported. */
+  /** Aborted if this process has lost the lock. Failures of the node after that are expected, and are not reported. */
   readonly lost?: AbortSignal;
   publish(url: string): Promise<void>;
   release(): Promise<void>;
@@ -50,51 +51,60 @@ export type StartNode<Held = HeldNodeLock> = (
 export interface TakeoverOptions<Held extends HeldNodeLock> {
   readonly environment: Pick<Environment, "clock" | "random" | "network">;
   readonly lock: NodeLock<Held>;
-  /** Null for a process that only follows. */
+  /** Starts the node. Null for a process that is only a client, such as a script that calls `connect`. */
   readonly start: StartNode<Held> | null;
-  /** For a process that only follows: the lock is not used until this has returned true. */
+  /** For a process that is only a client: returns whether the data exists. The lock is not used before that. */
   exists?(signal: AbortSignal): Promise<boolean>;
-  /** This process can't run the node. It leaves the lock to the others, and remains their client. */
+  /**
+   * Called when this process fails to run the node. It then leaves the lock to other processes, and remains their
+   * client.
+   */
   onFailure(error: ConclaveError): void;
 }
 
 /** The longest random delay after two processes have tried to lock at the same time. */
 const COLLISION_MS = 20;
-/** A process that defers takes the lock only if that stays free for this time. */
+/** While `isDeferring` is set, a process takes the lock only after it has been free for this time. */
 const DEFER_MS = 1_000;
-/** A process that lacks a machine tries again if the lock stays free for this time: the machine may be removed. */
+/**
+ * A process that lacks a state machine tries again after the lock has been free for this time, because the machine may
+ * have been removed.
+ */
 const RETRY_MS = 30_000;
 /** A process that can't run the node looks for a holder at this interval. */
 const SEARCH_MS = 100;
-/** A script looks for the folder or the tables at this interval. */
+/** The interval at which a script checks whether a program has created the folder or the tables. */
 const CREATION_MS = 500;
 /** The pause after a wait that has ended without a change of the holder. */
 const RECHECK_MS = 20;
-/** RFC 6455, section 7.4.1. */
+/** The WebSocket close code for a broken connection (RFC 6455, section 7.4.1). */
 const ABNORMAL = 1006;
 
 export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
-  /** The network for the client. Every URL leads to the present node. */
+  /** The network for the client. It ignores the URL, and connects to the process that currently runs the node. */
   readonly network: Network;
   /** Null unless this process runs the node. */
   node: EmbeddedNode | null = null;
   /** Null unless another process has the lock. */
   holder: Holder | null = null;
   failure: ConclaveError | null = null;
-  /** Another process may be a better holder, see `candidate.ts`. */
+  /**
+   * Whether this process lets other processes take the lock first, for example because they have more machines. See
+   * `candidate.ts`.
+   */
   isDeferring = false;
-  /** Resolves when this process has ended its present attempt to start the node, and reported a failure. */
+  /** Resolves when the current attempt to start the node has succeeded, or has failed and released the lock. */
   started: Promise<unknown> = Promise.resolve();
   readonly #options: TakeoverOptions<Held>;
   readonly #closing = new AbortController();
   readonly #sockets = new Set<Socket>();
   readonly #running: Promise<void>;
   #route: Pick<EmbeddedNode, "network" | "url"> | null = null;
-  /** Ends the present step: holding, following or waiting. */
+  /** Aborts the current step of the loop in `#run`: holding the lock, following the holder, or waiting. */
   #step = new AbortController();
   #holding: Promise<unknown> | null = null;
   #exists: boolean;
-  /** Since when this process has seen the lock free, by `clock.nowMs`. */
+  /** The time (`clock.nowMs`) since which this process has seen the lock free; null while the lock is held. */
   #freeSinceMs: number | null = null;
 
   constructor(options: TakeoverOptions<Held>) {
@@ -108,7 +118,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     return (this.#exists && this.#options.lock.findObstacle?.()) || null;
   }
 
-  /** Says why calls may have to wait. */
+  /** Returns a sentence that explains why calls may have to wait. */
   explain(): string {
     const { holder, node, failure, obstacle } = this;
     if (obstacle !== null) return obstacle.message;
@@ -128,7 +138,10 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     this.failure = null;
   }
 
-  /** Hands the node over if this process runs it. This process may be the one that starts it again. */
+  /**
+   * Stops the node and releases the lock, if this process holds it. Any process may take the lock next, including this
+   * one.
+   */
   async handOver(): Promise<void> {
     if (this.#holding === null) return;
     this.#step.abort();
@@ -176,11 +189,12 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     if (start === null) this.retry();
     if (!this.#exists) return sleep(clock, CREATION_MS, signal);
     const url = this.holder?.url ?? null;
-    if (before?.name !== this.holder?.name) this.#setRoute(null); // Both may have the same URL.
+    // Drop the connections to the old holder, even if the new holder has the same URL.
+    if (before?.name !== this.holder?.name) this.#setRoute(null);
     this.#setRoute(url === null ? null : { network, url });
     if (this.holder !== null) {
       this.#freeSinceMs = null;
-      // A holder without free file descriptors ends each wait at once.
+      // Avoid a busy loop, because a holder without free file descriptors ends each wait at once.
       if (before?.name === this.holder.name && before.url === url) await sleep(clock, RECHECK_MS, signal);
       return this.holder.waitForChange(signal);
     }
@@ -197,7 +211,10 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     this.#freeSinceMs = null;
   }
 
-  /** Runs the node until the signal is aborted. A failure is reported after the release: the program may exit then. */
+  /**
+   * Runs the node until the signal is aborted. Throws a failure only after releasing the lock, because the program may
+   * exit when it sees the failure.
+   */
   async #hold(held: Held, start: StartNode<Held>, signal: AbortSignal): Promise<void> {
     const step = this.#step;
     linkAbort(step, held.lost);
@@ -237,7 +254,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   #setRoute(route: Pick<EmbeddedNode, "network" | "url"> | null): void {
     if (route?.url === this.#route?.url) return;
     this.#route = route;
-    // Any program may listen at the old address by now, and keep a connection waiting.
+    // Close the old connections, because an unrelated program may listen at the old address by now, and never answer.
     for (const socket of this.#sockets) socket.terminate();
   }
 

@@ -1,4 +1,7 @@
-/** While the process exits, its event loop no longer runs. So the program's thread blocks until its node has left. */
+/**
+ * Blocks the program's thread until its node has left the cluster, because the event loop no longer runs during an
+ * exit.
+ */
 
 import { MAX_STOP_MS } from "../../platform/runtime/signals.ts";
 import type { Bridge } from "../../platform/runtime/thread/bridge.ts";

@@ -1,4 +1,4 @@
-/** The data and the functions that the program's thread and that of its node give each other. */
+/** The data and the functions that the program's thread and the node's thread offer each other. */
 
 import type { Config } from "../../platform/config/index.ts";
 import type { thisProcess } from "../../platform/runtime/network.ts";
@@ -8,11 +8,14 @@ import type { TraceContexts } from "../../platform/runtime/tracing.ts";
 import type { JoinHooks, JoinOptions } from "../options.ts";
 
 export interface ThreadData {
-  /** A bundle may find the thread's file of another version. */
+  /**
+   * The thread compares this with its own version, because a bundle may find the thread's file in another release of
+   * Conclave.
+   */
   readonly version: string;
-  /** Without functions. */
+  /** The options of `join`, without those that are functions. */
   readonly options: JoinOptions;
-  /** The options that are functions. The thread calls them with `call`. */
+  /** The names of the options that are functions. The node's thread calls them through `ProgramFunctions.call`. */
   readonly functions: readonly string[];
   readonly hooks: JoinHooks;
   readonly config: Config;
@@ -26,10 +29,15 @@ export interface ThreadData {
 }
 
 export type ProgramFunctions = SocketFunctions & {
-  /** The thread has loaded its code, and has changed nothing so far. */
+  /**
+   * Reports that the node's thread has loaded its code. Until then, the program can still fall back to its own thread.
+   */
   loaded(): void;
   call(option: string, args: unknown[]): unknown;
-  /** The program holds the lock of the data directory, and releases it when the thread has ended in any way. */
+  /**
+   * Locks the data directory. The program's thread holds the lock, so that it can release the lock even if the node's
+   * thread crashes.
+   */
   lock(folder: string): Promise<void>;
   fail(error: SentError): void;
   warn(text: string, options: object): void;

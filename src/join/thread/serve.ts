@@ -27,7 +27,10 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
   const loopback = new Loopback(standardClock);
   let node: EmbeddedNode | undefined;
 
-  /** Calls the program after this turn, so that it finds the new status. Callers may ignore the result. */
+  /**
+   * Calls the program after the node's current turn, so that the program sees the updated status. Callers may ignore
+   * the result.
+   */
   const askProgram: typeof bridge.ask = (name, ...args) => {
     const answer = Promise.resolve().then(() => bridge.ask(name, ...args));
     answer.catch(() => {});
@@ -72,7 +75,10 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
   bridge.tell("loaded");
 }
 
-/** A thread has its own state of the process, its own warnings, and its own tracing channels. */
+/**
+ * Connects this thread to the program's thread. A worker thread has its own module state, warnings and tracing
+ * channels, so this copies the state, and forwards warnings and traces.
+ */
 function adoptProcess(data: ThreadData, askProgram: Bridge<ProgramFunctions>["ask"]): void {
   thisProcess.isWorker = data.thisProcess.isWorker;
   for (const port of data.ownPorts) ownPorts.set(port, true);

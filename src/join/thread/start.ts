@@ -24,14 +24,20 @@ import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.t
 type ThreadFile = Shape["threadFile"];
 type ThreadOfShape = Omit<Shape, "start">;
 
-/** For a node that needs no other code on its thread. */
+/** The thread's entry file for nodes with `peers`, `config` or `discover`. */
 export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: import.meta.url };
 
-/** The node uses these options synchronously, and they can't be copied. */
+/**
+ * These options bind the node to the program's thread, because the node uses them synchronously, and they can't be
+ * copied.
+ */
 const BOUND_OPTIONS = ["machine", "machines", "server", "environment"] as const;
 type BoundOptions = { readonly [Name in (typeof BOUND_OPTIONS)[number]]?: unknown };
 
-/** The reason why a node can't have a thread. Nothing was changed. */
+/**
+ * The reason why a node can't have a thread. The attempt has changed nothing, so the node can start on the program's
+ * thread.
+ */
 interface Obstacle {
   readonly obstacle: string;
 }
@@ -40,7 +46,11 @@ interface Obstacle {
 export const noThread = (obstacle: string): ConclaveError =>
   invalidArgument(`The node can't have a thread: ${obstacle}. Leave out the option "thread".`);
 
-/** Finds the obstacles that need no start. @throws ConclaveError `INVALID_ARGUMENT` */
+/**
+ * Throws if the node can't have a thread, as far as that is known without starting the node.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
 export async function requireThread(shape: ThreadOfShape, options: BoundOptions): Promise<void> {
   try {
     checkObstacles(shape, options);
@@ -79,15 +89,19 @@ export async function startInThread(
       ownPorts: ownPorts.keys(),
       status: status.memory,
     } satisfies ThreadData);
-    return startNodeIn(worker, given, status); // Not awaited: its errors are not obstacles.
+    // Not awaited, so that the `catch` does not turn errors of the node's start into obstacles.
+    return startNodeIn(worker, given, status);
   } catch (error) {
     return { obstacle: messageOf(error) };
   }
 }
 
-/** Not `new URL("./file", import.meta.url)`: bundlers would copy that file without its imports, or fail. */
+/**
+ * Returns the path of the thread's file. It avoids `new URL("./file", import.meta.url)`, because bundlers would copy
+ * that file without its imports, or fail.
+ */
 function pathOf({ name, beside }: ThreadFile): string {
-  const url = beside ?? ""; // Bundles for CommonJS have none.
+  const url = beside ?? ""; // CommonJS bundles have no `import.meta.url`.
   const [, folder, extension] = /^(file:.*\/)[^/]*(\.[jt]s)(\?.*)?$/.exec(url) ?? [];
   if (folder === undefined) throw new Error("Conclave is not loaded from its files, as in a bundle or from JSR");
   return fileURLToPath(`${folder}${name}${extension}`);
