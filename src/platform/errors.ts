@@ -56,7 +56,7 @@ export const ERROR_CODES = {
   FORBIDDEN: "The sender is not the node it claims to be, or does not have the required right. Nothing was changed.",
   NAME_TAKEN: "Another node with this name is already a member, with its own data.",
   STALE_CLAIM: "A claim to lead was rejected: there is a newer term, or another leader in this term.",
-  // If `details.isFinal` of one of these three is false, the same client may be accepted later.
+  // For the next three codes, `details.isFinal === false` means that the same client may be accepted later.
   SECRET_REQUIRED:
     "The cluster requires a secret: set CONCLAVE_SECRET, or the option `secret`. `conclave secret --client` creates one.",
   WRONG_SECRET:
@@ -150,10 +150,10 @@ export class ConclaveError extends Error {
 export const hasCode = (error: unknown, ...codes: readonly ErrorCode[]): error is ConclaveError =>
   error instanceof ConclaveError && codes.includes(error.code);
 
-/** The remedy in every message about the quota. */
+/** The remedy that every error and warning about the quota includes. */
 export const QUOTA_REMEDY = "Delete data, give every node more memory, or raise `quotaBytes` if it is set.";
 
-/** The texts of two events of replicas, for logs and warnings. */
+/** The text of the event `second-cluster`, for logs and warnings. */
 export const describeSecondCluster = ({ id, url }: { readonly id: string; readonly url: string }): string =>
   `TWO CLUSTERS: ${id} at ${url} belongs to another cluster than this replica. They share neither data nor locks. Stop ` +
   "the replicas of the wrong one, and keep their data until you are sure.";
@@ -175,7 +175,11 @@ export const VOTE_KEPT =
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
   new ConclaveError("INVALID_ARGUMENT", message, { cause });
 
-/** Runs a function that converts an argument. @throws ConclaveError `INVALID_ARGUMENT`, with the prefix, if it throws */
+/**
+ * Runs a function that converts an argument.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if the function throws. The message begins with `prefix`
+ */
 export function convertArgument<T>(prefix: string, run: () => T): T {
   try {
     return run();
@@ -194,14 +198,17 @@ export function checkSize(what: string, bytes: number, maxBytes: number): void {
 export const busy = (message: string, retryMs: number): ConclaveError =>
   new ConclaveError("BUSY", message, { details: { retryAfterMs: Math.ceil(retryMs) } });
 
-/** Returns the delay after which the server that rejected a request asks the client to retry; null if it names none. */
+/** Returns the delay in milliseconds that the server has requested before a retry, or null if the error has none. */
 export function retryAfterMs(error: unknown): number | null {
   if (!hasCode(error, "BUSY", "DISK_FULL")) return null;
   const { retryAfterMs: given } = error.details;
   return typeof given === "number" && given > 0 ? given : null;
 }
 
-/** Returns the message of a thrown value, which may not be an `Error`. Never throws, and the text can always be sent. */
+/**
+ * Returns the message of a thrown value, which may not be an `Error`. Never throws. The result has no lone surrogates,
+ * so it can always be encoded.
+ */
 export function messageOf(thrown: unknown): string {
   try {
     return String(thrown instanceof Error ? thrown.message : thrown).toWellFormed();
@@ -210,6 +217,6 @@ export function messageOf(thrown: unknown): string {
   }
 }
 
-/** Cuts off a text that may come from a client. The result can always be sent. */
+/** Truncates a text that may come from a client. The result has no lone surrogates, so it can always be encoded. */
 export const shorten = (text: string, maxLength: number): string =>
   (text.length > maxLength ? `${text.slice(0, maxLength)}…` : text).toWellFormed();

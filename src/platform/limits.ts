@@ -14,9 +14,9 @@ export interface LimitSettings {
   readonly maxSessions: number;
   /** How long a session lasts without a link to its client. */
   readonly sessionTimeoutMs: number;
-  /** The most requests of watches that wait on one node for a change. Further ones are rejected with `BUSY`. */
+  /** The most watch requests that may wait for a change on one node. Further requests are rejected with `BUSY`. */
   readonly maxWatches: number;
-  /** A command that would wait longer than this until it is applied is rejected with `BUSY`. */
+  /** The leader rejects a command with `BUSY` if the command would have to wait longer than this to be applied. */
   readonly maxProposalWaitMs: number;
   /** The most bytes of the log on disk. Before it reaches this size, a snapshot is taken and the log is compacted. */
   readonly maxLogBytes: number;
@@ -33,7 +33,7 @@ export interface Limits extends LimitSettings {
   /** The most uncommitted proposals of a leader, and their bytes. Further ones are rejected with `BUSY`. */
   readonly maxProposals: number;
   readonly maxProposalBytes: number;
-  /** The share of these that one link may use. */
+  /** The most of these proposals, and of their bytes, that may come from one link. */
   readonly maxLinkProposals: number;
   readonly maxLinkProposalBytes: number;
   /**
@@ -43,7 +43,7 @@ export interface Limits extends LimitSettings {
   readonly maxReads: number;
   /** The most bytes of requests in each of these groups: waiting reads, reads being served, and watches. */
   readonly maxReadBytes: number;
-  /** The share of these that one link may use. */
+  /** The most of these reads, and of their bytes, that may come from one link. */
   readonly maxLinkReads: number;
   readonly maxLinkReadBytes: number;
   /** The most bytes of entries in one AppendEntries, and the most unacknowledged AppendEntries per follower. */
@@ -53,14 +53,14 @@ export interface Limits extends LimitSettings {
   readonly maxAppendBytesInFlight: number;
   /** The most bytes of log entries in memory. */
   readonly maxLogCacheBytes: number;
-  /** The size from which on a log file is followed by a new one. Compaction removes whole files. */
+  /** The size at which the log starts a new file. Compaction removes whole files. */
   readonly maxSegmentBytes: number;
 }
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
 
-/** The lowest quota of the replicated state: the largest value must fit. */
+/** The lowest allowed quota for the replicated state. The largest value must fit into it. */
 export const MIN_QUOTA_BYTES = 4 * MiB;
 /** The most unanswered commands of a client. */
 export const MAX_CLIENT_WINDOW = 2_048;
@@ -77,7 +77,7 @@ export const MAX_CLIENT_WINDOW_BYTES = 4 * MiB;
 export const MAX_CLIENT_READS = 256;
 /**
  * The largest encoded result of a machine or an actor. It fits into a message of the default size. It is not a setting,
- * because all replicas must reject the same commands.
+ * because all nodes must reject the same commands.
  */
 export const MAX_ANSWER_BYTES = 8_000_000;
 /** The most leases of a cluster. A client has one for each time to live that it uses. */
@@ -104,7 +104,7 @@ export const maxCommandBytes = ({
 /** Returns the lowest `maxMessageBytes` with which the largest command fits into a message. */
 export const minMessageBytes = (settings: LimitSettings): number => maxCommandBytes(settings) + HEADROOM_BYTES;
 
-/** The settings of a configuration that has none. */
+/** The limits that apply unless the configuration sets others. */
 export const DEFAULT_LIMIT_SETTINGS: LimitSettings = {
   maxKeyBytes: KiB,
   maxValueBytes: MiB,
@@ -117,10 +117,14 @@ export const DEFAULT_LIMIT_SETTINGS: LimitSettings = {
   maxLogBytes: 64 * MiB,
 };
 
-/** Adds the limits that follow from the settings, or from what one client may have unanswered. */
+/**
+ * Returns all limits. Those that a configuration can't set are derived from the settings, or from the limits of one
+ * client.
+ */
 export const deriveLimits = (settings: LimitSettings): Limits => ({
   ...settings,
-  // Two messages must fit, and several times the entries in flight to a follower, which may be sent again.
+  // The buffer must hold two messages. It must also hold the entries in flight to a follower several times, because the
+  // leader may send them again.
   maxSendBufferBytes: Math.max(64 * MiB, 2 * settings.maxMessageBytes),
   maxMailboxSize: 65_536,
   maxSessionWindow: 2 * MAX_CLIENT_WINDOW,
@@ -143,12 +147,13 @@ export const DEFAULT_LIMITS: Limits = deriveLimits(DEFAULT_LIMIT_SETTINGS);
 
 /** The longest name of a topic, in UTF-16 units. */
 export const MAX_TOPIC_LENGTH = 512;
-/** Enough for a random id. */
+/** The longest suffix for `fitsWithSuffix`. It is long enough for a random id. */
 export const MAX_SUFFIX_LENGTH = 24;
 
 /**
- * Features and adapters derive the names of topics, locks and rate limiters by appending a word, as in "mail:events".
- * That word does not count for the length, so that they can use the longest name of a user.
+ * Checks the length of a name without counting a suffix. Features and adapters derive the names of topics, locks and
+ * rate limiters by appending a suffix, as in "mail:events". That must also work if the user's name has the maximum
+ * length.
  */
 export const fitsWithSuffix = (name: string, maxLength: number): boolean =>
   name.length <= maxLength ||

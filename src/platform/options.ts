@@ -1,4 +1,7 @@
-/** Checks the options of public functions: programs in JavaScript have no compiler that finds a misspelt name. */
+/**
+ * Checks the options of public functions at run time, because JavaScript programs have no compiler to find a misspelt
+ * name.
+ */
 
 import { invalidArgument } from "./errors.ts";
 import { redact } from "./security/redact.ts";
@@ -19,12 +22,18 @@ interface TypesByName {
 type NameIn<Value> = { [Name in keyof TypesByName]: Value extends TypesByName[Name] ? Name : never }[keyof TypesByName];
 type TypeName<Value> = Value extends unknown ? ([NameIn<Value>] extends [never] ? "object" : NameIn<Value>) : never;
 
-/** `unknown` accepts every value. It is for data of the program. */
+/**
+ * The type of an option as text, such as "string or number". "unknown" accepts every value, and is for the program's
+ * own data.
+ */
 type OptionType<Value> = unknown extends Value
   ? "unknown"
   : TypeName<Value> | `${TypeName<Value>} or ${TypeName<Value>}`;
 
-/** The allowed strings, the table of an object, or the table of the objects in an array. */
+/**
+ * Describes an option in more detail: a list of the allowed strings, a table for a nested object, or a table for the
+ * items of an array.
+ */
 type Structure<Value> = [Value] extends [string]
   ? readonly Value[]
   : [Value] extends [readonly (infer Item)[]]
@@ -63,8 +72,8 @@ export function checkOptions<Options extends object>(
 }
 
 /**
- * Returns the error of `checkOptions` as a rejected promise, or null if the options are valid or left out. For
- * functions that pass a promise on: `async` would add a promise to each call.
+ * Returns the error of `checkOptions` as a rejected promise, or null if the options are valid or omitted. It is for
+ * functions that return the promise of another call, where `async` would cost an extra promise.
  */
 export function rejectInvalid<Options>(
   owner: string,
@@ -80,7 +89,8 @@ export function rejectInvalid<Options>(
 }
 
 /**
- * For functions without options, to which callers may pass some because similar functions have them.
+ * Rejects an options object in a function that takes none. Callers may pass options by mistake, because similar
+ * functions take them.
  *
  * @param rest the arguments after the last parameter
  * @throws ConclaveError `INVALID_ARGUMENT`
@@ -143,12 +153,12 @@ function typeOf(value: unknown): string {
   if (typeof value !== "object") return typeof value;
   if (value === null) return "null";
   if (Array.isArray(value)) return "array";
-  // Not `instanceof`: test runners and polyfills have classes of their own.
+  // Avoid `instanceof AbortSignal`, because test runners and polyfills have their own classes for signals.
   if ("aborted" in value && "addEventListener" in value) return "AbortSignal";
   return value instanceof Promise ? "Promise" : "object";
 }
 
-/** Returns a sentence with the name that was probably meant. If none is similar, returns the advice. */
+/** Returns a sentence that suggests the name that was probably meant. If no name is similar, returns `advice`. */
 export function suggestName(
   word: string,
   names: readonly string[],
@@ -158,7 +168,10 @@ export function suggestName(
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
 
-/** Returns the name that was probably meant, or null if none is similar. A beginning is enough, and case is ignored. */
+/**
+ * Returns the name that was probably meant, or null if none is similar. A prefix of a name counts as a match, and case
+ * is ignored.
+ */
 export function nearestName(word: string, names: readonly string[]): string | null {
   const lower = word.toLowerCase();
   const distanceTo = (name: string): number => (word !== "" && name.startsWith(lower) ? 0 : editDistance(lower, name));

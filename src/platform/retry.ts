@@ -16,7 +16,8 @@ export type FailureKind = "not-done" | "unknown" | "final";
 interface Failure {
   readonly outcome: FailureKind;
   /**
-   * The cause is one node or the link to it: another node may not fail. Otherwise it is the request, or the cluster.
+   * True if the cause is one node or the link to it, so that another node may succeed. False if the cause is the
+   * request or the whole cluster.
    */
   readonly isNodeFault: boolean;
 }
@@ -97,7 +98,7 @@ const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
 function failureOf(error: unknown): Failure {
   if (!(error instanceof ConclaveError)) return FINAL;
   const { isSent, isFinal } = error.details;
-  // A secret that is rejected now may be accepted later.
+  // The secret was rejected, but may be accepted later.
   if (isFinal === false) return NOT_DONE_HERE;
   // Without an answer, the outcome depends on whether the message has left this process.
   if (typeof isSent === "boolean" && error.code !== "ABORTED") return isSent ? UNKNOWN : NOT_DONE_HERE;
@@ -110,13 +111,13 @@ export const outcomeOf = (error: unknown): FailureKind => failureOf(error).outco
 /** Returns true if a call that is safe to repeat should be repeated after this error. */
 export const isRetryable = (error: unknown): boolean => outcomeOf(error) !== "final";
 
-/** Returns true if another node may not fail with this error. */
+/** Returns true if the same request may succeed on another node. */
 export const isNodeFault = (error: unknown): boolean => failureOf(error).isNodeFault;
 
-/** Returns true if a request may have taken effect, although its node or link has failed it with this error. */
+/** Returns true if a request may have taken effect although it has failed with this error. */
 export const mayHaveEffect = (error: unknown): boolean => isNodeFault(error) && outcomeOf(error) !== "not-done";
 
-/** The delay after the first failure. It doubles with each further one. */
+/** The delay after the first failure. It doubles with each further failure. */
 const MIN_DELAY_MS = 20;
 const MAX_DELAY_MS = 1_000;
 /** The longest delay that a server can ask for. */
@@ -124,7 +125,7 @@ const MAX_REQUESTED_MS = 5_000;
 
 type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
-/** Exponential back-off with jitter, so that clients do not return together. */
+/** Exponential back-off with jitter, so that clients do not all retry at the same time. */
 export class Backoff {
   readonly #environment: RetryEnvironment;
   #failures = 0;
@@ -141,7 +142,10 @@ export class Backoff {
     return Math.max(0, Math.max(this.#untilMs, this.#requestedUntilMs) - this.#environment.clock.nowMs());
   }
 
-  /** Delays the next attempt: at least for the `retryAfterMs` of the error. Failures during a delay count as one. */
+  /**
+   * Records a failure, and delays the next attempt for at least the `retryAfterMs` of the error. Further failures
+   * during a delay do not lengthen the back-off.
+   */
   fail(error: unknown): void {
     const { clock, random } = this.#environment;
     const nowMs = clock.nowMs();
@@ -150,13 +154,13 @@ export class Backoff {
       const delayMs = Math.min(Math.max(requestedMs, MIN_DELAY_MS), MAX_REQUESTED_MS) * (1 + random.next() / 2);
       this.#requestedUntilMs = Math.max(this.#requestedUntilMs, nowMs + delayMs);
     } else if (nowMs >= this.#untilMs) {
-      // An attempt that took long has waited enough by itself.
+      // Start again with the shortest delay if the last delay ended long ago, for example because the attempt was slow.
       if (nowMs - this.#untilMs > MAX_DELAY_MS) this.#failures = 0;
       this.#untilMs = nowMs + Math.min(MIN_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * (0.5 + random.next() / 2);
     }
   }
 
-  /** Goes back to the shortest delay. One that a server has asked for still applies. */
+  /** Goes back to the shortest delay. A delay that a server has requested still applies. */
   reset(): void {
     if (this.#failures === 0) return;
     if (this.#failures > 1) this.#untilMs = Math.min(this.#untilMs, this.#environment.clock.nowMs() + MIN_DELAY_MS);
@@ -171,7 +175,8 @@ export class Backoff {
     const { clock, closed } = this.#environment;
     this.fail(error);
     const delayMs = Math.min(this.remainingMs, Math.max(0, deadlineMs - clock.nowMs()));
-    // After the client has closed, the delay applies again: a loop that goes on must not block the event loop.
+    // If the client is already closed, wait the full delay. Otherwise a loop that keeps retrying would block the event
+    // loop.
     return sleep(clock, delayMs, signal, isAborted(closed) ? undefined : closed);
   }
 }

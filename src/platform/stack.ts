@@ -1,8 +1,13 @@
-/** Formats an error of the program with its causes. Other properties are left out: those of HTTP clients contain passwords. */
+/**
+ * Formats an error of the program with its causes. Other properties are omitted, because the errors of HTTP clients
+ * contain passwords in them.
+ */
 
 import { messageOf, shorten } from "./errors.ts";
 
-/** In UTF-16 units. Small, because each job that waits for its next attempt stores a stack. */
+/**
+ * The longest formatted stack, in UTF-16 units. It is small, because each job that waits for a retry stores a stack.
+ */
 export const MAX_STACK_LENGTH = 2_000;
 const MAX_ERRORS = 8;
 const SEPARATOR = "\nCaused by: ";
@@ -19,7 +24,8 @@ export function formatStack(thrown: unknown): string {
       if (cause !== undefined && errors.size < MAX_ERRORS) errors.add(cause);
     }
   }
-  // Equal shares, because the last cause often says the most. `shorten` adds one character.
+  // Each error gets an equal part of the length, because the last cause often says the most. `shorten` adds one
+  // character.
   const maxLength = Math.floor(MAX_STACK_LENGTH / errors.size) - SEPARATOR.length - 1;
   return [...errors].map((error) => formatError(error, maxLength)).join(SEPARATOR);
 }
@@ -30,13 +36,14 @@ function formatError(error: unknown, maxLength: number): string {
     return typeof value === "string" ? value : undefined;
   });
   const title = `${name ? `${name}: ` : ""}${message}${code ? ` (${code})` : ""}`;
-  // Most runtimes begin the stack with the message. A long one must leave room for the frames, and may imitate them.
+  // Most runtimes begin the stack with the message. Search for the frames after it, because a message may contain text
+  // that looks like frames.
   const start = stack.indexOf("\n    at ", stack.includes(message) ? stack.indexOf(message) + message.length : 0);
   const frames = start === -1 ? stack && `\n${stack}` : stack.slice(start);
   return shorten(shorten(title, Math.floor(maxLength / 2)) + frames, maxLength);
 }
 
-/** A thrown value may be anything, also one whose getters throw. */
+/** Reads a property without throwing. A thrown value can be anything, even an object whose getters throw. */
 function read(value: unknown, key: string | number): unknown {
   try {
     return (value as Record<string, unknown> | undefined)?.[key];

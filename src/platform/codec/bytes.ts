@@ -10,7 +10,10 @@ const MAX_UTF8_BYTES_PER_UNIT = 3;
 
 /** Up to this length, a loop encodes text faster than `TextEncoder`. */
 const MAX_LOOP_LENGTH = 64;
-/** Up to this length, text is encoded in place: short-lived arrays cause long pauses for garbage collection. */
+/**
+ * Up to this length, text is encoded directly into the buffer, because temporary arrays cause long pauses for garbage
+ * collection.
+ */
 const MAX_IN_PLACE_LENGTH = 4_096;
 /** Up to this size, checking for ASCII and decoding that is faster than `TextDecoder`. */
 const MAX_ASCII_CHECK_BYTES = 128;
@@ -29,9 +32,11 @@ let slabUsed = 0;
 
 const MAX_KNOWN_TEXTS = 1024;
 const MAX_KNOWN_TEXT_BYTES = 32;
-/** Text that `knownText` has read lately, by hash. */
+/** A cache of the strings that `knownText` has read recently, indexed by a hash. */
 const knownTexts: string[] = Array.from({ length: MAX_KNOWN_TEXTS }, () => "");
-/** The bytes of each, and their number. Comparing with these is faster than with the characters. */
+/**
+ * The UTF-8 bytes of each cached string, and below their lengths. Comparing bytes is faster than comparing characters.
+ */
 const knownBytes = new Uint8Array(MAX_KNOWN_TEXTS * MAX_KNOWN_TEXT_BYTES);
 const knownLengths = new Uint8Array(MAX_KNOWN_TEXTS);
 
@@ -72,7 +77,8 @@ function textAt(bytes: Uint8Array, start: number, end: number): string {
   try {
     return decoder.decode(bytes.subarray(start, end));
   } catch {
-    // The runtime's own text would differ between replicas.
+    // Throw a fixed message, because the runtime's own message could differ between nodes, and may end up in the
+    // replicated state.
     throw new TypeError("a text is not valid UTF-8");
   }
 }
@@ -146,7 +152,8 @@ export class ByteWriter {
   }
 
   /**
-   * Writes any number in eight bytes. NaN has many bit patterns, which differ between computers: one is always written.
+   * Writes any number in eight bytes. NaN is always written with the same bits, because its bit pattern differs between
+   * hosts.
    */
   f64(value: number): this {
     if (Number.isNaN(value)) return this.u32(0).u32(NAN_HIGH);
@@ -170,7 +177,7 @@ export class ByteWriter {
   text(text: string): this {
     if (text.length > MAX_IN_PLACE_LENGTH) return this.bytes(encodeText(text));
     const at = this.#length + 4;
-    // Most text is ASCII: more room is made only if it is not.
+    // Most text is ASCII, so first make room for only one byte per character.
     this.#makeRoom(4 + text.length);
     let bytes = text.length <= MAX_LOOP_LENGTH ? asciiInto(this.#bytes, at, text) : encodedInto(this.#bytes, at, text);
     if (bytes === null) {
@@ -209,7 +216,7 @@ export class ByteWriter {
   finish(): Uint8Array {
     const bytes = this.#bytes;
     if (this.#length === bytes.length) return bytes;
-    // A view of a small array costs much more than a smaller array.
+    // For a small array, a copy is much cheaper than a view.
     return bytes.length <= MAX_ON_HEAP_BYTES ? bytes.slice(0, this.#length) : bytes.subarray(0, this.#length);
   }
 
@@ -220,7 +227,7 @@ export class ByteWriter {
     return at;
   }
 
-  /** May replace `#bytes`: call it before accessing them. */
+  /** Grows the buffer if necessary. That replaces `#bytes`, so call this before reading that field. */
   #makeRoom(bytes: number): void {
     const needed = this.#length + bytes;
     if (needed <= this.#bytes.length) return;
@@ -230,7 +237,10 @@ export class ByteWriter {
   }
 }
 
-/** Returns a copy of bytes that are a small part of an array, so that keeping them does not keep the whole array in memory. */
+/**
+ * Copies the bytes if they are a small view of a large buffer, so that keeping them does not keep the whole buffer in
+ * memory.
+ */
 export function withoutRest(bytes: Uint8Array): Uint8Array {
   if (bytes.buffer.byteLength <= 2 * bytes.length) return bytes;
   const copy = allocate(bytes.length);
@@ -238,7 +248,7 @@ export function withoutRest(bytes: Uint8Array): Uint8Array {
   return copy;
 }
 
-/** Compares secrets. Takes the same time wherever they differ, so that they cannot be guessed character by character. */
+/** Compares two secrets in constant time, so that an attacker can't guess a secret character by character. */
 export function isSameText(one: string, other: string): boolean {
   let difference = one.length ^ other.length;
   for (let i = 0; i < one.length; i++) difference |= one.charCodeAt(i) ^ other.charCodeAt(i);
@@ -349,7 +359,8 @@ export class ByteReader {
   }
 
   /**
-   * Reads a `shortText` that has probably been read before, such as a name: returns the same string, not a new one.
+   * Reads a `shortText` that has probably been read before, such as a name. Returns the cached string instead of
+   * allocating a new string.
    *
    * @param length is passed if the text has no length before it, as for `rawText`
    */
@@ -389,7 +400,7 @@ export class ByteReader {
 
 const tooLarge = (): RangeError => new RangeError("a number exceeds the safe integers");
 
-// Byte by byte: creating a DataView for a small message takes longer than writing it.
+// Writes byte by byte, because creating a DataView takes longer than writing a small message.
 
 function putU32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value;

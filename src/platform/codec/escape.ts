@@ -6,7 +6,9 @@ export const escapeControls = (text: string): string =>
     char === "\n" || char === "\t" ? char : `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`,
   );
 
-/** The same for text that has to stay on one line, and must not reverse the direction of the rest of it. */
+/**
+ * Like `escapeControls`, but also escapes line breaks, and the Unicode characters that reverse the direction of text.
+ */
 export const onOneLine = (text: string): string =>
   escapeControls(text)
     .replaceAll("\n", "\\n")

@@ -4,12 +4,14 @@
  * `accounts["a"].owner`.
  */
 
-/** In a state, these are changed in place, because they may be too large to copy. */
+/** A Map or Set. Commands change these in place, because they may be too large to copy. */
 export type Collection = Map<unknown, unknown> | Set<unknown>;
-/** A value that contains others. In a state, objects and arrays are never changed, but replaced. */
+/**
+ * A value that contains other values. Commands never change an object or array of the state in place, but replace it.
+ */
 export type Container = Collection | PlainObject | unknown[];
 export type PlainObject = Record<PropertyKey, unknown>;
-/** A mutable value that contains no others. */
+/** A mutable object that contains no other values. */
 export type Leaf = Date | ArrayBuffer | ArrayBufferView;
 
 /** How deep containers may be nested. */
@@ -86,7 +88,7 @@ export function checkPrimitive(value: unknown, position: ValuePosition | null): 
   }
 }
 
-/** Takes five times as long as `instanceof`, so that is tested first. */
+/** This takes five times as long as `instanceof`, so the checks below try `instanceof` first. */
 const prototypeOf: (value: object) => unknown = Object.getPrototypeOf;
 
 // Additional properties of an array, Map, Set or Date are ignored.
@@ -127,8 +129,8 @@ const DIGIT_NINE = 0x39;
 const LAST_INDEX = 2 ** 32 - 2;
 
 /**
- * V8 stores integer keys in an array with holes, so `{ 1000: 0 }` would take 12 kB for 8 encoded bytes. An object that
- * has once had a huge index stores them in a hash table.
+ * Makes V8 store an object's integer keys in a hash table. By default V8 uses an array with holes, so `{ 1000: 0 }`
+ * would take 12 kB for 8 encoded bytes. Setting and deleting a huge index switches the object to a hash table.
  */
 function avoidHoles(object: PlainObject, index: number): void {
   if (!(index > 0) || index - 1 in object || LAST_INDEX in object || Array.isArray(object)) return;
@@ -144,14 +146,15 @@ export function setProperty(object: PlainObject, key: PropertyKey, value: unknow
 }
 
 export function shallowCopyOf(object: PlainObject): PlainObject {
-  // `Object.assign` is ten times as fast as a spread. But it would set a prototype, and leave holes between integer keys.
+  // `Object.assign` is ten times as fast as a spread. But it would treat a key `__proto__` as the prototype, and would
+  // store integer keys with holes.
   if (!Object.hasOwn(object, "__proto__") && !mayHaveIntegerKey(object)) return Object.assign({}, object);
   const copy = {};
   for (const key of Object.keys(object)) setProperty(copy, key, object[key]);
   return copy;
 }
 
-/** Integer keys come first. */
+/** Looks only at the first key, because JavaScript lists integer keys first. */
 function mayHaveIntegerKey(object: PlainObject): boolean {
   for (const key in object) return key.charCodeAt(0) <= DIGIT_NINE;
   return false;
@@ -171,7 +174,8 @@ interface ViewType {
 
 /**
  * The types of views of an ArrayBuffer. Their index is used in encoded values. Subclasses, such as Node's Buffer, are
- * encoded as their base class. Not `Float16Array`: a replica on a runtime without it would reject what others accept.
+ * encoded as their base class. `Float16Array` is left out, because a node on a runtime without it would reject values
+ * that other nodes accept.
  */
 export const VIEW_TYPES: readonly ViewType[] = [
   Uint8Array,
@@ -205,8 +209,8 @@ export const bytesOf = (value: ArrayBuffer | ArrayBufferView): Uint8Array =>
   ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value);
 
 /**
- * Copies a leaf; of a view, only the visible part. NaN has several bit patterns, which differ between hosts: a copy has
- * one.
+ * Copies a leaf. For a view, it copies only the visible bytes. Every NaN in the copy has the same bits, because the bit
+ * pattern of NaN differs between hosts.
  */
 export function copyOfLeaf(leaf: Leaf): Leaf {
   if (leaf instanceof Uint8Array) return new Uint8Array(leaf);

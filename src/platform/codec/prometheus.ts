@@ -3,21 +3,21 @@
 export type Labels = Readonly<Record<string, string>>;
 
 export interface Metric {
-  /** Counters end with `_total`, and others with their unit. */
+  /** The name of a counter ends with `_total`. Other names end with their unit. */
   readonly name: string;
   readonly type: "counter" | "gauge" | "histogram";
   readonly help: string;
   readonly samples: readonly { readonly labels?: Labels; readonly value: number | Histogram }[];
 }
 
-/** Counts values by size. */
+/** Counts values in buckets. */
 export class Histogram {
   /** The largest value of each bucket but the last, which is unlimited. */
   readonly bounds: readonly number[];
   readonly counts: number[];
   sum = 0;
 
-  /** Each bound is twice the one before. */
+  /** Creates `bounds` upper bounds, starting at `firstBound`. Each bound is twice the previous bound. */
   constructor(firstBound: number, bounds: number) {
     this.bounds = Array.from({ length: bounds }, (_, i) => firstBound * 2 ** i);
     this.counts = new Array(bounds + 1).fill(0);

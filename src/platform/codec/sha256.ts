@@ -1,4 +1,4 @@
-/** SHA-256 for clients. The one of browsers is asynchronous, and missing on pages without TLS. */
+/** SHA-256 for clients. The browser's own implementation is asynchronous, and is missing on pages without TLS. */
 
 import { sha256 as hash } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";

@@ -2,8 +2,8 @@
  * Encodes plain values as bytes: the state, arguments and results of machines that were defined with `defineMachine`. Equal
  * values, with their keys in the same order, give equal bytes on every runtime.
  *
- * Not msgpackr 2.1 or cbor-x 1.6: both silently change values (-0, `__proto__` keys, functions, lone surrogates), and
- * adversarial input makes them allocate 190 bytes for each byte received.
+ * msgpackr 2.1 and cbor-x 1.6 are not used, because both silently change values (-0, `__proto__` keys, functions, lone
+ * surrogates), and adversarial input makes them allocate 190 bytes for each byte received.
  *
  *     tag  value                              tag  value
  *     0-3  undefined, null, false, true       12   Map: count, keys with their values
@@ -74,9 +74,12 @@ const Tag = {
 } as const;
 const SHORT_TEXT_END = Tag.smallInteger - Tag.shortText;
 const SMALL_INTEGER_END = 128;
-/** Text up to this size is often one of a few words, such as "waiting". All values with it then share one string. */
+/**
+ * Text up to this size is often a recurring word, such as "waiting". It is decoded through a cache, so that all
+ * occurrences share one string.
+ */
 const MAX_WORD_BYTES = 12;
-/** Their numbers take one byte. */
+/** The most keys in `WriteOptions.keyNumbers`, so that the number of a key fits into one byte. */
 const MAX_NUMBERED_KEYS = 127;
 
 export interface WriteOptions {
@@ -86,15 +89,17 @@ export interface WriteOptions {
    */
   readonly onDetached?: (collection: Collection) => void;
   /**
-   * The keys of objects that were written before, with their numbers from 1. Such a key is written as its number.
-   * Another one follows a 0, and is added if there is room.
+   * Numbers, starting at 1, for the object keys that were written before. A known key is written as its number. A new
+   * key is written as 0 and its text, and is added to the map if there is room.
    */
   readonly keyNumbers?: Map<string, number>;
-  /** If true, objects are known to have no accessors, and only valid keys. Checking that takes as long as writing. */
+  /**
+   * Skips the check that objects have only valid keys and no accessors. That check takes as long as the writing itself.
+   */
   readonly isTrusted?: boolean;
-  /** Returns what is written for an object, such as the content of a draft. */
+  /** Returns the object to write in place of the given object, such as the current content of a draft. */
   readonly contentOf?: (value: object) => object;
-  /** Writing stops with `TooManyBytes` after the first part with which the writer exceeds this length. */
+  /** Writing stops with `TooManyBytes` as soon as the output exceeds this length. */
   readonly maxBytes?: number;
 }
 
@@ -118,7 +123,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
   return value;
 }
 
-/** Like `decodeValue`, for a state: without limits, because it must remain readable. */
+/** Like `decodeValue`, but without limits, because stored state must always remain readable. */
 export function decodeState(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
   const value = read(reader, { snapshot: null, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
@@ -134,7 +139,9 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
   return value;
 }
 
-/** Like `decodeUntrusted`, for what the holder of a limited secret may have sent: no value takes long. */
+/**
+ * Like `decodeUntrusted`, for a value from a limited secret. Stricter limits ensure that no value takes long to decode.
+ */
 export function decodeFromUser(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
   const value = readUntrusted(reader, true);
@@ -143,8 +150,8 @@ export function decodeFromUser(bytes: Uint8Array): unknown {
 }
 
 /**
- * Like `decodeFromUser`, for a reader that decodes and keeps many values at once. Its limits allow a small value little
- * more than its size, because a user can store thousands.
+ * Like `decodeFromUser`, for a caller that decodes and keeps many values at once. A small value may contain only few
+ * objects, because a user can store thousands of such values.
  */
 export function decodeOneOfMany(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
@@ -292,16 +299,20 @@ const MIN_OBJECTS = 100_000;
 const MIN_OBJECTS_OF_MANY = 100;
 const BYTES_PER_OBJECT = 16;
 /**
- * Engines hash numbers without a seed, so a sender can choose numbers that all collide, and filling a Map with them
- * takes quadratic time: about a second for this many. Hashes of text are seeded.
+ * The most numeric keys in the Maps and Sets of a message. Engines hash numbers without a seed, so a sender can choose
+ * numbers that all collide. Filling a Map then takes quadratic time, about a second at this limit. Hashes of text are
+ * seeded.
  */
 const MAX_NUMERIC_KEYS = 16_384;
-/** A few milliseconds. */
+/** The same limit for a limited secret. Colliding keys then cost only a few milliseconds. */
 export const MAX_USER_NUMERIC_KEYS = 1_024;
-/** Each takes up to 2 µs to decode, and as long again in a command. */
+/**
+ * The most `DecodingState.parts` in a value from a limited secret. Each part takes up to 2 µs to decode, and as long
+ * again in a command.
+ */
 const MAX_USER_PARTS = 32_768;
 const ELEMENTS_PER_PART = 8;
-/** Colliding bigints take several times as long. */
+/** A bigint counts as this many numeric keys, because colliding bigints take several times as long as numbers. */
 const KEYS_PER_BIGINT = 16;
 
 /** The counterparts of the `WriteOptions` with which the values of a snapshot are written. */
@@ -320,7 +331,7 @@ export interface SnapshotReading {
  * @throws RangeError, TypeError if the bytes are not an encoded value
  */
 export function readValue(reader: ByteReader, snapshot: SnapshotReading | null = null, depth = 0): unknown {
-  // A state has no limit, because it must remain readable.
+  // A snapshot has no limit, because stored state must always remain readable.
   const objects = snapshot === null ? maxObjects(reader) : NO_LIMIT;
   return read(reader, { snapshot, objects, numericKeys: NO_LIMIT, parts: NO_LIMIT }, depth);
 }
@@ -460,13 +471,13 @@ function readView(reader: ByteReader): ArrayBufferView {
   const index = reader.u8();
   const type = VIEW_TYPES[index];
   if (type === undefined) throw new RangeError(`unknown type of typed arrays: ${index}`);
-  // A small array has no separate allocation, until its buffer is used.
+  // Avoid `readBuffer`, because V8 keeps a small array on its heap only until the array's `buffer` is accessed.
   if (type === Uint8Array) return new Uint8Array(reader.raw(reader.count()));
   const buffer = readBuffer(reader);
   try {
     return new type(buffer);
   } catch {
-    // The runtime's own text would differ between replicas.
+    // Throw a fixed message, because the runtime's own message could differ between nodes.
     throw new RangeError(`a ${type.name} can't have ${buffer.byteLength} bytes`);
   }
 }

@@ -25,7 +25,7 @@ export async function readConfig(file: string): Promise<Config> {
   try {
     json = JSON.parse(text);
   } catch (error) {
-    // The parser quotes a part of the file, which may be one with secrets, by mistake.
+    // Remove the parser's quote from the file, because the user may have named a file with secrets by mistake.
     const reason = messageOf(error).replace(/(?<=Unexpected token|Unrecognized token) .*|[ ,.]*".*/s, "");
     throw invalid(file, `this is not valid JSON: ${reason}`);
   }
@@ -48,7 +48,7 @@ function describeReadError(error: unknown): string {
 export function parseConfig(json: unknown, source: string): Config {
   const result = v.safeParse(configSchema, json);
   if (!result.success) {
-    // A misspelt key explains why another one is missing.
+    // Prefer the issue about an unknown key, because a misspelt key also explains why another key is missing.
     const issue = result.issues.find(({ expected }) => expected === "never") ?? result.issues[0];
     throw invalid(source, `${fieldOf(issue)}: ${describeIssue(issue)}`);
   }

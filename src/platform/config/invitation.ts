@@ -1,4 +1,7 @@
-/** Invitations: the secret and the settings of a cluster, as one text with which a new node joins. */
+/**
+ * An invitation is one text that contains the secret and the settings of a cluster. A new node needs nothing else to
+ * join.
+ */
 
 import { ConclaveError } from "../errors.ts";
 import { INVITATION_PREFIX } from "../security/secret.ts";
@@ -22,7 +25,7 @@ function changed<T extends object>(values: T, defaults: T): Partial<T> {
 }
 
 /**
- * Returns the configuration in an invitation, or null if none of the secrets is one.
+ * Returns the configuration that an invitation contains, or null if none of the secrets is an invitation.
  *
  * @param secrets default: those in the environment variables
  * @throws ConclaveError `SECRET_INVALID`, `CONFIG_INVALID`
@@ -35,7 +38,7 @@ export function configOfInvitation(secrets: readonly string[] = readSecrets()): 
     return parseConfig(config, "the invitation");
   } catch (cause) {
     if (cause instanceof ConclaveError) throw cause;
-    // It has no cause, because errors of `JSON.parse` quote the text.
+    // Do not attach the cause, because errors of `JSON.parse` quote the text, which is a secret.
     throw new ConclaveError("SECRET_INVALID", "The invitation is incomplete. `conclave invite` creates one.");
   }
 }

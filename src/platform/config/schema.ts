@@ -10,7 +10,7 @@ import {
 } from "../limits.ts";
 import { suggestName } from "../options.ts";
 
-/** An object without unknown keys. The message for one suggests the key that was meant. */
+/** A schema for an object that rejects unknown keys, and suggests the key that was probably meant. */
 const object = <const Entries extends v.ObjectEntries>(entries: Entries) =>
   v.strictObject(entries, ({ input }) => (typeof input === "string" ? suggestName(input, Object.keys(entries)) : ""));
 
@@ -183,9 +183,9 @@ function findUnknownNode({ directories, nodes }: Config): Problem | null {
   return { field: `directories[${index}].node`, message: `there is no node "${directories[index]?.node}"` };
 }
 
-/** Origins are compared with what browsers send, so any other spelling would allow nothing. */
+/** Rejects an origin that is not spelled as browsers send it, because it would never match. */
 function findInvalidOrigin({ allowedOrigins }: Config): Problem | null {
-  // Pages of apps and extensions have schemes of their own, for which `URL` knows no origin.
+  // Apps and browser extensions have their own schemes, for which `URL` returns the origin "null".
   const isOrigin = (text: string): boolean =>
     /^[^/]+:\/\/[^/*]+$/.test(text) && URL.canParse(text) && [text, "null"].includes(new URL(text).origin);
   const index = allowedOrigins.findIndex((text) => text !== "null" && !isOrigin(text));

@@ -77,8 +77,8 @@ interface ExposedSignal extends AbortSignal {
 }
 
 /**
- * The prototype of exposed signals: with properties of its own, a signal takes five times as long. It is not a subclass,
- * because some packages recognize a signal by the name of its constructor.
+ * The prototype of the signals that `exposeSignal` returns. Own properties would make each signal five times as slow to
+ * create. It is not a subclass, because some packages recognize a signal by the name of its constructor.
  */
 const EXPOSED: ThisType<ExposedSignal> = {
   __proto__: AbortSignal.prototype,
@@ -102,8 +102,8 @@ const EXPOSED: ThisType<ExposedSignal> = {
 };
 
 /**
- * Returns the signal of a lock, job or method for the program. Each listener runs in the context in which it was added,
- * also if another request ends the lock.
+ * Prepares the signal of a lock, job or method for the program. Each listener runs in the `AsyncLocalStorage` context
+ * in which it was added, even if another request aborts the signal.
  *
  * @param check runs before each read of the signal's state, and may abort it
  */
@@ -115,8 +115,9 @@ export function exposeSignal(controller: AbortController, check: () => void): Ab
 }
 
 /**
- * For the listeners of derived signals, as from `AbortSignal.any`. All controllers share it, because V8 allocates a closure
- * in the old generation if it is assigned to a property. That would keep the signal until a full garbage collection.
+ * Aborts outside of any request's context, so that the listeners of derived signals (`AbortSignal.any`) do not see that
+ * context. All controllers share this function, because V8 allocates a closure in the old generation if it is assigned
+ * to a property. The closure would keep the signal alive until a full garbage collection.
  */
 function abortWithoutContext(this: AbortController, reason?: unknown): void {
   withoutContext(() => AbortController.prototype.abort.call(this, reason));
@@ -140,7 +141,7 @@ export function sleep(
   });
 }
 
-/** Returns a clock whose timers are cancelled when the signal is aborted. Those that are set later never fire. */
+/** Returns a clock whose timers are cancelled when the signal is aborted. Timers that are set after that never fire. */
 export function createAbortableTimers(clock: Clock, signal: AbortSignal): Pick<Clock, "nowMs" | "setTimer"> {
   return {
     nowMs: () => clock.nowMs(),

@@ -13,7 +13,10 @@ export class Alarm {
     this.#onTime = onTime;
   }
 
-  /** Calls `onTime` no later than at `atMs`. Has no effect if that is infinite, or the alarm is set earlier. */
+  /**
+   * Calls `onTime` no later than at `atMs`. Has no effect if `atMs` is infinite, or if the alarm is already set for an
+   * earlier time.
+   */
   setFor(atMs: number): void {
     if (atMs === Number.POSITIVE_INFINITY) return;
     if (this.#set !== null && this.#set.atMs <= atMs) return;

@@ -3,7 +3,7 @@
  * its timers and batches inherit the context of whichever request came first. No function may see that context:
  *
  * - A callback runs in the context in which the program has passed it to Conclave.
- * - The functions of actors and machines serve many callers, and run in the context of none.
+ * - The functions of actors and machines serve many callers, and run in an empty context.
  */
 
 /** Browsers have no such contexts. */
@@ -18,7 +18,10 @@ export function bindContext<Args extends unknown[], T>(callback: (...args: Args)
     context.runInAsyncScope(() => new AsyncResource("conclave").runInAsyncScope(callback, undefined, ...args));
 }
 
-/** Returns the options with each of their functions bound to the current context. They need not be valid. */
+/**
+ * Returns the options with each of their functions bound to the current context. The options need not have been
+ * validated yet.
+ */
 export function bindCallbacks<Options extends object>(options: Options): Options {
   let bound = options;
   for (const [name, value] of Object.entries(options ?? {})) {
@@ -31,8 +34,9 @@ export function bindCallbacks<Options extends object>(options: Options): Options
 export const withoutContext = runInEmptyContext(() => bindContext(<T>(run: () => T): T => run()));
 
 /**
- * A request may have imported the package, and no runtime offers an empty context. Node keeps its stores under these
- * symbols of a resource. Without them, the function runs in the context of the import.
+ * Runs a function in an empty context. The current context may belong to a request that has imported the package, and
+ * no runtime has an API for an empty context. So this clears the symbols under which Node keeps its stores. On a
+ * runtime without these symbols, the function runs in the context of the import.
  */
 function runInEmptyContext<T>(run: () => T): T {
   if (AsyncResource === undefined) return run();

@@ -12,7 +12,7 @@ const UNKNOWN_REASON =
   "the connection failed. Check that the server runs, that its certificate is trusted, and that its `allowedOrigins` contains the origin of this page";
 
 function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
-  // Everyone who can read a token can use it, so it is only sent over TLS.
+  // Use TLS whenever a token leaves the host, because anyone who reads a token can use it.
   const isLocal = LOOPBACK.test(new URL(url).hostname);
   const socket = new WebSocket(options.security === undefined || isLocal ? url : url.replace(/^ws:/, "wss:"));
   socket.binaryType = "arraybuffer";
@@ -31,7 +31,7 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
     if (closed) return;
     if (!(data instanceof ArrayBuffer)) handlers.onText();
     else if (data.byteLength > options.maxMessageBytes) {
-      // Web pages may not close with this code, so only this side gets it.
+      // Browsers do not let a page send the close code 1009, so only this side sees that code.
       socket.close();
       finish(TOO_BIG, `a message of ${data.byteLength} bytes`);
     } else handlers.onMessage(new Uint8Array(data));
@@ -56,7 +56,8 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
 }
 
 export const network: Network = {
-  // Chromium's longest delay. It counts an attempt that is closed during the delay as another failure.
+  // The longest delay of Chromium. Attempts must wait that long, because Chromium counts an attempt that is closed
+  // during the delay as another failure.
   maxConnectDelayMs: 5_000,
   connect,
   listen: () => Promise.reject(invalidArgument("This runtime can't listen for WebSocket connections.")),

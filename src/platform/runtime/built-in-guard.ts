@@ -1,18 +1,21 @@
 /**
  * Runs the functions of machines and actors between two checks of the built-in objects: see `built-ins.ts`.
  *
- * While a method waits at an `await`, the rest of the program runs too. A write in that time counts as that of the method
- * if its input has a name that leads to built-in objects.
+ * While a method waits at an `await`, the rest of the program runs too, so the source of a write is uncertain. Such a
+ * write is blamed on the method if the method's input contains a name like "__proto__" (`INHERITED_NAME`).
  */
 
 import { isObject } from "../codec/plain-value.ts";
 import { checkBuiltIns, type Writer } from "./built-ins.ts";
 
-/** The names that lead to constructors, prototypes and methods. A word in a sentence is not a path. */
+/**
+ * Matches the property names that lead to built-in constructors, prototypes and methods. It ignores such a word within
+ * a sentence, which can't be a property path.
+ */
 const INHERITED_NAME =
   /__proto__|constructor prototype|(?<!\w ?)(constructor|toString|valueOf|hasOwnProperty)(?! ?\w)|\.(call|apply|bind)$/i;
 
-/** The methods that wait at an `await`, and those among them whose guard has seen an `INHERITED_NAME`. */
+/** The number of methods that wait at an `await`, and the number of those whose input has had an `INHERITED_NAME`. */
 const waiting = { all: 0, withName: 0 };
 
 /** Set while `shareChecks` runs. */
@@ -29,7 +32,10 @@ export function keepBuiltIns<T>(run: () => T): T {
   }
 }
 
-/** Applies the commands of a log entry. They run back to back, so one quick check between two of them is enough. */
+/**
+ * Applies the commands of one log entry with fewer checks. No other code runs between two commands, so one quick check
+ * between them is enough.
+ */
 export function shareChecks<T>(apply: () => T): T {
   const own = { hasChecked: false };
   batch = own;
@@ -41,12 +47,15 @@ export function shareChecks<T>(apply: () => T): T {
   }
 }
 
-/** Runs the methods of one actor. */
+/** Runs the methods of one actor, and undoes their writes to built-in objects. */
 export class BuiltInGuard {
-  /** The input has had an `INHERITED_NAME`. This stays true, because a method may have stored the name. */
+  /**
+   * Whether any input so far has contained an `INHERITED_NAME`. This stays true, because a method may have stored the
+   * name.
+   */
   #hasName = false;
 
-  /** Looks at arguments or a loaded state, before a method gets them. */
+  /** Searches arguments or a loaded state for an `INHERITED_NAME`. Call it before a method gets them. */
   inspect(input: unknown): void {
     this.#hasName ||= hasInheritedName(input);
   }
@@ -85,7 +94,7 @@ function findWaitingWriter(): Writer {
 function countWaiting(change: 1 | -1, hasName: boolean): void {
   waiting.all += change;
   if (!hasName) return;
-  restoreBuiltIns(); // The hook needs built-in methods.
+  restoreBuiltIns(); // Restore first, because starting or stopping the hook calls built-in methods.
   waiting.withName += change;
   if (waiting.withName > 0) awaitHook ??= startAwaitHook();
   else {
@@ -103,7 +112,10 @@ interface AwaitHook {
 /** A hook slows down all promises of the process, so it exists only while a function with an `INHERITED_NAME` waits. */
 let awaitHook: AwaitHook | null = null;
 
-/** Returns null in Bun, which has no promise hooks. There, the next turn of a mailbox restores. */
+/**
+ * Returns null on Bun, which has no promise hooks. There, the built-in objects are restored at the next turn of a
+ * mailbox.
+ */
 function startAwaitHook(): AwaitHook | null {
   const builtin = globalThis.process?.getBuiltinModule;
   if (builtin === undefined || "Bun" in globalThis) return null;

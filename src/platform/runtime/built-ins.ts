@@ -3,13 +3,14 @@
  * client, `(all[name] ??= {})[field] = value` writes to `Object.prototype` or to `Object`.
  *
  * The built-in objects are compared before and after each function, so changes by the rest of the program stay. New
- * functions and getters always stay, because a client can only send data: they come from a package that was loaded.
+ * functions and getters are never removed. A client can send only data, so they must come from a package.
  *
- * Hiding inherited values from the state is not enough: arguments, strings and new objects have them, too. Rejecting the
- * names would reject ordinary texts, and freezing the built-in objects would break other packages. All objects
- * are compared for all input, because a function can decode a name from anything. That takes about 10 µs each time.
+ * Simpler defences do not work. Hiding inherited properties in the state misses arguments, strings and new objects.
+ * Rejecting the names would reject ordinary texts, and freezing the built-in objects would break other packages. The
+ * comparison runs for every input, because a function can decode a dangerous name from any data. That takes about 10 µs
+ * each time.
  *
- * The code that compares and restores calls no method of a built-in object, because that may have been replaced.
+ * The code that compares and restores calls no method of a built-in object, because the method may have been replaced.
  */
 
 import { VIEW_TYPES } from "../codec/plain-value.ts";
@@ -20,14 +21,19 @@ const { keys, hasOwn } = Object;
 const PLAIN_TYPES = [Object, Function, Array, Map, Set, Date, String, Number, Boolean, BigInt];
 const BINARY_TYPES = [ArrayBuffer, Reflect.getPrototypeOf(Uint8Array), ...VIEW_TYPES];
 
-/** The code that has run since the last check. For "unknown", only writes that no package makes are undone. */
+/**
+ * Says whose code has run since the last check. Writes of a "call" to a machine or actor are undone, and writes of the
+ * "program" stay. For "unknown", only writes that no package would make are undone.
+ */
 export type Writer = "call" | "program" | "unknown";
 
 /** The built-in objects as they were at the last check. */
 interface Recorded {
   /** The constructors and prototypes of plain values. */
   readonly owners: readonly BuiltIn[];
-  /** Their methods: a write to `toString.call` would break most programs. */
+  /**
+   * The methods of these objects. They are checked too, because a write to `toString.call` would break most programs.
+   */
   readonly methods: readonly BuiltIn[];
 }
 
@@ -35,7 +41,10 @@ interface BuiltIn {
   readonly object: Record<string, unknown>;
   readonly prototype: object | null;
   readonly descriptors: Readonly<Record<string, PropertyDescriptor>>;
-  /** Built-in properties are not enumerable, and assigned ones are. */
+  /**
+   * The number of enumerable properties. It reveals additions, because built-in properties are not enumerable, while
+   * assigned properties are.
+   */
   readonly enumerableCount: number;
   /** The properties that can be replaced or deleted. They repeat parts of `descriptors`, which are slow to read. */
   readonly properties: readonly Property[];
@@ -50,9 +59,10 @@ interface Property {
 let recorded: Recorded | null = null;
 
 /**
- * Undoes or accepts the changes since the last check. Never throws: a command must end alike on all replicas.
+ * Undoes or accepts the changes since the last check. Never throws, because a command must have the same outcome on all
+ * nodes.
  *
- * @param isQuick leaves new properties of methods to the next check, if the methods still work
+ * @param isQuick skips the search for properties that were added to methods. The next full check finds them
  */
 export function checkBuiltIns(writer: Writer, isQuick = false): void {
   if (recorded !== null && isIntact(recorded, isQuick)) return;
@@ -63,7 +73,10 @@ export function checkBuiltIns(writer: Writer, isQuick = false): void {
   warn("built-in-changed", `${what}. Keep names from clients in a Map.`);
 }
 
-/** Leaves no loop early, because that would call a polluted `return` of the iterator. */
+/**
+ * Returns true if nothing has changed. It never leaves a loop early, because that would call the iterator's `return`,
+ * which may be polluted.
+ */
 function isIntact({ owners, methods }: Recorded, isQuick: boolean): boolean {
   let isSame = true;
   for (const { object, prototype, enumerableCount, properties } of owners) {
@@ -71,7 +84,8 @@ function isIntact({ owners, methods }: Recorded, isQuick: boolean): boolean {
     for (const { key, value, isAccessor } of properties)
       isSame &&= isAccessor ? hasOwn(object, key) : object[key] === value;
   }
-  // With data as its prototype, a method has no `call`. That is faster to read than the prototype.
+  // Detects a replaced prototype of a method by the missing `call`, `apply` or `bind`. That is faster than reading the
+  // prototype.
   for (const { object, enumerableCount } of methods) {
     const { call, apply, bind } = object;
     isSame &&= typeof call === "function" && typeof apply === "function" && typeof bind === "function";
@@ -127,7 +141,10 @@ function recordAll(): Recorded {
   return { owners, methods };
 }
 
-/** The program's own functions may keep data on themselves: a spy counts its calls. A proxy may throw. */
+/**
+ * Only native functions are checked, because the program's own functions may legitimately keep data on themselves, as a
+ * spy of a test does. Proxies are excluded, because they may throw.
+ */
 const isNativeFunction = (value: unknown): value is object =>
   typeof value === "function" &&
   /^function (?!ProxyObject)\w+\(\) \{\s+\[native code\]/.test(Function.prototype.toString.call(value));
@@ -135,7 +152,7 @@ const isNativeFunction = (value: unknown): value is object =>
 function record(object: object): BuiltIn {
   const descriptors = Object.getOwnPropertyDescriptors(object);
   const properties = Object.entries(descriptors).flatMap(([key, descriptor]): Property[] => {
-    Object.setPrototypeOf(descriptor, null); // It would inherit a polluted `get` or `set`.
+    Object.setPrototypeOf(descriptor, null); // Otherwise the descriptor would inherit a polluted `get` or `set`.
     return descriptor.writable === false ? [] : [{ key, value: descriptor.value, isAccessor: "get" in descriptor }];
   });
   const prototype = Reflect.getPrototypeOf(object);

@@ -36,7 +36,10 @@ async function securityOf({
   return { ...(await loadSecurity({ secret: [], tls, insecure })), authenticator: new TokenAuthenticator(token) };
 }
 
-/** A token of the cluster names the authority to trust. That changes when the secret of the cluster is replaced. */
+/**
+ * Returns the security for a function that fetches tokens. Each token of Conclave names the certificate authority to
+ * trust, and that authority changes when the cluster's secret is replaced.
+ */
 async function withTokens(fetchToken: () => Promise<string>, options: SecurityOptions): Promise<Security> {
   /** The certificates of authorities, by the id of the cluster's secret. */
   const authorities = new Map<string, string>();

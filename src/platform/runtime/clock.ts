@@ -10,7 +10,7 @@ import type { Clock, Random, Timer } from "./environment.ts";
 const builtin = globalThis.process?.getBuiltinModule;
 const { setTimeout, clearTimeout, setImmediate } = builtin?.("node:timers") ?? globalThis;
 const { performance } = builtin?.("node:perf_hooks") ?? globalThis;
-/** Copies, because the clocks give the time of the log entry while a command runs. */
+/** These are saved copies, because the global clocks return the time of the log entry while a command runs. */
 const nowMs = performance.now.bind(performance);
 const { now: timeOfDay } = Date;
 
@@ -31,7 +31,9 @@ function setTimer(delayMs: number, fire: () => void): Timer {
   return { cancel: () => clearTimeout(handle) };
 }
 
-/** Runs a function as a microtask. Test runners replace `queueMicrotask` by one that waits for the test, but not promises. */
+/**
+ * Runs a function as a microtask. It uses a promise, because the fake timers of test runners replace `queueMicrotask`.
+ */
 export const runSoon = (run: () => void): void => void Promise.resolve().then(run);
 
 export const standardClock: Clock = { nowMs, timeMs: () => timeOfDay(), setTimer, defer };

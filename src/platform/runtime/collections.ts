@@ -1,7 +1,7 @@
 /**
- * Collections for short-lived items. A `Set` or `Map` would keep them in memory for too long: when V8 replaces the hash table of
- * one, the old table points to the new one. Once an old table is in the old generation, all later tables and their items
- * survive until the next full garbage collection.
+ * Collections for short-lived items. A `Set` or `Map` would keep such items in memory for too long, because an old hash
+ * table points to the new table that V8 replaces it with. Once an old table is in the old generation, all later tables
+ * and their items survive until the next full garbage collection.
  */
 
 class ListNode<T> {
@@ -67,7 +67,10 @@ export class List<T> implements Iterable<T> {
   }
 }
 
-/** A map is copied after this many additions, or after as many as it has entries if that is more. */
+/**
+ * A map is replaced by a copy after this many additions, or after as many as it has entries if that is more. The copy
+ * breaks the chain of old hash tables.
+ */
 const MIN_ADDED = 1_024;
 
 /** Like a `Map`, with the same order of iteration. */

@@ -9,14 +9,17 @@ const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
 const IS_RESET = /ECONNRESET|socket hang up/i;
 /** Matches errors of a TLS client that does not trust the certificate. */
 const IS_UNTRUSTED = /SELF_SIGNED|UNABLE_TO|ALTNAME/;
-/** A node with one secret sends its certificate alone. That of a proxy is self-signed, or has a chain. */
+/**
+ * Matches the error for a certificate that comes without its chain, as from a node of another cluster. The certificate
+ * of a proxy is usually self-signed, or has a chain.
+ */
 const IS_OF_OTHER_CLUSTER = /UNABLE_TO_VERIFY_LEAF_SIGNATURE/;
 
 export const mayBePlainText = (error: Error): boolean => [IS_PLAIN_TEXT, IS_RESET].some((is) => is.test(textOf(error)));
 export const isUntrusted = (error: Error): boolean => IS_UNTRUSTED.test(textOf(error));
 
 interface ConnectFailure {
-  /** One of `REJECTION_CODES`, only if the server itself has shown that the secrets of the two sides differ. */
+  /** One of `REJECTION_CODES`. Set only if the server's answer shows that the secrets of the two sides differ. */
   readonly closeCode?: number;
   readonly reason: string;
 }
@@ -42,7 +45,7 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
     return { closeCode: REJECTION_CODES.WRONG_SECRET, reason: "it has the secret of another cluster" };
   }
   if (expectsNode && isUntrusted(error)) return { reason: UNKNOWN_CERTIFICATE };
-  // A proxy answers in plain text, too, while its server is away.
+  // Not reported as a wrong secret, because a proxy also answers in plain text while its server is down.
   if (expectsNode && IS_PLAIN_TEXT.test(text)) return { reason: NO_TLS };
   return { reason: reasonOf(error, url) };
 }
@@ -63,7 +66,7 @@ const textOf = (error: Error): string => `${"code" in error ? error.code : ""} $
 
 function reasonOf(error: Error, url: string): string {
   const isSecure = url.startsWith("wss:");
-  // An `AggregateError`, of several addresses, has a code and no message.
+  // If several addresses have failed, the error is an `AggregateError`, which has a code but no message.
   const code = "code" in error ? String(error.code) : error.name;
   const message = error.message.trim() || code;
   const status = /^Unexpected server response: (\d+)/.exec(message)?.[1];

@@ -12,8 +12,9 @@ import type { Socket, SocketHandlers, SocketOptions } from "./environment.ts";
 import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
 /**
- * Clients mask their frames so that a script in a browser can't attack proxies with them (RFC 6455, section 10.3). There is no
- * proxy on the same host, and none can read TLS: there the mask is zero, which spares both sides a pass over every byte.
+ * Whether WebSocket frames can be sent with a zero mask, which saves both sides a pass over every byte. Masking only
+ * protects proxies from scripts in browsers (RFC 6455, section 10.3). No proxy can read TLS, and none is involved on
+ * loopback.
  */
 function needsNoMask(url: string): boolean {
   const { protocol, hostname } = new URL(url);
@@ -28,7 +29,7 @@ type Protection = "cluster" | "public" | "none";
 /** Returns the kinds of encryption to try, one after the other. */
 function protectionsOf(url: string, security: Partial<Security>): readonly Protection[] {
   const { authenticator, encryption, isInsecure = false } = security;
-  // Everyone who can read a token can use it.
+  // A token needs TLS, because anyone who reads a token can use it.
   const sendsToken = authenticator instanceof TokenAuthenticator;
   const { protocol, hostname } = new URL(url);
   const isSecure = protocol === "wss:";
@@ -36,9 +37,10 @@ function protectionsOf(url: string, security: Partial<Security>): readonly Prote
     if (!isSecure && (!sendsToken || LOOPBACK.test(hostname))) return ["none"];
     return !isSecure && isInsecure ? ["public", "none"] : ["public"];
   }
-  // With mutual TLS, only the certificate may prove that the other side is a node.
+  // With mutual TLS, trust only the configured authorities, because the certificate may be the only proof that the
+  // other side is a node.
   if (encryption.requestsCertificates) return ["cluster"];
-  // A node that shares the server of its program has the certificate of that, or none.
+  // A node that shares its program's HTTP server has the certificate of that server, or none, so try those cases too.
   if (isSecure) return ["cluster", "public"];
   return encryption.allowsPlainText || LOOPBACK.test(hostname) ? ["cluster", "none"] : ["cluster"];
 }
@@ -80,7 +82,8 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     const onClose = (code: number, reason: string): void => {
       const next = left.shift();
       if (hasOpened || next === undefined || failure === undefined || !canHelp(next, failure)) {
-        // The last token may have named no authority, or one that was replaced since.
+        // Fetch a new token, because the last token may have named no certificate authority, or an authority that was
+        // replaced since.
         const needsToken = rejectionCode !== undefined || (failure !== undefined && isUntrusted(failure));
         const authenticator = needsToken ? security?.authenticator : undefined;
         if (authenticator instanceof TokenAuthenticator) authenticator.refresh();
@@ -128,7 +131,8 @@ function tlsOptions(
     ...encryption?.clientCertificate,
     checkServerIdentity: (host: string, certificate: PeerCertificate): Error | undefined => {
       onCertificate(certificate.fingerprint256);
-      // Nodes prove that they belong to the cluster. Host names would add nothing but mismatches.
+      // Skip the check of the host name for nodes, because their certificate already proves that they belong to the
+      // cluster.
       const isNode = protection === "cluster" && certificate.subjectaltname === `DNS:${CERTIFICATE_NAME}`;
       return isNode ? undefined : checkServerIdentity(host, certificate);
     },

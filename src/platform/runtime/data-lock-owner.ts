@@ -1,7 +1,8 @@
 /**
- * Finds out whether the owner of a data directory still runs. The owner listens on a Unix domain socket in the directory. The
- * kernel accepts connections to it even while the process is paused, and refuses them as soon as the process or its worker
- * thread has ended. This also works between containers on one host, whose host names and process ids say nothing.
+ * Finds out whether the owner of a data directory still runs. The owner listens on a Unix domain socket in the
+ * directory. The kernel accepts connections to it even while the process is paused, and refuses them as soon as the
+ * process or its worker thread has ended. This also works between containers on one host, where host names and process
+ * ids are not reliable.
  *
  * On Windows the socket is a named pipe. Where a file system has no sockets, such as a Windows drive in WSL, the process
  * id decides.
@@ -25,13 +26,18 @@ import { warn } from "./warning.ts";
 export interface Owner {
   readonly host: string;
   readonly pid: number;
-  /** When the process started, in a unit of the system; "" if the system does not say. */
+  /** The start time of the process, in a format that depends on the system; "" if it is unknown. */
   readonly started: string;
   /** The name of its socket in the directory; null if the file system has no sockets. */
   readonly socket: string | null;
-  /** The kernel and the mount or PID namespace of the owner. From another scope, an owner that is not found may still run. */
+  /**
+   * Identifies the kernel, and the mount or PID namespace, of the owner. A process with another scope may be unable to
+   * see the owner although it runs.
+   */
   readonly scope: string;
-  /** Whether the file system can be mounted on one host at a time. Then an owner on another host is dead. */
+  /**
+   * Whether only one host at a time can mount the file system. If so, an owner that was on another host must be dead.
+   */
   readonly isLocal: boolean;
 }
 
@@ -52,7 +58,7 @@ const LOCAL_TYPES: ReadonlySet<number> = new Set([
 const CHECK_MS = 100;
 /** The major device number of disks on macOS, where the types of file systems have no fixed numbers. */
 const MACOS_DISK = 1;
-/** The longest address of a socket. A path may be longer, and would be truncated. */
+/** The longest address of a Unix socket. The system would truncate a longer path. */
 const MAX_ADDRESS_BYTES = process.platform === "linux" ? 107 : 103;
 
 let ownStart: Promise<string> | undefined;
@@ -64,11 +70,15 @@ export const getHostName = (): string => (isPermitted({ name: "sys", kind: "host
 const readSystemFile = async (file: string): Promise<string> =>
   isPermitted({ name: "read", path: file }) ? fsp.readFile(file, "utf8").catch(() => "") : "";
 
-/** Without these, a node would start, but not again after a crash. @throws ConclaveError `PERMISSION_DENIED` */
+/**
+ * Checks Deno's permissions for the lock. Without them, a node would start once, but could not restart after a crash.
+ *
+ * @throws ConclaveError `PERMISSION_DENIED`
+ */
 export function requireLockPermissions(): void {
-  // Either proves that an owner was on this host.
+  // Either permission lets a later process prove that the owner was on this host.
   const kind = process.platform === "linux" && getHostName() === "" ? "statfs" : "hostname";
-  // Deno permits single sockets only by their names, and this one has a random name.
+  // Ask for all of `net`, because Deno permits single sockets only by name, and this socket has a random name.
   requirePermissions("lock the data directory with a socket", [{ name: "net" }, { name: "sys", kind }]);
 }
 
@@ -123,18 +133,22 @@ export async function ownerState(folder: string, owner: Owner): Promise<State> {
   return owner.isLocal && (await isLocal(folder)) ? "dead" : "unknown";
 }
 
-/** macOS and Bun also report a refused connection if hundreds of them wait for a paused process. */
+/**
+ * Whether a refused connection may come from a running owner. macOS and Bun also refuse connections if hundreds of them
+ * wait for a paused process.
+ */
 async function mayBeOverloaded({ pid, started }: Owner): Promise<boolean> {
   if (process.platform !== "darwin" && !("Bun" in globalThis)) return false;
   return pid !== process.pid && started !== "" && started === (await processStart(pid));
 }
 
 /**
- * Resolves when the owner may have ended, or the signal is aborted. It waits on one connection: repeated checks
- * would fill the queue of a paused owner.
+ * Resolves when the owner may have ended, or the signal is aborted. It keeps one connection open instead of polling,
+ * because repeated connections would fill the accept queue of a paused owner.
  */
 export async function waitForOwner(folder: string, { socket }: Owner, signal: AbortSignal): Promise<void> {
-  // Resolves before the wait: the address may be a temporary link, which a killed process would leave behind.
+  // `open` resolves as soon as it is connected, because the address may be a temporary link. A process that is killed
+  // during the wait would leave that link behind.
   const open = (address: string): Promise<{ readonly closed: Promise<void> } | null> =>
     new Promise((resolve) => {
       const connection = net.connect({ path: address }, () => resolve({ closed }));
@@ -150,7 +164,10 @@ export async function waitForOwner(folder: string, { socket }: Owner, signal: Ab
   await (opened?.closed ?? sleep(standardClock, CHECK_MS, signal));
 }
 
-/** Returns the id of the running kernel, and that of the mount or, without a socket, of the PID namespace; or "". */
+/**
+ * Returns the `scope` of this process: the id of the running kernel, plus the device of the folder (with a socket) or
+ * the PID namespace (without a socket). Returns "" if it is unknown.
+ */
 async function scopeOf(folder: string, hasSocket: boolean): Promise<string> {
   if (process.platform === "win32") return getHostName(); // Named pipes belong to the host, not to a drive.
   const kernel = (await readSystemFile("/proc/sys/kernel/random/boot_id")) || getHostName();
@@ -173,13 +190,16 @@ async function isLocal(folder: string): Promise<boolean> {
   );
 }
 
-/** Calls `use` with the address of a socket in a folder. */
+/**
+ * Calls `use` with the address of a socket in a folder. If the path is too long for an address, uses a shorter path to
+ * the same file.
+ */
 async function withSocketAddress<T>(folder: string, name: string, use: (address: string) => Promise<T>): Promise<T> {
   if (process.platform === "win32") return use(`\\\\.\\pipe\\conclave-${name}`);
   const file = path.join(folder, name);
   if (Buffer.byteLength(file) <= MAX_ADDRESS_BYTES) return use(file);
   if ("Deno" in globalThis) {
-    // The other ways need far more permissions.
+    // Try a relative path first, because the methods below need far more permissions on Deno.
     const relative = path.relative(process.cwd(), file);
     if (Buffer.byteLength(relative) <= MAX_ADDRESS_BYTES) return use(relative);
   }
@@ -211,10 +231,12 @@ const listen = (address: string, waiting: Set<net.Socket>): Promise<net.Server> 
       connection.unref();
     });
     server.once("error", reject);
-    // Not exclusive, a worker of `node:cluster` would let the primary process listen, which may outlive it.
+    // Without `exclusive`, a worker of `node:cluster` would let the primary process listen, which may outlive the
+    // worker.
     server.listen({ path: address, exclusive: true }, () => {
       server.off("error", reject);
-      server.on("error", () => {}); // A connection that can't be accepted has served its purpose.
+      // Errors of `accept` do not matter, because the other process only needs to connect.
+      server.on("error", () => {});
       server.unref();
       resolve(server);
     });
@@ -241,7 +263,9 @@ const connect = (address: string): Promise<State | "refused"> =>
     });
   });
 
-/** The process id may belong to another process by now, which started later. */
+/**
+ * Checks an owner by its process id. It also compares the start time, because another process may have reused the id.
+ */
 async function processState({ pid, started }: Owner): Promise<State> {
   try {
     process.kill(pid, 0);
@@ -253,7 +277,7 @@ async function processState({ pid, started }: Owner): Promise<State> {
   return started === "" || present === "" || present === started ? "running" : "dead";
 }
 
-/** Returns the start time of a process; "ended" if only its parent has not waited for it yet; "" if it is unknown. */
+/** Returns the start time of a process; "ended" for a zombie process; "" if it is unknown. */
 async function processStart(pid: number): Promise<string> {
   if (process.platform === "win32") return "";
   if (process.platform === "darwin") return processStartOnMacos(pid).catch(() => "");

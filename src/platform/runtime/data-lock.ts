@@ -25,12 +25,12 @@ const MAX_ATTEMPTS = 5;
 
 /** @throws ConclaveError `DATA_LOCKED`, or an error of the system. Then this call leaves no file in the folder */
 export async function lockFolder(folder: string): Promise<FolderLock & { readonly owner: Owner }> {
-  // The process id does not suffice: it may be the same in several containers that share a folder.
+  // Use a random id, because processes in several containers that share a folder may have the same process id.
   const id = nanoid();
   const draft = path.join(folder, `${LOCK_FILE}.${id}`);
   const { owner, end } = await claimOwnership(folder, `${LOCK_FILE}.${id}.socket`);
   try {
-    // The lock file is a link to this one, so that other processes never read a part of its content.
+    // The lock file is created as a hard link to this complete draft, so that no process reads a partial lock file.
     const content = JSON.stringify({ version: FORMAT_VERSION, ...owner });
     await fsp.writeFile(draft, content);
     const file = await createLockFile(folder, draft);
@@ -46,7 +46,7 @@ export async function lockFolder(folder: string): Promise<FolderLock & { readonl
     return {
       owner,
       release: () => {
-        // Only once: later, a file of this name may belong to another process.
+        // Release only once, because a file of this name may later belong to another process.
         released ??= release();
         return released;
       },
@@ -138,7 +138,8 @@ async function staleFilesOf(folder: string, file: string): Promise<string[]> {
   const owner = parseOwner(folder, file, content);
   const state = owner === null ? "dead" : await ownerState(folder, owner);
   if (owner !== null && state !== "dead") throw locked(folder, file, owner, state);
-  // An owner that releases the lock deletes this file first, and then seems dead. The file is now that of the next owner.
+  // Read the file again. The owner may seem dead only because it has just released the lock, and the file may now
+  // belong to the next owner.
   if ((await readIfPresent(file)) !== content) return staleFilesOf(folder, file);
   return owner === null || owner.socket === null ? [file] : [file, path.join(folder, owner.socket)];
 }
@@ -152,7 +153,11 @@ async function readIfPresent(file: string): Promise<string | null> {
   }
 }
 
-/** Returns null if the file holds no owner after a crash. @throws ConclaveError `DATA_LOCKED` */
+/**
+ * Returns null if the file is empty or damaged, as it can be after a crash of the host.
+ *
+ * @throws ConclaveError `DATA_LOCKED`
+ */
 export function parseOwner(folder: string, file: string, content: string): Owner | null {
   try {
     const parsed: Partial<Owner & { version: number }> = JSON.parse(content);

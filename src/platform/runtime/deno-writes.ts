@@ -1,4 +1,4 @@
-/** On Deno, all writes of `node:fs` block the thread, also the asynchronous ones. Those of its own API do not. */
+/** Writes files through Deno's own API, because on Deno even the asynchronous writes of `node:fs` block the thread. */
 
 import { Buffer } from "node:buffer";
 
@@ -11,7 +11,7 @@ interface DenoFile {
 const { Deno } = globalThis as { readonly Deno?: { open(path: string, options: object): Promise<DenoFile> } };
 const FROM_START = 0;
 
-/** Another descriptor of an open file. A flush of the first one includes these writes. */
+/** A second descriptor for an open file. A flush of the first descriptor also covers the writes of this one. */
 export interface Writer {
   /** Returns the number of bytes that it has written. */
   write(chunks: Uint8Array[], position: number): Promise<number>;
@@ -22,7 +22,7 @@ export interface Writer {
 export async function openDenoWriter(path: string): Promise<Writer | null> {
   if (Deno === undefined) return null;
   const file = await Deno.open(path, { write: true });
-  /** The file has one position, so writes take turns. */
+  /** Writes are queued, because they share one file position. */
   let last: Promise<unknown> = Promise.resolve();
   let closed: Promise<void> | null = null;
   return {

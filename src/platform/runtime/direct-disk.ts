@@ -1,4 +1,7 @@
-/** The disk of a node that has a thread to itself. It blocks that thread, so no program's code may run there. */
+/**
+ * The disk of a node that has its own thread. It blocks that thread, so it must not be used on a thread that runs the
+ * program's code. "Main thread" in this file means the node's thread, as opposed to the thread pool.
+ */
 
 import * as fs from "node:fs";
 import { standardClock } from "./clock.ts";
@@ -12,14 +15,17 @@ const MAX_DIRECT_BYTES = 64 * 1024;
 const SLOW_FLUSH_MS = 5;
 /** A longer flush on the main thread could delay heartbeats. */
 const STALL_MS = 50;
-/** Limits slow flushes on the main thread to 1 % of the time. */
+/**
+ * After a slow flush, the main thread is avoided for this many times its duration. Slow flushes thus block that thread
+ * for at most 1 % of the time.
+ */
 const RETRY_FACTOR = 100;
 
 /** Decides where to flush: on the main thread while the disk is fast, and on the thread pool while it is slow. */
 export class Flusher {
   readonly #nowMs: () => number;
   #isDirect = true;
-  /** The share of slow ones among recent flushes on the main thread. */
+  /** The fraction of recent flushes on the main thread that were slow, as a moving average. */
   #slowShare = 0;
   /** The main thread is not used again before this time. */
   #retryMs = 0;
@@ -28,7 +34,7 @@ export class Flusher {
     this.#nowMs = nowMs;
   }
 
-  /** Calls one of the two functions. */
+  /** Flushes by calling either `onMainThread` or `onThreadPool`, and measures how long that takes. */
   async flush(unflushedBytes: number, onMainThread: () => void, onThreadPool: () => Promise<void>): Promise<void> {
     const startMs = this.#nowMs();
     if (this.#isDirect && unflushedBytes <= MAX_DIRECT_BYTES) {

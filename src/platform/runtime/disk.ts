@@ -1,4 +1,6 @@
-/** `Disk` on the file system of Node, Deno and Bun. It never blocks its thread; `direct-disk.ts` is faster, and does. */
+/**
+ * `Disk` on the file system of Node, Deno and Bun. It never blocks its thread. `direct-disk.ts` is faster, but blocks.
+ */
 
 import * as fsp from "node:fs/promises";
 import { availableParallelism } from "node:os";
@@ -10,8 +12,8 @@ import { makeFolder, retryWhileInUse, syncFolder } from "./folders.ts";
 /** The system accepts at most this number of buffers per write (IOV_MAX). */
 const CHUNKS_PER_WRITE = 1024;
 /**
- * A stalled disk must leave threads to the program, for DNS and its own files. libuv's pool has four; that of Bun has
- * one for each processor, and at least two.
+ * The most threads of the pool that this disk uses, so that a stalled disk leaves threads for the program's DNS lookups
+ * and files. The pool of libuv has four threads. The pool of Bun has one for each processor, and at least two.
  */
 const MAX_THREADS = "Bun" in globalThis && availableParallelism() < 4 ? 1 : 2;
 
@@ -46,7 +48,10 @@ export async function writeAll(
   }
 }
 
-/** Returns the chunks without their first `bytes` bytes: the system may write less than it was given. */
+/**
+ * Returns the chunks without their first `bytes` bytes. It is needed because the system may write less than it was
+ * given.
+ */
 function skipBytes(chunks: readonly Uint8Array[], bytes: number): Uint8Array[] {
   let skip = bytes;
   let i = 0;
@@ -59,9 +64,9 @@ function skipBytes(chunks: readonly Uint8Array[], bytes: number): Uint8Array[] {
 
 const FLAGS: Readonly<Record<OpenMode, string>> = { existing: "r+", create: "wx+", reading: "r" };
 
-/** Logs and snapshots hold everything that the cluster stores: only their owner may read them. */
+/** Only the owner may read the files, because logs and snapshots hold everything that the cluster stores. */
 const FILE_MODE = 0o600;
-/** Inode numbers can exceed the safe integers. */
+/** The option for `stat` that returns bigints, because inode numbers can exceed the safe integers. */
 export const EXACT = { bigint: true } as const;
 
 export const openHandle = (file: string, mode: OpenMode): Promise<fsp.FileHandle> =>
@@ -108,7 +113,8 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
     return fileOf(handle, mode === "reading" ? null : await openDenoWriter(file));
   } catch (error) {
     await handle.close();
-    if (mode === "create") await fsp.rm(file); // The caller may try again, for example when a descriptor is free.
+    // Remove the new file, so that the caller can try again, for example once a descriptor is free.
+    if (mode === "create") await fsp.rm(file);
     throw error;
   }
 }

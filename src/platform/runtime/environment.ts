@@ -13,13 +13,20 @@ export interface Environment {
   readonly random: Random;
   readonly network: Network;
   readonly disk: Disk;
-  /** The most bytes of objects that the process can hold. The default quota follows from it. Default: no limit. */
+  /**
+   * The most heap memory that the process can use, in bytes. The default quota is derived from it. Default: no limit.
+   */
   readonly memoryBytes?: number | undefined;
-  /** Finds other hosts for the option `discover`. Default: the one of the operating system. */
+  /** Finds other hosts for the option `discover`. Default: the resolver of the operating system. */
   readonly resolver?: Resolver | undefined;
-  /** The secrets and certificates of the process. Default: none, so that it only accepts its own host. */
+  /**
+   * The secrets and certificates of the process. Default: none, so the process accepts only connections from its own
+   * host.
+   */
   readonly security?: Security | undefined;
-  /** Shows operators which process holds a lock or runs actors. At most 512 characters. Default: none. */
+  /**
+   * The name by which operators see which process holds a lock or runs actors. At most 512 characters. Default: none.
+   */
   readonly processName?: string | undefined;
   /** @internal The id by which the node can see that this process has ended, see `ProcessWatch`. Default: none. */
   readonly processId?: string | undefined;
@@ -30,7 +37,8 @@ export interface Environment {
 /**
  * Reports a failure to the operator of the process.
  *
- * @param kind warnings of one kind share a limit. It may have names that the program chooses, but no text from a client
+ * @param kind warnings of the same kind share a rate limit. It may contain names from the program, but no text from a
+ * client
  * @param detail shown below the text, such as a stack trace
  */
 export type Warn = (kind: string, text: string, detail?: string) => void;
@@ -55,7 +63,7 @@ export interface Clock {
   timeMs(): number;
   /** Calls `fire` once, no earlier than after `delayMs`. */
   setTimer(delayMs: number, fire: () => void): Timer;
-  /** Calls `run` once, after the data that the sockets hold now was delivered. */
+  /** Calls `run` once, after the data that has already arrived on sockets was delivered, like `setImmediate`. */
   defer(run: () => void): void;
 }
 
@@ -82,12 +90,15 @@ export interface Resolver {
   getHostId(): Promise<string | null>;
 }
 
-/** The reason why a connection has failed starts with this text if the host has refused it. */
+/** The beginning of the close reason of a connection that the host has refused. */
 export const NOTHING_LISTENS = "nothing listens there";
 
 /** The part of the WebSocket protocol (RFC 6455) that links use. */
 export interface Network {
-  /** The longest time for which the runtime delays a new connection, after others have failed. Default: 0. */
+  /**
+   * The longest time by which the runtime delays a new connection after earlier attempts have failed, as browsers do.
+   * Default: 0.
+   */
   readonly maxConnectDelayMs?: number;
   /** Opens a connection. A failure to connect is reported by `onClose`. */
   connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket;
@@ -96,7 +107,7 @@ export interface Network {
 }
 
 export interface SocketOptions {
-  /** A longer message of the other side closes the connection with 1009. */
+  /** A longer message from the other side closes the connection with the code 1009. */
   readonly maxMessageBytes: number;
   readonly security?: Security | undefined;
 }
@@ -105,11 +116,14 @@ export interface ListenOptions extends SocketOptions {
   readonly host: string;
   /** 0 lets the system choose. */
   readonly port: number;
-  /** The URL at which others reach the process. Without a secret, it rejects requests for most other host names. */
+  /**
+   * The URL at which other processes reach this process. Without a secret, the listener rejects requests for most other
+   * host names.
+   */
   readonly url?: string | undefined;
   /** Connections from web pages of other origins are rejected with HTTP 403. */
   readonly allowedOrigins: readonly string[];
-  /** The most open WebSockets that have finished their handshake. Then new ones are rejected with HTTP 503. */
+  /** The most open WebSockets that have finished their handshake. Further connections are rejected with HTTP 503. */
   readonly maxConnections: number;
   /** A connection that sends more than this before `endHandshake` is called is closed. Default: unlimited. */
   readonly maxHandshakeBytes?: number;
@@ -127,9 +141,12 @@ export interface Page {
   readonly method?: "GET" | "POST";
   /** The right that a request needs. Its secret is the bearer token in the header `Authorization`. */
   readonly right: Right;
-  /** Does not check the header `Host`: load balancers send any name. Only for pages that reveal nothing. */
+  /**
+   * Skips the check of the header `Host`, because load balancers send arbitrary names. Only for pages that reveal
+   * nothing.
+   */
   readonly allowsAnyHost?: boolean;
-  /** An error is answered with HTTP 500. */
+  /** Returns the content of the page. If it throws, the response has the status 500. */
   readonly answer: (request: PageRequest) => PageContent | Promise<PageContent>;
 }
 
@@ -175,13 +192,17 @@ export interface Socket {
 
 /** A connection that a listener has accepted. It is open, and delivers nothing until `handle` is called. */
 export interface AcceptedSocket extends Socket {
-  /** Determines whether the other side may speak, and whether it needs a secret. */
+  /**
+   * Describes how the connection has arrived. `admit` decides from this whether the peer is admitted, and whether it
+   * needs a secret.
+   */
   readonly channel: Channel;
   handle(handlers: Omit<SocketHandlers, "onOpen">): void;
   /**
-   * Lifts `maxHandshakeBytes`, because the other side is known now.
+   * Lifts `maxHandshakeBytes`. Call it once the other side is authenticated.
    *
-   * @param addIncomplete gets each change of the bytes that are buffered for a message. False breaks the connection
+   * @param addIncomplete is called with each change in the number of bytes that are buffered for an incomplete message.
+   * If it returns false, the connection is broken
    */
   endHandshake(addIncomplete?: (bytes: number) => boolean): void;
 }
@@ -206,8 +227,8 @@ export type OpenMode = "existing" | "create" | "reading";
  */
 export interface Disk {
   /**
-   * @internal True if files can only grow at their end, each write is atomic, and what another process has left is
-   * durable. The log then reserves no space, and does not write its last frame again.
+   * @internal True if files only grow at their end, each write is atomic, and everything that an earlier process has
+   * written is durable. The log then preallocates no space, and does not rewrite its last frame at a start.
    */
   readonly isAppendOnly?: boolean | undefined;
   /** Creates a folder and its parents, durably. */
@@ -241,8 +262,8 @@ export interface DiskFile {
   /**
    * Makes everything that was written durable (fdatasync).
    *
-   * @param expectedPath rejects with ENOENT unless the file still has this path: the system also reports success for a
-   *   deleted file, whose data no restart can find
+   * @param expectedPath makes the call reject with ENOENT unless the file still has this path. The system reports
+   * success even for a deleted file, although a restart would not find its data
    */
   sync(expectedPath?: string): Promise<void>;
   close(): Promise<void>;

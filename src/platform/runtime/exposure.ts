@@ -1,4 +1,7 @@
-/** Tells from where a connection comes, and checks when a process starts that it can accept those that it will get. */
+/**
+ * Finds out where a connection comes from. Also checks at the start that the security settings fit the address on which
+ * a process listens.
+ */
 
 import type { IncomingMessage, Server } from "node:http";
 import { Server as HttpsServer } from "node:https";
@@ -8,7 +11,10 @@ import { ConclaveError } from "../errors.ts";
 import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../security/admission.ts";
 import type { Security } from "../security/security.ts";
 
-/** A proxy on the same host connects from the loopback interface, on behalf of any host. */
+/**
+ * Headers that reveal a proxy. A proxy on the same host connects over the loopback interface, but on behalf of any
+ * host.
+ */
 const FORWARDING_HEADERS = [
   "forwarded",
   "x-forwarded-for",
@@ -28,7 +34,10 @@ export function channelOf({ socket, headers }: IncomingMessage): Channel {
   };
 }
 
-/** On Bun, an HTTPS server has sockets of another class. On Deno, one without a certificate can be `authorized`. */
+/**
+ * Tests `encrypted` instead of the class, because Bun has another class for HTTPS sockets. Also checks for a
+ * certificate, because on Deno a socket without one can be `authorized`.
+ */
 function tlsOf(socket: Socket): Channel["tls"] {
   if (!("encrypted" in socket && socket.encrypted === true)) return "none";
   return socket instanceof TLSSocket && socket.authorized && socket.getPeerCertificate()?.raw ? "mutual" : "server";
@@ -38,8 +47,8 @@ function tlsOf(socket: Socket): Channel["tls"] {
 export const usesTls = (server: Server): boolean => server instanceof TlsServer || server instanceof HttpsServer;
 
 /**
- * Returns why a process would reject the connections that reach a server, or null. This only helps the operator:
- * `admit` decides for each connection.
+ * Returns why a process would reject the connections that reach a server, or null. This is only an early warning for
+ * the operator. `admit` still checks each connection.
  *
  * @param host the address on which the server listens, or the path of its Unix socket
  */

@@ -1,4 +1,4 @@
-/** Changes the names in folders, durably. Systems differ most in this. */
+/** Creates and flushes folders durably. Operating systems differ most in these operations. */
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
@@ -16,7 +16,10 @@ const NO_FLUSH_ON_WINDOWS = [...NO_FLUSH, "EPERM", "EACCES", "EISDIR", "EBADF"];
 
 /** The errors of Windows for a file that is open elsewhere, or deleted but still open. */
 const IN_USE = ["EPERM", "EACCES", "EBUSY"];
-/** About five seconds in all. A missing permission has the same codes, and is reported after that time. */
+/**
+ * The delays between attempts, about five seconds in all. A missing permission has the same error codes, so it is
+ * reported only after that time.
+ */
 const IN_USE_DELAYS_MS = [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000, 1_000, 1_000];
 
 const isWindows = (): boolean => process.platform === "win32";
@@ -24,7 +27,10 @@ const isWindows = (): boolean => process.platform === "win32";
 const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
   error instanceof Error && "code" in error && codes.includes(String(error.code));
 
-/** Also creates the missing parents. Not with `recursive`: Deno would ask for the permission to read an existing one. */
+/**
+ * Creates a folder and its missing parents. It avoids `recursive`, because Deno would ask for the permission to read
+ * existing parents.
+ */
 export async function makeFolder(folder: string): Promise<void> {
   requirePermissions("use a folder", [
     { name: "read", path: folder },
@@ -36,7 +42,8 @@ export async function makeFolder(folder: string): Promise<void> {
     await makeFolder(parent);
     return createIfMissing(folder);
   });
-  // Deno may permit only the data directory. Journaling file systems store its name with the first flush in it.
+  // Skip the flush if Deno permits no access to the parent. Journaling file systems then store the folder's name at the
+  // first flush inside it.
   if (isNew && isPermitted({ name: "read", path: parent })) await syncFolder(parent);
 }
 
@@ -66,8 +73,8 @@ export async function syncFolder(folder: string): Promise<void> {
 }
 
 /**
- * Opens, creates, renames or removes a file. On Windows that fails while a reader, such as a virus scanner, has the file
- * open, so it is retried there.
+ * Runs an operation that opens, creates, renames or removes a file. Retries it on Windows, where it fails while another
+ * program, such as a virus scanner, has the file open.
  */
 export async function retryWhileInUse<T>(operation: () => Promise<T>): Promise<T> {
   for (const delayMs of isWindows() ? IN_USE_DELAYS_MS : []) {

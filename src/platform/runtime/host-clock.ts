@@ -1,27 +1,37 @@
-/** The clock that all processes of a host share: the time since its start, which can't be set. */
+/**
+ * The clock that all processes of a host share: the time since the host has booted. Unlike the time of day, it can't be
+ * set.
+ */
 
 import * as os from "node:os";
 import process from "node:process";
 import type { Clock, Resolver } from "./environment.ts";
 import { isPermitted } from "./permissions.ts";
 
-/** A copy, because test runners replace it. */
+/** A saved copy, because the fake timers of test runners replace `hrtime`. */
 const { bigint: getNanoseconds } = process.hrtime;
 
-/** On Deno and Bun, `hrtime` starts with the process. Their `uptime` has whole seconds, and includes a suspension. */
+/**
+ * Deno and Bun use `uptime`, because their `hrtime` starts with the process. `uptime` has only whole seconds, and
+ * includes the time in which the host was suspended.
+ */
 export const hostClock: { readonly name: string; readonly stepMs: number; nowMs(): number } =
   "Deno" in globalThis || "Bun" in globalThis
     ? { name: "uptime", stepMs: 1_000, nowMs: () => os.uptime() * 1_000 }
     : { name: "hrtime", stepMs: 1, nowMs: () => Number(getNanoseconds()) / 1e6 };
 
-/** Only Linux has an id for the host. There a name can't replace it, because containers of many hosts may share one. */
+/**
+ * Returns an id of the host. Only Linux has a real id, so other systems use the host name. On Linux, the name is no
+ * fallback, because containers on different hosts may have the same name.
+ */
 export const findHostId = async (resolver: Resolver): Promise<string | null> =>
   (await resolver.getHostId()) ?? (process.platform === "linux" ? null : resolver.getHostName());
 
 const UNKNOWN = { id: "", originMs: 0, errorMs: 0 };
 
 /**
- * Relates a monotonic clock to that of the host. See `HostClock` in the protocol.
+ * Measures the offset between a monotonic clock of this process and the clock of the host. See `HostClock` in the
+ * protocol.
  *
  * @param hostId null if it is not known
  */

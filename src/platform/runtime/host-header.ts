@@ -1,6 +1,7 @@
 /**
- * Protects a process without a secret against DNS rebinding: a web site gives its own name the address of the process, and
- * the browser then lets its scripts read the answers. Such a request has the name of the site in its header `Host`.
+ * Protects a process without a secret against DNS rebinding. In that attack, a web site points its own name at the
+ * address of the process, so that the browser lets the site's scripts read the answers. Such a request has the name of
+ * the site in its header `Host`.
  */
 
 import type { IncomingMessage } from "node:http";

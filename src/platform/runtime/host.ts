@@ -1,4 +1,6 @@
-/** Facts about the host on which this process runs. Optional ones are unknown if Deno does not permit them. */
+/**
+ * Facts about the host on which this process runs. An optional fact is unknown if Deno lacks the permission to read it.
+ */
 
 import * as fsp from "node:fs/promises";
 import { isPermitted, readOptionalVariable, requirePermissions } from "./permissions.ts";
@@ -15,20 +17,23 @@ const CONTAINER_VARIABLES = [
   "container",
 ];
 
-/** Returns false if Deno does not permit the look. */
+/** Whether a path exists. Returns false if Deno does not permit reading it. */
 export const exists = async (path: string): Promise<boolean> =>
   isPermitted({ name: "read", path }) && (await fsp.stat(path).catch(() => null)) !== null;
 
 export const isInContainer = async (): Promise<boolean> =>
   CONTAINER_VARIABLES.some(readOptionalVariable) || (await Promise.all(CONTAINER_FILES.map(exists))).includes(true);
 
-/** Returns a text that differs between processes for which 127.0.0.1 is not the same interface. Only on Linux. */
+/**
+ * Returns the id of this process's network namespace, on Linux. Processes in different namespaces can't reach each
+ * other at 127.0.0.1.
+ */
 export async function getNetworkNamespace(): Promise<string | undefined> {
   const path = "/proc/self/ns/net";
   return isPermitted({ name: "read", path }) ? fsp.readlink(path).catch(() => undefined) : undefined;
 }
 
-/** Windows has no user ids. @throws ConclaveError `PERMISSION_DENIED` */
+/** Returns undefined on Windows, which has no user ids. @throws ConclaveError `PERMISSION_DENIED` */
 export function getUserId(): number | undefined {
   if (process.platform === "win32") return undefined;
   requirePermissions("check who owns the data directory", [{ name: "sys", kind: "uid" }]);

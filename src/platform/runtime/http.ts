@@ -1,4 +1,7 @@
-/** HTTP requests to other servers, on Node, Deno and Bun. Not `fetch`: it has no common way to set certificates. */
+/**
+ * HTTP requests to other servers, on Node, Deno and Bun. It avoids `fetch`, because the runtimes have no common way to
+ * give `fetch` certificates.
+ */
 
 import { Agent as HttpAgent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
@@ -11,7 +14,7 @@ export const encodeBase64 = (bytes: Uint8Array): string =>
 
 export const decodeBase64 = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "base64"));
 
-/** A request without a response. */
+/** The error of a request that has got no response. */
 export class HttpFailure extends Error {
   /** False if the server has certainly not received the request. */
   readonly mayBeReceived: boolean;
@@ -29,7 +32,7 @@ export interface HttpRequest {
   readonly signal: AbortSignal;
   /** The response has no end, so the request gets a connection of its own. */
   readonly isStream: boolean;
-  /** The request does not wait for a connection behind those without this option. */
+  /** Uses a separate pool of connections, so that the request does not wait behind ordinary requests. */
   readonly isUrgent?: boolean;
   /** The time for the head of the response to arrive, from when the request gets a connection. Default: unlimited. */
   readonly answerTimeoutMs?: number;
@@ -37,9 +40,12 @@ export interface HttpRequest {
 
 const MAX_CONNECTIONS = 64;
 const CONNECT_TIMEOUT_MS = 2_000;
-/** Finds out when the other host has failed. */
+/** The idle time before TCP keep-alive probes begin. They detect a host that has failed. */
 const KEEP_ALIVE_MS = 5_000;
-/** Errors before a connection is open. A server reports a missing certificate of the client by an alert. */
+/**
+ * Error codes that prove that the server has not received the request. They include TLS alerts, by which a server
+ * reports a missing client certificate.
+ */
 const NOT_CONNECTED =
   /^(ECONNREFUSED|ConnectionRefused|FailedToOpenSocket|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|ERR_SSL_.*_ALERT_.*)$/;
 
@@ -83,7 +89,7 @@ export class HttpClient {
         const code = "code" in error ? String(error.code) : "";
         reject(new HttpFailure(error, isConnected && !NOT_CONNECTED.test(code)));
       };
-      /** Deno does not report an error after `destroy`. */
+      /** Destroys the request, and calls `fail` itself, because Deno emits no error after `destroy`. */
       const destroy = (message: string): void => {
         const error = new Error(message);
         request.destroy(error);

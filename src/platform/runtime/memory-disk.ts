@@ -1,7 +1,7 @@
 /**
- * A `Disk` in memory, mainly for tests. It can return a copy of itself as it would be after a crash: with everything that was synced,
- * and as much of the rest as the test chooses. It assumes the worst that file systems do: a file is lost if its folder was
- * not synced, and data of a failed sync is not written by a later one.
+ * A `Disk` in memory, mainly for tests. It can return a copy of itself as it would be after a crash: with everything
+ * that was synced, and as much of the rest as the test chooses. It assumes the worst behaviour of real file systems. A
+ * new file is lost if its folder was not synced, and a later sync does not write the data of a sync that has failed.
  */
 
 import { ConclaveError } from "../errors.ts";
@@ -79,9 +79,9 @@ const EMPTY = new Uint8Array(0);
 const NEED_DESCRIPTOR: readonly DiskOperation[] = ["list", "create", "open", "syncFolder"];
 
 interface Inode {
-  /** As a reader sees it. */
+  /** The content that a read returns. */
   readonly content: Content;
-  /** As it would be after a crash. */
+  /** The content that would survive a crash. */
   readonly durable: Content;
 }
 
@@ -162,7 +162,10 @@ function rename(names: Map<string, Inode>, change: NameChange): void {
 export class MemoryDisk implements Disk {
   /** Called after each operation that changes something. It may call `crash`. */
   onOperation: (operation: DiskOperation, path: string) => void = () => {};
-  /** Returns a promise for which an operation waits. A sync covers only what was written before it started. */
+  /**
+   * Set this to slow operations down: each operation waits for the promise that this function returns. A sync covers
+   * only what was written before the sync started.
+   */
   delay: (operation: DiskOperation) => Promise<void> | null = () => null;
   /** By how many bytes the files may grow before the disk is full. */
   freeBytes = Number.POSITIVE_INFINITY;
@@ -191,7 +194,7 @@ export class MemoryDisk implements Disk {
     return this.#nameChanges.length;
   }
 
-  /** Returns the disk as it would be after a crash of the host now. This one does not change. */
+  /** Returns the disk as it would be after a crash of the host now. The original disk does not change. */
   crash(options: CrashOptions = {}): MemoryDisk {
     checkOptions("crash", options, { bytesKept: "number?", tail: ["lost", "zeros", "garbage"], namesKept: "number?" });
     const { bytesKept = 0, tail = "lost", namesKept = 0 } = options;
@@ -388,7 +391,7 @@ export class MemoryDisk implements Disk {
     await gate?.open;
     await this.delay(operation);
     if (!this.hasFreeDescriptors && NEED_DESCRIPTOR.includes(operation)) throw systemError("EMFILE", path);
-    // These two may have an effect before they fail. They call `#fault` themselves.
+    // Writes and syncs call `#fault` themselves, because they may have an effect before they fail.
     if (operation === "write" || operation === "sync") return;
     const fault = this.#fault(operation);
     if (fault !== undefined) throw systemError(fault.code, path);
@@ -433,7 +436,7 @@ export class MemoryDisk implements Disk {
       sync: async (expectedPath) => {
         const covered = new Set(this.#changes.filter((change) => change.inode === inode));
         await begin("sync");
-        // A later sync may have ended before, and covers them too.
+        // Skip the changes that another sync has already made durable, because a later sync may have finished first.
         const synced = this.#changes.filter((change) => covered.has(change));
         this.#changes = this.#changes.filter((change) => !covered.has(change));
         const fault = this.#fault("sync");

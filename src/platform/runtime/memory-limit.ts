@@ -11,7 +11,10 @@ const MiB = 1024 * 1024;
 const RUNTIME_BYTES = 128 * MiB;
 /** V8's heap limit includes the space for new objects. By default, that takes less than this share. */
 const YOUNG_SHARE = 1 / 8;
-/** That space does not shrink with a flag that lowers the limit, and Deno does not show its flags. */
+/**
+ * The space for new objects on Deno. It is a constant, because it does not shrink when a flag lowers the heap limit,
+ * and Deno does not reveal its flags.
+ */
 const DENO_YOUNG_BYTES = 96 * MiB;
 
 const { Deno, Bun } = globalThis as { readonly Deno?: unknown; readonly Bun?: unknown };
@@ -35,7 +38,7 @@ function getOldSpaceMb(): number | undefined {
 }
 
 function getHostLimit(): number {
-  // Without the permission, Deno has still derived its heap limit from the host's.
+  // Without the permission, the heap limit has to do. Deno derives that limit from the host's memory anyway.
   if (!isPermitted({ name: "sys", kind: "systemMemoryInfo" })) return Number.POSITIVE_INFINITY;
   return Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
 }

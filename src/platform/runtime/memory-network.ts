@@ -65,7 +65,7 @@ class SocketEnd {
     });
   }
 
-  /** Breaks the connection. The other end gets notice unless the connection is cut. */
+  /** Breaks the connection. The other end is notified, unless the connection is cut. */
   terminate(): void {
     this.closed(ABNORMAL, "");
     this.#sent = [{ type: "close", code: ABNORMAL, reason: "" }];

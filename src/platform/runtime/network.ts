@@ -22,7 +22,10 @@ import { withTls } from "./tls-front.ts";
 import { warn } from "./warning.ts";
 import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
 
-/** How long a connection may take to ask for a WebSocket. Idle connections would use up `maxConnections`. */
+/**
+ * How long a connection may take to request a WebSocket. Without this limit, idle connections would use up
+ * `maxConnections`.
+ */
 const UPGRADE_TIMEOUT_MS = 10_000;
 /** The most connections that have not finished their handshake, HTTP requests included. */
 const MAX_STRANGERS = 1_000;
@@ -50,7 +53,8 @@ function acceptor(
     verifyClient: ({ req }, decide) => {
       const { origin } = req.headers;
       const admission = admit(options.security, channelOf(req));
-      // With `insecure`, programs connect by any name, such as that of a service. Browsers are known by their origin.
+      // With `insecure`, skip the check of `Host` for programs, which may use any name, such as that of a service.
+      // Browsers are recognized by the header `Origin`.
       const hostDenial = options.security?.isInsecure && origin === undefined ? null : findHostDenial(req, options);
       if (origin !== undefined && !options.allowedOrigins.includes(origin)) decide(false, 403, "origin not allowed");
       else if (acceptedCount >= options.maxConnections) decide(false, 503, "too many connections");
@@ -87,17 +91,19 @@ function acceptor(
     close: async (): Promise<void> => {
       const all = [...server.clients].map((socket) => new Promise((resolve) => void socket.once("close", resolve)));
       for (const socket of server.clients) socket.terminate();
-      server.close(); // Its callback would wait for `process.nextTick`, which fake timers may replace.
+      // Do not wait for its callback, which uses `process.nextTick`. Fake timers may replace that function.
+      server.close();
       await Promise.all(all);
     },
   };
 }
 
 /**
- * Closes a connection that sends more than `maxBytes` during its handshake. `ws` would buffer up to `maxMessageBytes` for each,
- * which is too much for unknown peers. Has no effect on Bun, whose streams emit no data events.
+ * Closes a connection that sends more than `maxBytes` during its handshake. Otherwise `ws` would buffer up to
+ * `maxMessageBytes` for each connection, which is too much for unauthenticated peers. Has no effect on Bun, whose
+ * streams emit no data events.
  *
- * @returns lifts the limit
+ * @returns a function that lifts the limit
  */
 function limitHandshake(stream: Duplex, socket: WebSocket, maxBytes = Number.POSITIVE_INFINITY): () => void {
   let bytes = 0;
@@ -121,7 +127,8 @@ function countIncomplete(stream: Duplex, socket: WebSocket, add: (bytes: number)
     add(-bytes);
     bytes = 0;
   };
-  // Before `ws` reads the chunk, which may complete a message.
+  // Prepend the listener, so that it counts a chunk before `ws` reads it. The chunk may complete a message, which
+  // resets the count.
   stream.prependListener("data", (chunk: Uint8Array) => {
     bytes += chunk.byteLength;
     if (!add(chunk.byteLength)) socket.terminate();
@@ -142,7 +149,7 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
   const exposure = findExposure(options.host, Boolean(encryption?.certificate), options.security);
   if (exposure !== null) throw exposure;
   if (options.isSecure && !encryption?.certificate) throw new ConclaveError("LISTEN_FAILED", NEEDS_TLS);
-  // Bun ignores `exclusive`.
+  // Bun ignores `exclusive`, so workers of `node:cluster` would share the port.
   const isShared = thisProcess.isWorker && "Bun" in globalThis && options.port !== 0;
   if (isShared) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
   const { upgradeTimeoutMs = UPGRADE_TIMEOUT_MS } = options;
@@ -151,7 +158,7 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
     headersTimeout: upgradeTimeoutMs,
     connectionsCheckingInterval: upgradeTimeoutMs,
   });
-  http.setTimeout(upgradeTimeoutMs); // Of silence; does not apply to WebSockets.
+  http.setTimeout(upgradeTimeoutMs); // Closes silent connections. It does not apply to WebSockets.
   const server = encryption?.certificate ? withTls(http, encryption, upgradeTimeoutMs) : http;
   const getFingerprint = (stream: TLSSocket): string | undefined => {
     const own = encryption?.certificate?.cert;
@@ -182,7 +189,8 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
   });
   const port = addressOf(server).port ?? options.port;
   ownPorts.set(port, true);
-  server.on("error", () => {}); // A server that listens has no errors of its own, and those of connections are handled there.
+  // Once the server listens, it has no errors of its own. Each connection handles its own errors.
+  server.on("error", () => {});
   return {
     port,
     close: async () => {
@@ -199,7 +207,10 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
 /** The ports on which this process listens. A worker thread has to copy them from the thread that starts it. */
 export const ownPorts = new GlobalMap<number, true>("ports");
 
-/** `isWorker`: of `node:cluster`. A worker thread has to copy it from the thread that starts it. */
+/**
+ * `isWorker` is true in a worker process of `node:cluster`. A worker thread has to copy it from the thread that starts
+ * it.
+ */
 export const thisProcess = { isWorker: cluster.isWorker };
 
 const addressOf = (server: NetServer): Partial<AddressInfo> => {
@@ -211,7 +222,7 @@ const addressOf = (server: NetServer): Partial<AddressInfo> => {
  * The network of a node that shares the HTTP server of a program. The node accepts WebSockets at `path`, and has its pages below
  * it. All other requests remain the program's, and the program closes the server.
  *
- * @param onClose called when the program closes the server. The connections are open until it has resolved
+ * @param onClose called when the program closes the server. The connections stay open until its promise has resolved
  */
 export function networkOn(http: Server, path: string, onClose = async (): Promise<void> => {}): Network {
   return {
@@ -234,7 +245,7 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
       };
       let hasClosed = false;
       const sockets = acceptor(options, accept, fingerprintOf, () => hasClosed && !http.listening);
-      // Without a path of its own, the pages would hide those of the program.
+      // A node at the path "/" has no pages, because they would hide the pages of the program.
       const pages = path === "/" ? [] : Object.entries(guardPages(options));
       const routes = {
         webSockets: { [path]: sockets.onUpgrade },

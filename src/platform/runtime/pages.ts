@@ -30,7 +30,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   }
   const admission = admit(options.security, channelOf(request));
   const isAdmitted = admission.type === "admitted";
-  // A request for a page that requires no right contains no secret, so it may be plain text.
+  // A page that needs no right may be requested without TLS, because the request contains no secret.
   if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
     return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
   }
@@ -42,7 +42,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
     const { host = "", origin = null } = headers;
     const query = new URLSearchParams(url.split("?")[1]);
     if (method === "GET") return answer({ query, host, origin, body: "" });
-    // The HTTP parser reads no more than this length.
+    // Checking the header is enough, because the HTTP parser reads no more bytes than the header states.
     const isBounded = Number(headers["content-length"]) <= MAX_BODY_BYTES;
     if (!isBounded) return { status: 413, body: `At most ${MAX_BODY_BYTES} bytes, with their length.\n` };
     return answer({ query, host, origin, body: await text(request) });

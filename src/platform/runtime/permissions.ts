@@ -12,7 +12,7 @@ type Check = (permission: Permission) => { readonly state: string };
 
 const { Deno } = globalThis as { readonly Deno?: { readonly permissions: { querySync: Check; requestSync: Check } } };
 
-/** Never asks: for things that Conclave can do without. */
+/** Checks a permission without prompting. Use it for things that Conclave can do without. */
 export const isPermitted = (permission: Permission): boolean =>
   Deno === undefined || Deno.permissions.querySync(permission).state === "granted";
 

@@ -6,7 +6,10 @@ import { isPermitted } from "./permissions.ts";
 
 const host = isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : "unknown host";
 
-/** The runtime makes the path of a program absolute. After `node -e`, this is an argument, which may be a secret. */
+/**
+ * Only an absolute path is the program's file. After `node -e`, `argv[1]` is an argument instead, which may be a
+ * secret.
+ */
 const [, file = ""] = process.argv;
 const program = isAbsolute(file) ? `, ${basename(file)}` : "";
 

@@ -32,8 +32,8 @@ export const realEnvironment: Environment = {
     return getMemoryLimit();
   },
   /**
-   * The same object as long as the variables do not change: all parts of a process share its certificate, and a secret file
-   * is read once, so that a later failure to read it has no effect.
+   * Returns the same object as long as the variables do not change. All parts of a process thus share one certificate,
+   * and the secret's file is read only once, so a later failure to read it has no effect.
    */
   get security() {
     const variables = JSON.stringify(readSecretVariables());

@@ -6,10 +6,13 @@ import { hostname, networkInterfaces } from "node:os";
 import type { Resolver } from "./environment.ts";
 import { isPermitted, requirePermissions } from "./permissions.ts";
 
-/** The same in all containers of a Linux host. */
+/** This file has the same content in all containers of a Linux host. */
 const BOOT_ID = "/proc/sys/kernel/random/boot_id";
 
-/** A lookup can't be cancelled. Callers that give up and ask again share it, so that none pile up in the thread pool. */
+/**
+ * The running lookups by name. A lookup can't be cancelled, so a caller that gives up and asks again shares the running
+ * lookup. Otherwise lookups would pile up in the thread pool.
+ */
 const pending = new Map<string, Promise<string[]>>();
 
 const lookUp = (name: string): Promise<string[]> =>
@@ -32,7 +35,7 @@ export const resolver: Resolver = {
 
   getHostName: () => (isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : null),
 
-  // Deno asks for all permissions before it reads this file.
+  // Deno would need `--allow-all` to read this file.
   getHostId: async () =>
     "Deno" in globalThis
       ? null

@@ -98,7 +98,7 @@ const withoutSlash = (path: string): string => path.replace(/(?<!\/)\/+$/, "");
 interface SharedRouter {
   readonly router: Router;
   readonly onClose: Set<() => void>;
-  /** Give the server its own methods and listeners back. */
+  /** The functions that restore the server's original methods and listeners. */
   readonly undoSteps: readonly (() => void)[];
 }
 
@@ -109,7 +109,7 @@ const ROUTER: unique symbol = Symbol.for("conclave.router");
  * Adds routes to a program's server. The server handles all other requests as it does without the routes.
  *
  * @param onClose called when the program closes the server, which then waits until all of its connections have ended
- * @returns removes the routes. Without any routes, the server is as it was
+ * @returns a function that removes the routes. After the last route is removed, the server is unchanged again
  * @throws ConclaveError `ADDRESS_IN_USE`
  */
 export function shareServer(
@@ -130,7 +130,10 @@ export function shareServer(
   };
 }
 
-/** Takes the requests for the routes, and hides them from the program: frameworks answer every request that they see. */
+/**
+ * Intercepts the requests for the routes, and hides them from the program, because frameworks answer every request that
+ * they see.
+ */
 function intercept(server: Server): SharedRouter {
   const router = new Router();
   const onClose = new Set<() => void>();
@@ -146,7 +149,8 @@ function intercept(server: Server): SharedRouter {
     findAcceptor(request)?.(request, socket, head);
   };
   const takeRequest = (request: IncomingMessage, response: ServerResponse): boolean => {
-    // Node 20 has no `shouldUpgradeCallback`. It reads this property after the event, and then emits "upgrade".
+    // Node 20 has no `shouldUpgradeCallback`. Instead, it reads `request.upgrade` after the event "request", and then
+    // emits "upgrade".
     const canUpgrade = findAcceptor(request) !== null && server.listeners("upgrade").includes(onUpgrade);
     if (canUpgrade) Object.assign(request, { upgrade: true });
     else if (router.hasPage(request)) void router.answer(request, response);
@@ -155,7 +159,8 @@ function intercept(server: Server): SharedRouter {
   };
   const undoSteps = [
     addUpgradeListener(server, onUpgrade, (request) => findAcceptor(request) !== null),
-    // A server that counts this listener stops parsing at every request that offers an upgrade, such as to HTTP/2.
+    // Hide our listener from the count. A server with a listener for "upgrade" stops parsing every request that offers
+    // any upgrade, such as to HTTP/2.
     wrapMethod(server, "listenerCount", (callOriginal, event: string, listener?: unknown) =>
       event === "upgrade" && listener === undefined && !isUpgrading
         ? server.listeners(event).filter((other) => other !== onUpgrade).length
@@ -176,12 +181,16 @@ function intercept(server: Server): SharedRouter {
   return { router, onClose, undoSteps };
 }
 
-/** An emitter also finds a listener by the property `listener`, which the wrappers of `once` have. */
+/**
+ * A listener as `rawListeners` returns it. The wrappers of `once` have the property `listener`, by which `off` finds
+ * them.
+ */
 type RawListener = UpgradeListener & { readonly listener?: UpgradeListener; readonly unfiltered?: RawListener };
 
 /**
- * Adds a listener, and hides its requests from all other listeners. Returns a function that undoes this. A wrapper of `emit`
- * would miss upgrades: Fastify forwards those of the second address of "localhost" to the `emit` that it has bound earlier.
+ * Adds a listener, and hides its requests from all other listeners. Returns a function that undoes this. Wrapping
+ * `emit` would miss some upgrades, because Fastify forwards the upgrades at the second address of "localhost" to an
+ * `emit` that it has bound earlier.
  */
 function addUpgradeListener(server: Server, own: UpgradeListener, isOwn: (request: IncomingMessage) => boolean) {
   let isRemoved = false;
@@ -226,7 +235,8 @@ function wrapMethod<Args extends unknown[]>(
     wrapper(() => (own ?? Object.getPrototypeOf(target)[name]).apply(target, args), ...args);
   if (name in target) Reflect.set(target, name, wrapped);
   return () => {
-    if (Reflect.get(target, name) !== wrapped) return; // The program has wrapped it, too, and keeps its wrapper.
+    // The program has wrapped the method too, so leave its wrapper in place.
+    if (Reflect.get(target, name) !== wrapped) return;
     if (own === undefined) Reflect.deleteProperty(target, name);
     else Reflect.set(target, name, own);
   };

@@ -1,4 +1,7 @@
-/** Acts on the signals that end a process, and on its exit. The process may end later, but in the same way. */
+/**
+ * Runs actions at the signals that end a process, and at its exit. The actions may delay the end, but the process still
+ * ends by the same signal.
+ */
 
 import type { EventEmitter } from "node:events";
 import { constants } from "node:os";
@@ -7,15 +10,21 @@ import { sleep } from "./abort.ts";
 import { standardClock } from "./clock.ts";
 
 export interface StopActions {
-  /** The program has a listener of its own for the signal, and decides when it ends. */
+  /** Called if the program has its own listener for the signal. The program then decides when it ends. */
   onHandled(): Promise<unknown>;
-  /** The process ends by the signal once this has settled, or after `MAX_STOP_MS`. */
+  /**
+   * Called if the program has no listener. The process ends by the signal once this has settled, or after
+   * `MAX_STOP_MS`.
+   */
   beforeEnd(): Promise<void>;
-  /** The process ends when this returns, because of `process.exit` or an uncaught error. */
+  /** Called at `process.exit` or after an uncaught error. The process ends when this returns. */
   onExit(): void;
 }
 
-/** The longest delay of the end. A replica gives up leaving sooner, and Kubernetes and ECS wait for 30 s. */
+/**
+ * The longest time by which the end of the process is delayed. It is longer than a replica tries to leave, and shorter
+ * than the 30 s that Kubernetes and ECS wait.
+ */
 export const MAX_STOP_MS = 25_000;
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
@@ -27,7 +36,8 @@ export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): ()
   const listeners = SIGNALS.map((signal) => {
     const end = (): void => {
       stopListening();
-      // The first process of a container ignores a signal without a listener. It would run on without its node.
+      // PID 1 of a container ignores a signal that has no listener, so exit explicitly. Otherwise it would keep running
+      // without its node.
       if (process.pid === 1 && process.listenerCount(signal) === 0) process.exit(128 + constants.signals[signal]);
       process.kill(process.pid, signal);
     };
@@ -37,7 +47,8 @@ export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): ()
         return;
       }
       onHandled().catch(() => {});
-      // Some listeners, such as that of `signal-exit`, end the process only if they are the last one.
+      // Remove our listener for a moment, because some listeners, such as that of `signal-exit`, end the process only
+      // if they are the only listener.
       process.off(signal, listener);
       const release = keepHandled(signal);
       queueMicrotask(() => {
@@ -67,8 +78,9 @@ export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): ()
 }
 
 /**
- * A listener may remove itself and send the signal again, which would end the process at once. So this adds an empty
- * listener in its place, until the returned function is called. Bun does not report the removal.
+ * Keeps a signal from ending the process until the returned function is called. A listener may remove itself and send
+ * the signal again, so this adds an empty listener when the last one is removed. It does not work on Bun, which does
+ * not report the removal.
  */
 function keepHandled(signal: Signal): () => void {
   const emitter: EventEmitter = process;
@@ -83,7 +95,7 @@ function keepHandled(signal: Signal): () => void {
   };
 }
 
-/** Lets Ctrl-Z pause the process only after `prepare`. Returns a function that ends that. */
+/** Delays the pause after Ctrl-Z until `prepare` has finished. Returns a function that removes the listener. */
 export function beforePause(prepare: () => Promise<void>): () => void {
   if (process.platform === "win32") return () => {};
   const pause = (): void => void prepare().then(() => process.kill(process.pid, "SIGSTOP"));

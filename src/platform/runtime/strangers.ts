@@ -1,14 +1,17 @@
-/** Connections whose other side has not proved yet who it is. */
+/** Connections whose peer has not authenticated yet. */
 
 import type { Socket } from "node:net";
 
 /**
- * A bounded list of such connections. If there are too many, a new one closes the oldest: an honest handshake takes
- * milliseconds, so silent connections cannot keep others out.
+ * A bounded list of unauthenticated connections. When it is full, a new connection closes the oldest connection. An
+ * honest handshake takes only milliseconds, so idle connections can't keep honest peers out.
  */
 export class Strangers {
   readonly #maxCount: number;
-  /** By the address of the other side, because TLS and HTTP pass a connection on as different objects. */
+  /**
+   * The connections by the peer's address and port. The socket can't be the key, because TLS and HTTP use different
+   * objects for one connection.
+   */
   readonly #connections = new Map<string, Socket>();
 
   constructor(maxCount: number) {
@@ -28,7 +31,7 @@ export class Strangers {
     oldest[1].destroy();
   }
 
-  /** The other side is known now. */
+  /** Call this when the peer has authenticated. */
   remove(connection: Socket): void {
     this.#connections.delete(addressOf(connection));
   }

@@ -48,7 +48,7 @@ export function withTls(http: HttpServer, encryption: Encryption, timeoutMs: num
     socket.on("error", () => {}); // `close` follows.
     http.emit("connection", socket);
   });
-  // An HTTP server checks its limits for slow requests only while it listens.
+  // Pretend that `http` listens, because an HTTP server enforces its timeouts for slow requests only while it listens.
   http.emit("listening");
   const server = createServer((socket: Socket) => {
     const timer = standardClock.setTimer(timeoutMs, () => socket.destroy());

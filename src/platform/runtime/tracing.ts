@@ -46,7 +46,10 @@ export interface TraceContexts {
     /** A subscriber to `start` may set it, to run the function of a worker within a context of its own. */
     around?: <T>(run: () => T) => T;
   };
-  /** A call of a virtual actor: for the caller until its result, and for the process of the actor while the method runs. */
+  /**
+   * A call of a virtual actor. The phase "call" lasts until the caller has the result. The phase "run" lasts while the
+   * method runs, in the actor's process.
+   */
   readonly "conclave.actor": {
     readonly phase: "call" | "run";
     /** The type and the id of the actor, such as "room/lobby". */
@@ -67,7 +70,10 @@ export interface TraceContexts {
     /** The index of the log entry. */
     readonly index: number;
     readonly traceparent: string;
-    /** Set if the node has its own thread. The event then comes later, and the command ran at these Unix times. */
+    /**
+     * Set if the node has its own thread. The event is then published after the command has run, and these are its real
+     * start and end, in milliseconds since 1970.
+     */
     readonly ran?: { readonly startedAt: number; readonly endedAt: number };
   };
 }
@@ -90,7 +96,7 @@ export class TracingChannel<Context extends object> {
   get hasSubscribers(): boolean {
     const channel = this.#channel;
     if (channel === undefined) return false;
-    // Bun has this property only on the channels of the single events.
+    // On Bun, only the channels of the individual events have `hasSubscribers`.
     return channel.hasSubscribers ?? EVENTS.some((event) => channel[event].hasSubscribers);
   }
 

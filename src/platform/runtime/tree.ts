@@ -8,10 +8,10 @@ export type Tree<Key, Value> = InstanceType<typeof BTree<Key, Value>>;
 /** The type of a default export depends on `moduleResolution` in the project that reads these declarations. */
 type DefaultOf<Module> = Module extends { readonly default: infer Class } ? Class : Module;
 
-/** The default export of the package differs between runtimes. The class of its empty tree does not. */
+/** The class is taken from the empty tree, because the default export of the package differs between runtimes. */
 const BTree = EmptyBTree.constructor as DefaultOf<typeof sortedBTree>;
 
-/** The package's own function first tests for other types, which takes longer than the comparison. */
+/** Faster than the package's default comparison, which first tests for other types. */
 const compareKeys = <Key>(a: Key, b: Key): number => (a < b ? -1 : a === b ? 0 : 1);
 
 /** @param compare needed unless the keys are numbers or strings */

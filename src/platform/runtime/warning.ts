@@ -1,11 +1,11 @@
-/** Process warnings, for failures that need a person and that no caller learns of. */
+/** Process warnings, for failures that need an operator's attention, and that no call reports. */
 
 import { onOneLine } from "../codec/escape.ts";
 import { shorten } from "../errors.ts";
 import { standardClock } from "./clock.ts";
 import type { Clock, Warn } from "./environment.ts";
 
-/** The defaults tolerate blocks of the event loop of 2 s. Those longer than this get a warning. */
+/** A block of the event loop that is longer than this causes a warning. The default timeouts tolerate blocks of 2 s. */
 export const MAX_BLOCK_MS = 2_400;
 
 const PERIOD_MS = 60_000;

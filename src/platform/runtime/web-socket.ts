@@ -14,7 +14,10 @@ const CLOSE_TIMEOUT_MS = 1_000;
 /** RFC 6455, section 7.4.1. */
 export const TOO_BIG = 1009;
 
-/** Returns a plain array: the method `slice` of a Buffer does not copy, so that a change of the copy would change the message. */
+/**
+ * Returns a plain Uint8Array instead of a Buffer. `Buffer.slice` does not copy, so code that changes a supposed copy
+ * would change the message.
+ */
 function bytesOf(data: RawData): Uint8Array {
   if (data instanceof ArrayBuffer) return new Uint8Array(data);
   const { buffer, byteOffset, byteLength } = Array.isArray(data) ? Buffer.concat(data) : data;

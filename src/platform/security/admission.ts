@@ -1,6 +1,6 @@
 /**
- * Decides for each accepted connection whether it may speak, and how it has to prove who it is. Links and HTTP pages
- * get their `Verifier` from `admit`, and only this file grants rights to a connection without a secret.
+ * Decides for each incoming connection whether it is admitted, and how it must authenticate. Links and HTTP pages get
+ * their `Verifier` from `admit`. Only this file grants rights to a connection that has no secret.
  */
 
 import { ConclaveError } from "../errors.ts";
@@ -8,26 +8,32 @@ import type { Verifier } from "./authenticator.ts";
 import { UNRESTRICTED } from "./rights.ts";
 import type { Security } from "./security.ts";
 
-/** The way on which an accepted connection has arrived. */
+/** Describes how an incoming connection has reached this process. */
 export interface Channel {
   /** The IP address of the other side; null if it has none, as on a Unix socket. */
   readonly address: string | null;
   /** The connection does not leave this host. */
   readonly isLoopback: boolean;
-  /** A proxy states that it passes the connection on for another process. */
+  /** A header such as `X-Forwarded-For` says that a proxy has forwarded the connection. */
   readonly isForwarded: boolean;
   /** `mutual`: the other side has a certificate that this side trusts. */
   readonly tls: "none" | "server" | "mutual";
-  /** Both sides have proved that they can change the stored data of the cluster, as by writing to its database. */
+  /**
+   * The connection needs no secret, because both sides can already change the cluster's stored data, for example in its
+   * database.
+   */
   readonly isTrusted?: boolean;
 }
 
-/** The channel of a connection without a socket. No other process can read it, or take the place of either side. */
+/**
+ * The channel of a connection within this process. It counts as mutual TLS, because no other process can read it or
+ * pose as either side.
+ */
 export const IN_PROCESS: Channel = { address: null, isLoopback: true, isForwarded: false, tls: "mutual" };
 
 export type AdmissionResult =
   | { readonly type: "admitted"; readonly verifier: Verifier }
-  /** `plain-text`: the same process may connect with TLS. */
+  /** `plain-text` rejects only this unencrypted connection. The peer may connect again with TLS. */
   | { readonly type: "forbidden" | "plain-text"; readonly reason: string };
 
 /** @param security undefined if the process has no secret, and no other security option */
@@ -53,13 +59,19 @@ export function admit(security: Security | undefined, channel: Channel): Admissi
 export const allowsNoSecret = (security: Security | undefined): boolean =>
   security === undefined || security.allowsNoSecret === true;
 
-/** Whether nothing but the loopback interface keeps strangers out. */
+/**
+ * Whether the process must reject other hosts, because it requires neither a secret nor a certificate, and `insecure`
+ * is not set.
+ */
 export const isLocalOnly = (security: Security | undefined): boolean =>
   allowsNoSecret(security) && security?.isInsecure !== true && security?.encryption?.requestsCertificates !== true;
 
 const NOTHING = new Uint8Array(0);
 
-/** Grants all rights to a process that offers no proof. A proof is never ignored: its sender relies on its limits. */
+/**
+ * Grants all rights to a peer that offers no secret. A secret that a peer does offer is always checked, because the
+ * peer relies on the restrictions of that secret.
+ */
 const orAnyone = (verifier: Verifier | undefined): Verifier => ({
   answer: (offer, exchange) => verifier?.answer(offer, exchange) ?? NOTHING,
   identify: async (proof, answer, exchange) => {
@@ -75,7 +87,7 @@ const orAnyone = (verifier: Verifier | undefined): Verifier => ({
 /** Matches the host names and IP addresses of the loopback interface. */
 export const LOOPBACK = /^(localhost|\[?::1\]?|127(\.\d+){3})$/;
 
-/** Returns the one way to write an IP address. Servers that listen on `::` report IPv4 addresses as IPv6. */
+/** Returns the canonical form of an IP address. Servers that listen on `::` report IPv4 addresses as IPv6. */
 export function normalAddress(address: string): string {
   const plain = address.replace(/^::ffff:(?=\d+\.)/i, "");
   const url = `ws://[${plain}]`;

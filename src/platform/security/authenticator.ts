@@ -1,6 +1,8 @@
 /**
- * Authentication in the handshake of a link: the acceptor proves that it is a node of the cluster, then the dialer proves which
- * secret it has. Both proofs cover everything that was exchanged, so an attacker in between cannot change or reuse a part of it.
+ * Authentication in the handshake of a link. The dialer is the side that opens the connection, and the acceptor is the
+ * side that listens. First the acceptor proves that it is a node of the cluster. Then the dialer proves which secret it
+ * has. Both proofs cover everything that was exchanged, so an attacker in between can't change or reuse any part of the
+ * exchange.
  */
 
 import type { Identity } from "./rights.ts";
@@ -20,9 +22,9 @@ export interface Exchange {
 
 /** The dialer's side. `prove` throws a ConclaveError, such as `WRONG_SECRET`, if the acceptor is not a node. */
 export interface Authenticator {
-  /** The next connection may use another token, so a rejection of this one is not final. */
+  /** True if the next connection may use a new token, so that a rejection of the current token is not final. */
   readonly canChange?: boolean;
-  /** Returns the dialer's part of its hello. */
+  /** Returns the authentication data for the dialer's hello message. */
   offer(): Uint8Array;
   /** Checks the acceptor's answer, and proves which secret this process has. */
   prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array>;

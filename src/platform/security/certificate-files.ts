@@ -7,7 +7,10 @@ import { warn } from "../runtime/warning.ts";
 import type { ServerCertificate, TlsFiles } from "./encryption.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
 
-/** The files are read again when a connection needs them, at most this often. Later connections get the result. */
+/**
+ * The shortest interval between two reads of the files. A new connection triggers a read in the background, so only
+ * later connections use the new content.
+ */
 const CHECK_MS = 5_000;
 
 export class CertificateFiles {
@@ -33,7 +36,10 @@ export class CertificateFiles {
     return this.#certificate;
   }
 
-  /** The present authority, if one is given, and those before it: hosts do not get new files at the same moment. */
+  /**
+   * The current `ca`, and all earlier ones. Earlier authorities stay trusted, because hosts do not get new files at the
+   * same moment.
+   */
   get authorities(): readonly string[] {
     void this.#readChanges();
     return this.#authorities;
@@ -50,14 +56,18 @@ export class CertificateFiles {
       this.#authorities = [...new Set([...readAuthorities(this.#files, read), ...this.#authorities])];
       this.#failures = 0;
     } catch (error) {
-      // Files are replaced one after the other, so a single failure is expected.
+      // Warn only at the second failure in a row. One failure is expected, because the files are replaced one after the
+      // other.
       if (++this.#failures !== 2) return;
       warn("certificate-invalid", `${messageOf(error)} The earlier certificates remain in use.`);
     }
   }
 }
 
-/** Returns why the option `tls` can't take effect, without its values: one of them may be a private key. */
+/**
+ * Returns why the option `tls` can't take effect. The text never quotes a value, because a user may have passed the
+ * private key instead of its path.
+ */
 function findProblem({ cert, key, ca, requestCertificates }: TlsFiles): string | null {
   if ((cert === undefined) !== (key === undefined)) return "`tls.cert` and `tls.key` need each other. Set both.";
   if (requestCertificates && (cert === undefined || ca === undefined)) {

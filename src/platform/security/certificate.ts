@@ -2,7 +2,8 @@
  * X.509 certificates for the links between nodes, created in memory when a process starts (RFC 5280). The authority's key is
  * derived from the cluster's secret, so nodes trust each other's certificates without any files.
  *
- * Own code, because it takes a hundred lines: the libraries for this add 228 to 363 KB. Tests check the results with OpenSSL.
+ * No library is used, because this takes about a hundred lines, while the libraries add 228 to 363 KB. Tests check the
+ * results with OpenSSL.
  */
 
 import { createHash, createPrivateKey, generateKeyPairSync, type KeyObject, randomBytes, sign } from "node:crypto";
@@ -20,7 +21,7 @@ function der(tag: number, ...parts: readonly Uint8Array[]): Buffer {
 const sequence = (...parts: readonly Uint8Array[]): Buffer => der(0x30, ...parts);
 const octets = (content: Uint8Array): Buffer => der(0x04, content);
 const bits = (content: Uint8Array, unusedBits = 0): Buffer => der(0x03, Buffer.from([unusedBits]), content);
-/** The first byte must be from 0x00 to 0x7f, and the number minimal. */
+/** Encodes a positive integer. The first byte must be at most 0x7f, and there must be no needless leading zeros. */
 const integer = (bytes: Uint8Array): Buffer => der(0x02, bytes);
 const objectId = (hex: string): Buffer => der(0x06, Buffer.from(hex, "hex"));
 const tagged = (tag: number, content: Uint8Array): Buffer => der(0xa0 + tag, content);
@@ -28,7 +29,7 @@ const TRUE = der(0x01, Buffer.from([0xff]));
 
 const ECDSA_WITH_SHA256 = sequence(objectId("2a8648ce3d040302"));
 const P256 = sequence(objectId("2a8648ce3d0201"), objectId("2a8648ce3d030107"));
-/** From 1970 to 9999: secrets do not expire, and clocks may be wrong. */
+/** Certificates are valid from 1970 to 9999, because the cluster's secret does not expire, and clocks may be wrong. */
 const VALIDITY = sequence(der(0x17, Buffer.from("700101000000Z")), der(0x18, Buffer.from("99991231235959Z")));
 
 const nameOf = (text: string): Buffer =>
@@ -40,7 +41,10 @@ const extension = (id: string, isCritical: boolean, content: Uint8Array): Buffer
 /** The order of the group of P-256 (SEC 2, section 2.4.2). */
 const P256_ORDER = 0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551n;
 
-/** Returns the P-256 key that belongs to 48 random bytes. With 32 bytes, some keys would be more likely than others. */
+/**
+ * Derives a P-256 key from 48 random bytes. With only 32 bytes, the modulo would make some keys more likely than
+ * others.
+ */
 export function derivePrivateKey(random: Uint8Array): KeyObject {
   const number = (BigInt(`0x${Buffer.from(random).toString("hex")}`) % (P256_ORDER - 1n)) + 1n;
   const scalar = Buffer.from(number.toString(16).padStart(64, "0"), "hex");
@@ -52,7 +56,7 @@ export function derivePrivateKey(random: Uint8Array): KeyObject {
   });
 }
 
-/** Certificate authorities, of which only nodes have the private key. */
+/** The key pair of a certificate authority. Only nodes have the private key. */
 export interface CertificateAuthority {
   readonly publicKey: KeyObject;
   readonly privateKey: KeyObject | null;
@@ -78,7 +82,8 @@ function createCertificate({ issuer, subject, publicKey, extensions }: Certifica
     tagged(3, sequence(...extensions)),
   );
   const { privateKey } = issuer;
-  // The signature of a trusted certificate is not checked, so that of an authority whose private key is unknown may be a dummy.
+  // A client lacks the authority's private key, so it uses a dummy signature. That works because TLS does not check the
+  // signature of a trusted root.
   const signature =
     privateKey === null
       ? sequence(integer(Buffer.from([1])), integer(Buffer.from([1])))
@@ -114,7 +119,8 @@ export function authorityCertificate(authority: CertificateAuthority): string {
 /**
  * Creates a key pair and its certificate for this process. Returns null if it has no authority's private key.
  *
- * @param authorities the first one signs the certificate. Clients may still trust one of the others: each confirms the first
+ * @param authorities the first authority signs the certificate. Each further authority cross-signs the first, because
+ * clients may trust only an older authority
  */
 export function createServerCertificate([
   authority,

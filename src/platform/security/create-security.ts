@@ -15,30 +15,36 @@ import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-fil
 import { NO_SECRET, readSecrets, readSecretVariables, splitSecrets } from "./secret-variables.ts";
 import type { Security } from "./security.ts";
 
-/** How a process proves who it is, and whom it accepts. An option that can't take effect is an error. */
+/** The options for authentication and encryption. An option that can't take effect causes an error. */
 export interface SecurityOptions {
   /**
-   * The secret of the cluster, from `conclave secret`: it encrypts and authenticates all links. To replace it, restart every node
-   * with `[old, new]`, then with `[new, old]`, and then with `[new]`. "none" stands for no secret, to add the first one, or to remove
-   * the last.
+   * The secret of the cluster, from `conclave secret`. It encrypts and authenticates all connections. To replace it,
+   * restart every node with `[old, new]`, then with `[new, old]`, and then with `[new]`. To add the first secret or
+   * remove the last one in the same way, use "none" in place of the missing secret.
    *
-   * Default: the environment variable CONCLAVE_SECRET, which may have several separated by commas, or the content of the file that
-   * CONCLAVE_SECRET_FILE names. Without a secret, or with "none" among them, everyone who can connect may do everything,
-   * so the process only accepts connections from its own host.
+   * Default: the environment variable CONCLAVE_SECRET, which may list several secrets with commas, or the content of
+   * the file that CONCLAVE_SECRET_FILE names. Without a secret, or with "none" in the list, every connection has all
+   * rights, so the process only accepts connections from its own host.
    */
   readonly secret?: string | readonly string[] | undefined;
-  /** A certificate of your own, in place of the one that is created from the secret. New files are used without a restart. */
+  /**
+   * Your own certificate, in place of the certificate that is created from the secret. Renewed files are used without a
+   * restart.
+   */
   readonly tls?: TlsFiles | undefined;
   /**
-   * The IP addresses of proxies that decrypt connections for this process, for `join` with a `server` that does not use TLS:
-   * plain text is accepted from them.
+   * The IP addresses of proxies that terminate TLS for this process. The node accepts unencrypted connections from
+   * these addresses. Only for `join` with a `server` that does not use TLS.
    */
   readonly proxies?: readonly string[] | undefined;
-  /** Accepts connections in plain text, and listens on all interfaces without a secret. For networks that are secure otherwise. */
+  /**
+   * Accepts unencrypted connections, and accepts other hosts even without a secret. Use it only in a network that is
+   * secure by other means.
+   */
   readonly insecure?: boolean | undefined;
   /**
-   * Checks tokens of other issuers, for example of your users' sessions. Returns what the sender may do, or null if the token is
-   * not valid.
+   * Checks a token that Conclave has not issued, for example a session token of your users. Returns what the sender may
+   * do, or null if the token is not valid.
    */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }
@@ -49,7 +55,7 @@ export function listSecurityFiles({ secret, tls }: SecurityOptions): string[] {
   return [secretFile, tls?.cert, tls?.key, tls?.ca].filter((path) => path !== undefined);
 }
 
-/** Reads those files without blocking the thread. @throws ConclaveError `SECRET_INVALID` */
+/** Reads the files of secrets and certificates without blocking the thread. @throws ConclaveError `SECRET_INVALID` */
 export async function loadSecurityFiles(options: SecurityOptions): Promise<SecretReader> {
   return loadSecretFiles(listSecurityFiles(options));
 }
@@ -86,7 +92,8 @@ export function createSecurity(options: SecurityOptions, read = readSecretFile):
   if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
   const revokedSecrets = new Set<string>();
   const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, authenticate });
-  // With a derived secret, a process would take every other holder of that secret for a node.
+  // Only the cluster's own secret can verify peers. With a derived secret, this process would treat every other holder
+  // of that secret as a node.
   const isNode = secrets.every(({ grants }) => grants.length === 0);
   return {
     authenticator,

@@ -2,36 +2,45 @@
 
 import type { OptionTypes } from "../options.ts";
 
-/** The host name in the certificates of nodes: the secret proves that a process is a node, whatever its address is. */
+/**
+ * The host name in the certificate of every node. It need not match the node's address, because the secret identifies a
+ * node.
+ */
 export const CERTIFICATE_NAME = "node.conclave.internal";
 
 /** A certificate and its private key, as texts in PEM format. */
 export interface ServerCertificate {
   readonly key: string;
-  /** The certificate of the process, and those that connect it to the authorities. */
+  /** The certificate of the process, followed by its intermediate certificates. */
   readonly cert: string;
 }
 
 export interface Encryption {
-  /** The present certificate of this process; null if it has none, and can't listen. */
+  /** The current certificate of this process. Null if it has none, in which case it can't listen. */
   readonly certificate: ServerCertificate | null;
-  /** The certificate that this process shows when it connects: only one from its own files. */
+  /**
+   * The certificate that this process presents when it connects. Only a certificate from the option `tls` is used for
+   * that.
+   */
   readonly clientCertificate?: ServerCertificate | null;
   /** Connections need a certificate on both sides (mutual TLS). */
   readonly requestsCertificates?: boolean;
-  /** The present certificates of the authorities of the cluster. */
+  /** The current certificates of the trusted certificate authorities. */
   readonly authorities: readonly string[];
   /** Also accepts connections in plain text, and opens them if the other side does not use TLS. */
   readonly allowsPlainText: boolean;
 }
 
-/** The paths of PEM files. */
+/** The option `tls`: the paths of PEM files with your own certificates. */
 export interface TlsFiles {
-  /** The certificate of this process, followed by those that connect it to its authority. Clients need none. */
+  /**
+   * The certificate of this process, followed by its intermediate certificates. Clients need a certificate only for
+   * mutual TLS.
+   */
   readonly cert?: string;
   /** The private key of `cert`. */
   readonly key?: string;
-  /** The certificate of the authority, if the runtime does not trust it anyway. */
+  /** The certificate of the certificate authority. Not needed if the runtime already trusts that authority. */
   readonly ca?: string;
   /** Only accepts connections from processes that have a certificate of the authority, too (mutual TLS). Default: false. */
   readonly requestCertificates?: boolean;

@@ -1,4 +1,7 @@
-/** Reads and checks grants, which come from command lines, programs and other processes. */
+/**
+ * Parses and validates grants: the restrictions of a derived secret. They come from command lines, programs and other
+ * processes.
+ */
 
 import * as v from "valibot";
 import { invalidArgument } from "../errors.ts";
@@ -11,7 +14,7 @@ const text = v.pipe(
   v.check((given) => given.isWellFormed(), "It must not contain lone surrogates"),
 );
 const names = v.array(v.string());
-/** To valibot, an array is a record, too. */
+/** A schema for a record. It rejects arrays explicitly, because valibot accepts an array as a record. */
 const recordOf = <Value extends v.GenericSchema>(value: Value) =>
   v.pipe(
     v.custom<object>((given) => !Array.isArray(given), "Expected an object, and not a list"),
@@ -39,8 +42,9 @@ export function checkGrant(grant: unknown): Grant {
 export const parseGrant = (json: string): Grant => checkGrant(JSON.parse(json));
 
 /**
- * Returns what the holder of a secret with these grants may do: the least that any of them allows. The holder of a limited
- * secret can add grants, so its name comes from those that it has got.
+ * Returns the identity of a secret with these grants. Its right is the lowest right of any grant. The holder of a
+ * secret can append grants, so the subject and the account come from the earliest grants, which the holder can't
+ * change.
  */
 export function identityOf(grants: readonly Grant[]): Identity {
   if (grants.length === 0) return UNRESTRICTED;
@@ -55,7 +59,7 @@ export function identityOf(grants: readonly Grant[]): Identity {
   return { right, grants, caller: account ?? subject, account, secretIds: grants.flatMap(({ id }) => id ?? []) };
 }
 
-/** Returns why a grant may not name its subject, or null if all may. */
+/** Returns why one of the grants may not name its subject, or null if all subjects are allowed. */
 export function findForgedSubject(grants: readonly Grant[]): string | null {
   const first = grants.findIndex(({ subject }) => subject !== undefined);
   const subject = grants[first]?.subject;

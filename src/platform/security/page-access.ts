@@ -12,12 +12,12 @@ export interface PageDenial {
 }
 
 const NOTHING = new Uint8Array(0);
-/** A request is not part of a handshake. Its secret is sent as it is, like the token of a browser. */
+/** An HTTP request has no handshake. It contains the secret itself, like the token of a browser. */
 const NO_EXCHANGE: Exchange = { dialerHello: NOTHING, acceptorHello: NOTHING, certificate: null };
 
 /**
- * Returns why a request is denied, or null if it is allowed. Pages show all of a process, so a limited secret has to allow
- * `metrics`.
+ * Returns why a request is denied, or null if it is allowed. Pages show data about the whole process, so a limited
+ * secret must allow `metrics`.
  *
  * @param authorization the header `Authorization`, with an access secret or token: `Bearer conclave-access-…`
  */

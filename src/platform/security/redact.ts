@@ -1,10 +1,10 @@
 /**
- * Keeps passwords and secrets out of errors. No parser can tell where a password ends if it is not encoded: in
- * postgres://ann:12/x@db, the password "12/x" looks like a port and a path. So a message never has a text with the password cut
- * out. It has the whole text, or nothing of it.
+ * Keeps passwords and secrets out of error messages. A message shows either the whole text or none of it, because no
+ * parser can reliably cut a password out. For example, in postgres://ann:12/x@db, the password "12/x" looks like a port
+ * and a path.
  */
 
-/** Each takes linear time, because some texts come from clients. */
+/** Patterns that suggest a secret. Each must take linear time, because some texts come from clients. */
 const SIGNS_OF_SECRETS = [
   /^(?![a-z]:\\)[^:]*:.*@/is, // user:password@host, but not a path of Windows
   /^\w+:\/\/[^/[:]*:(?!\d*(\/|$))/, // The same in a URL that was cut off, as at a "#" in a .env file
@@ -17,18 +17,19 @@ export const REDACTED = "(not shown: it may have a password or secret)";
 
 export const mayHaveSecret = (text: string): boolean => SIGNS_OF_SECRETS.some((sign) => sign.test(text));
 
-/** Returns a rejected address or setting as an error may show it. */
+/** Returns the text for an error message, or a placeholder if the text may contain a secret. */
 export const redact = (text: string): string => (mayHaveSecret(text) ? REDACTED : text);
 
 /**
- * Whether a parser may take a part of the password in a URL for something else, such as the host, the path or a parameter. Errors
- * of drivers, name servers and databases quote those.
+ * Whether a parser may take a part of the password in a URL for something else, such as the host, the path or a
+ * parameter. The password could then leak, because errors of drivers, name servers and databases quote these parts.
  */
 export function mayMisreadPassword(url: string): boolean {
   // The text after the scheme, the user and the password, as parsers see them.
   const [, rest = url] = /^[\w+]+:\/\/(?:[^:=/?#]*(?::[^/?#]*)?@)?(.*)$/s.exec(url) ?? [];
   const [place = ""] = rest.split("?", 1);
   const parameters = rest.slice(place.length + 1).split("&");
-  if (parameters.at(-1)?.startsWith("password=")) parameters.pop(); // Any later parameter may be a part of it.
+  // Only a last `password` parameter is safe, because any parameter after it may really be a part of the password.
+  if (parameters.at(-1)?.startsWith("password=")) parameters.pop();
   return rest.includes("@") || [place, ...parameters].some(mayHaveSecret);
 }

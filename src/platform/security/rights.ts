@@ -21,21 +21,25 @@ interface Typed {
 /** The right that each type of message requires. A type without a right does not compile. */
 export type Rights<Message extends Typed> = Readonly<Record<Message["type"], Right>>;
 
-/** The rights of the holder of a secret. */
+/** Says what a derived secret or token may do. */
 export interface Grant {
   /**
-   * `read`: queries and watches. `write`: also commands, locks and everything else that changes state. `admin`: also
-   * members, backups and recordings, if `allow` is `"all"`.
+   * `read` allows queries and watches. `write` also allows commands, locks and every other change of the state. `admin`
+   * also allows membership changes, backups and recordings, but only if `allow` is `"all"`.
    */
   readonly right: "read" | "write" | "admin";
-  /** Identifies the secret in logs, and revokes it. Default: a random id. */
+  /** The id by which logs name the secret, and by which you revoke it. Default: a random id. */
   readonly id?: string;
-  /** The user or program that gets the secret. Commands and methods get it as `caller`. Derived secrets keep it. */
+  /**
+   * The user or program that gets the secret. Commands and methods receive this name as `caller`. Secrets that are
+   * derived from this secret keep the subject.
+   */
   readonly subject?: string;
   /**
-   * The names that the secret may use, by machine and verb: `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list
-   * in place of the verbs stands for `read` and `write`. A name that ends with "/" stands for all that begin with it,
-   * and "" for all. `keys` is the key-value store. Default: nothing.
+   * The names that the secret may use, by feature or state machine and by verb:
+   * `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list in place of the verbs stands for `read` and `write`.
+   * A name that ends with "/" allows all names that begin with it, and "" allows all names. `keys` is the key-value
+   * store. Default: nothing is allowed.
    */
   readonly allow?: "all" | Readonly<Record<string, readonly string[] | Readonly<Record<string, readonly string[]>>>>;
   /** The time of day, in milliseconds since 1970, at which the secret expires. Default: never. */
@@ -44,25 +48,37 @@ export interface Grant {
 
 /** The sender of a command or call, as the node has verified it. */
 export interface Principal {
-  /** The subject of its secret. A limited secret without one has its id here; any other secret null. */
+  /**
+   * The subject of the sender's secret. Without a subject, it is the id of a limited secret, and null for any other
+   * secret.
+   */
   readonly caller: string | null;
-  /** The same if the secret is limited, and otherwise null. All secrets of an account have one share, see `shares.ts`. */
+  /**
+   * Equal to `caller` if the secret is limited, and otherwise null. All secrets of an account share one part of each
+   * limit, see `shares.ts`.
+   */
   readonly account: string | null;
-  /** The ids of its secret and of those from which that is derived. Each of them can be revoked. */
+  /**
+   * The ids of the sender's secret, and of the secrets from which it was derived. Revoking any of these ids revokes the
+   * secret.
+   */
   readonly secretIds: readonly string[];
 }
 
 /** The process at the other end of a link. */
 export interface Identity extends Principal {
   readonly right: Right;
-  /** Each of them must allow what the process does. None if it has the cluster's secret, or if the cluster has no secrets. */
+  /**
+   * The grants of the process's secret. Every grant must allow what the process does. Empty for the cluster's own
+   * secret, and if the cluster has no secret.
+   */
   readonly grants: readonly Grant[];
 }
 
-/** A node, and every process if the cluster has no secrets. */
+/** The identity of a node, and of every process in a cluster that has no secret. */
 export const UNRESTRICTED: Identity = { right: "node", grants: [], caller: null, account: null, secretIds: [] };
 
-/** The names in `allow` that are not those of machines. No machine can have them. */
+/** Entries of `allow` that are not state machines. These four names are reserved, so no machine can have them. */
 export const KEY_VALUE_STORE = "keys";
 export const TOPICS = "topics";
 export const METRICS = "metrics";
@@ -70,22 +86,29 @@ export const SUBJECTS = "subjects";
 
 /** A part of the state that a message reads or changes. */
 export interface Scope {
-  /** A name in `allow`; null for the whole cluster, which no limited secret allows. */
+  /** The entry of `allow`, such as "queues". Null stands for the whole cluster, which no limited secret may touch. */
   readonly machine: string | null;
-  /** A secret has to allow one of them; any verb if there are none. */
+  /** A secret must allow one of these verbs. If the list is empty, any verb is enough. */
   readonly verbs: readonly string[];
-  /** `name`: this name alone. `prefix`: all that begin with it. `any`: a secret has to allow at least one of those. */
+  /**
+   * The names that a secret must allow. `name`: exactly `name`. `prefix`: all names that begin with `name`. `any`: at
+   * least one name that begins with `name`.
+   */
   readonly touches: "name" | "prefix" | "any";
   readonly name: string;
 }
 
-/** The verb with which a secret may use a message, command or query, and what that touches. */
+/** Declares the verb that a secret needs for a message, command or query, and which data the call touches. */
 export interface Access {
-  /** With several, a secret needs one of them. */
+  /** The required verb. If there are several verbs, a secret needs any one of them. */
   readonly verb: string | readonly string[];
   /**
-   * `key`, the default: nothing but the data of its key. `prefix`: that of all keys that begin with it. `everything`:
-   * the whole machine. `any`: nothing secret, so a secret needs only one name that begins with the key.
+   * The data that the call touches.
+   *
+   * - `key`, the default: only the data of the call's key.
+   * - `prefix`: the data of all keys that begin with the call's key.
+   * - `everything`: the whole machine.
+   * - `any`: no confidential data, so it is enough if the secret allows any name that begins with the call's key.
    */
   readonly touches?: "key" | "prefix" | "everything" | "any";
   /** The name that a secret has to allow. Default: the key of the call. */
@@ -151,7 +174,7 @@ function allows({ allow }: Grant, { machine, verbs, touches, name }: Scope): boo
 /** Whether a name in `allow` stands for all names that begin with it. */
 export const isPrefix = (pattern: string): boolean => pattern === "" || pattern.endsWith("/");
 
-/** Returns the names in `allow` for one of the verbs; for any verb if there are none. */
+/** Returns the names that `allow` lists for any of the verbs. If `verbs` is empty, returns the names for all verbs. */
 export function patternsOf(
   allow: Exclude<Grant["allow"], "all">,
   machine: string,

@@ -11,19 +11,22 @@ import { deriveBytes, isAccessSecret, MAX_GRANTS, parseSecret, type Secret } fro
 import { REVOKED } from "./security.ts";
 
 export interface SecretAuthenticatorOptions {
-  /** The newest first: those after it are accepted while they are being replaced. */
+  /**
+   * The secrets, the preferred one first. The other secrets are still accepted while the cluster's secret is being
+   * replaced.
+   */
   readonly secrets: readonly Secret[];
-  /** Also connects to processes without a secret. For the time in which a cluster gets its first secret. */
+  /** Also connects to processes that have no secret. That is needed while a running cluster gets its first secret. */
   readonly allowsNoSecret?: boolean;
   /** The time of day. Default: that of the system. */
   readonly timeMs?: (() => number) | undefined;
   /** Checks a token that was not created by this cluster. Returns null if it is not valid. */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
-  /** The ids of derived secrets that are no longer accepted. It may change. */
+  /** The ids of revoked secrets. The owner of the set may add ids at any time. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
 }
 
-/** All signatures have the same length. */
+/** This encoding gives all signatures the same length. */
 const SIGNATURE = { dsaEncoding: "ieee-p1363" } as const;
 
 const offerSchema = v.object({
@@ -134,7 +137,10 @@ export class SecretAuthenticator implements Authenticator, Verifier {
     throw new ConclaveError("WRONG_SECRET", "the token is not valid");
   }
 
-  /** The sender of the token does not get the text of an error of the program. */
+  /**
+   * Calls the program's `authenticate`. If that throws, only the operator sees the error's text, and not the sender of
+   * the token.
+   */
   async #authenticate(token: string): Promise<Grant | null> {
     try {
       const grant = (await this.#options.authenticate?.(token)) ?? null;
@@ -155,7 +161,10 @@ function tryParseSecret(token: string): Secret | null {
   }
 }
 
-/** A digest of everything that was exchanged. The purpose keeps one side's proof from being used as the other's. */
+/**
+ * Returns a digest of everything that was exchanged. `purpose` keeps the proof of one side from being reused as the
+ * proof of the other side.
+ */
 function digestOf(purpose: string, { dialerHello, acceptorHello }: Exchange, last: string | Uint8Array): Buffer {
   const hash = createHash("sha256");
   for (const part of [`conclave ${purpose} 1`, dialerHello, acceptorHello, last]) {
@@ -179,7 +188,10 @@ const createNonce = (): string => randomBytes(16).toString("base64url");
 
 const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value));
 
-/** Returns null if the bytes are not valid: they come from processes that are not authenticated yet. */
+/**
+ * Returns null if the bytes are not valid. It must not throw, because the bytes come from a process that is not
+ * authenticated yet.
+ */
 function decode<T>(schema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T | null {
   try {
     return v.parse(schema, JSON.parse(Buffer.from(bytes).toString()));

@@ -8,11 +8,12 @@ import { ConclaveError } from "../errors.ts";
 /**
  * Returns the content of the file that an option or variable names.
  *
- * @throws ConclaveError `SECRET_INVALID`, without the path: that may be the secret itself, by mistake
+ * @throws ConclaveError `SECRET_INVALID`, without the path, because a user may have passed the secret instead of its
+ * path
  */
 export type SecretReader = (path: string, source: string) => string;
 
-/** Blocks the thread. `join` and `connect` use `loadSecretFiles`. */
+/** Reads the file synchronously. `join` and `connect` use `loadSecretFiles` instead, which does not block. */
 export const readSecretFile: SecretReader = (path, source) => {
   try {
     return decodeTextFile(readFileSync(path));

@@ -1,4 +1,7 @@
-/** The secrets in the environment variables of a process. Options would be visible in the list of processes. */
+/**
+ * Reads secrets from environment variables. Command-line flags are not used, because other users can see them in the
+ * list of processes.
+ */
 
 import { ConclaveError } from "../errors.ts";
 import { parseSecret } from "./secret.ts";
@@ -8,8 +11,7 @@ import { readSecretFile } from "./secret-files.ts";
 export const NO_SECRET = "none";
 
 /**
- * Returns the single secrets in a text, which may have several separated by commas or white space. Each is a valid secret, or
- * `NO_SECRET`.
+ * Splits a text into secrets at commas and white space. Each result is a valid secret, or `NO_SECRET`.
  *
  * @param source the option or variable that has the text, for errors
  * @throws ConclaveError `SECRET_INVALID`, without the text
@@ -25,7 +27,8 @@ export function splitSecrets(text: string, source: string): string[] {
 }
 
 /**
- * Returns the secrets in CONCLAVE_SECRET, or in the file that CONCLAVE_SECRET_FILE names; none only if neither is set.
+ * Returns the secrets in CONCLAVE_SECRET, or in the file that CONCLAVE_SECRET_FILE names. The list is empty only if
+ * neither variable is set.
  *
  * @throws ConclaveError `SECRET_INVALID`
  */

@@ -1,7 +1,7 @@
 /**
- * Secrets. The cluster's secret is 32 random bytes, which only nodes and directories have. Weaker secrets are derived from
- * it, and from each other: each adds a grant that limits the one before. Nodes compute the bytes of a derived secret from its
- * grants, so they store nothing.
+ * Secrets. The cluster's secret is 32 random bytes, which only nodes and directories have. Weaker secrets are derived
+ * from it, and from each other. Each derivation adds a grant, which restricts the secret further. Nodes compute the
+ * bytes of a derived secret from its grants, so they need no list of secrets.
  *
  *     bytes of the cluster   --HKDF-->  authority, a key pair: signs the handshakes and certificates of nodes
  *                            --HKDF-->  proof of nodes
@@ -22,7 +22,7 @@ const ACCESS_PREFIX = "conclave-access-";
 /** An invitation is the secret of a cluster with addresses, see `platform/config/invitation.ts`. */
 export const INVITATION_PREFIX = "conclave-invitation-";
 
-/** How often secrets can be derived from each other. */
+/** The longest chain of secrets that are derived from each other. */
 export const MAX_GRANTS = 8;
 
 /** The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not pose as one. */
@@ -35,9 +35,9 @@ export interface Authority {
 
 export interface Secret {
   readonly authority: Authority;
-  /** The texts of its grants, in the order in which they were added. None for the secret of the cluster. */
+  /** The secret's grants as JSON, in the order in which they were added. Empty for the cluster's own secret. */
   readonly grants: readonly string[];
-  /** Proves that this process has the secret. */
+  /** The HMAC key with which a process proves that it has the secret. */
   readonly bytes: Uint8Array;
   /** The bytes from which weaker secrets are derived. */
   readonly parent: Uint8Array;
@@ -73,14 +73,14 @@ export const isAccessSecret = (text: string): boolean => text.startsWith(ACCESS_
 export function parseSecret(text: string, source = "This"): Secret {
   const secret = readSecret(text.trim());
   if (typeof secret !== "string") return secret;
-  // It has no cause, because errors of `JSON.parse` quote the text.
+  // Do not attach a cause, because errors of `JSON.parse` quote the text, which is a secret.
   throw new ConclaveError(
     "SECRET_INVALID",
     `${source} is not a valid secret. ${secret} "npx --no-install conclave secret" creates one.`,
   );
 }
 
-/** Returns the secret, or why the text is none. */
+/** Returns the secret, or a sentence that says why the text is not a valid secret. */
 function readSecret(text: string): Secret | string {
   if (text.startsWith(CLUSTER_PREFIX)) return parseClusterSecret(text.slice(CLUSTER_PREFIX.length));
   if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text.slice(ACCESS_PREFIX.length));
@@ -128,7 +128,7 @@ function parseAccessSecret(text: string): Secret | string {
   }
 }
 
-/** Returns a secret that can do what the given one can, within the limits of the grant. */
+/** Returns a new secret that may do only what both the given secret and the grant allow. */
 export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant): string {
   if (grants.length === MAX_GRANTS) {
     throw invalidArgument(`This secret was derived ${MAX_GRANTS} times, which is the maximum.`);

@@ -18,30 +18,35 @@ export const isRejectionCode = (code: string): code is RejectionCode => Object.h
 export interface Security {
   /** Proves to other processes which secret this one has. */
   readonly authenticator: Authenticator;
-  /** Checks the secrets of processes that connect. Missing unless this process has the secret of a cluster. */
+  /** Checks the secrets of processes that connect. Missing unless this process has the cluster's own secret. */
   readonly verifier?: Verifier | undefined;
-  /** Accepts processes without a secret: from its own host, with a certificate, or if `isInsecure` is set. */
+  /**
+   * Accepts peers that have no secret, if they are on this host, have a trusted certificate, or `isInsecure` is set.
+   */
   readonly allowsNoSecret?: boolean | undefined;
   /** The option `insecure` is set. */
   readonly isInsecure?: boolean | undefined;
-  /** Undefined if only connections to URLs with wss:// are encrypted. */
+  /** The TLS settings. If they are missing, only connections to wss:// URLs are encrypted. */
   readonly encryption?: Encryption | undefined;
   /** The IP addresses of proxies that decrypt connections for this process. */
   readonly proxies?: readonly string[] | undefined;
   /** The ids of derived secrets that are no longer accepted. */
   readonly revokedSecrets?: Set<string> | undefined;
-  /** The `Principal.caller` of this process. Missing if it connects with a token that it does not read. */
+  /** The `Principal.caller` of this process. Missing if the process connects with a token that it can't parse. */
   readonly caller?: string | null | undefined;
-  /** Derives a secret with fewer rights from that of the process. Missing if it has none, and in browsers. */
+  /**
+   * Derives a secret with fewer rights from this process's secret. Missing if the process has no secret, and in
+   * browsers.
+   */
   readonly deriveSecret?: ((grant: Grant) => string) | undefined;
 }
 
 const OPTION_NAMES = ["secret", "accessToken", "tls", "proxies", "insecure", "authenticate"] as const;
 
 /**
- * Whether the options of `join` or `connect` include one from which the `Security` of the process has to be created.
+ * Whether the options of `join` or `connect` include a security option, so that a new `Security` has to be created.
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if their environment has one already
+ * @throws ConclaveError `INVALID_ARGUMENT` if they do, but their `environment` already has a `Security`
  */
 export function hasSecurityOptions(
   options: { readonly [_ in (typeof OPTION_NAMES)[number]]?: unknown },

@@ -1,4 +1,6 @@
-/** Authentication with a token, for browsers and for tokens of other issuers: the token is sent as it is, so only over TLS. */
+/**
+ * Authentication with a token, for browsers and for tokens of other issuers. The token itself is sent, so it needs TLS.
+ */
 
 import { ConclaveError } from "../errors.ts";
 import { type Authenticator, WITHOUT_SECRETS } from "./authenticator.ts";
@@ -22,7 +24,10 @@ export class TokenAuthenticator implements Authenticator {
     return proofOfToken(await this.#getToken());
   }
 
-  /** Fetches a token although no connection needs one. It may name an authority that the process does not trust yet. */
+  /**
+   * Fetches a new token after a failed connection, because the new token may name a certificate authority that this
+   * process does not trust yet.
+   */
   refresh(): void {
     this.#getToken().catch(() => {}); // The next attempt to connect fetches it again.
   }

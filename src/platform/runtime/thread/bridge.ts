@@ -5,7 +5,7 @@ import type { ProgramThread } from "../environment.ts";
 
 type Functions = Readonly<Record<string, (...args: never[]) => unknown>>;
 
-/** A structured clone of an error would lose its class, its code and its details. */
+/** An error as plain data. A structured clone of the error itself would lose its class, its code and its details. */
 export interface SentError {
   readonly name: string;
   readonly message: string;
@@ -50,7 +50,11 @@ export class Bridge<Remote extends Functions> {
     });
   }
 
-  /** Returns the listener for the messages of the port. @param functions those that the other thread may call */
+  /**
+   * Returns the listener for the messages of the port.
+   *
+   * @param functions the functions that the other thread may call
+   */
   serve(functions: Functions): (message: Message) => void {
     return (message) => {
       if ("name" in message) {

@@ -3,7 +3,10 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import process from "node:process";
 
-/** Returns the storage in which to run each task. `onExit` is not called if the runtime does not know the task. */
+/**
+ * Returns the `AsyncLocalStorage` in which to run each task. `onExit` is not called if the runtime can't tell which
+ * task has ended the thread.
+ */
 export function trackExitOwner<Task>(onExit: (owner: Task) => void): Pick<AsyncLocalStorage<Task>, "run"> {
   const tasks = new AsyncLocalStorage<Task>();
   process.on("exit", () => {

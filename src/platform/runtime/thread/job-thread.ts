@@ -6,12 +6,16 @@ import { Worker } from "node:worker_threads";
 import { ConclaveError, messageOf } from "../../errors.ts";
 import type { ProgramThread } from "../environment.ts";
 
-/** The thread has the flags and variables of the program, whose code it runs. @throws ConclaveError `NOT_SUPPORTED` */
+/**
+ * Starts a thread with the flags and environment variables of the program, because it runs the program's code.
+ *
+ * @throws ConclaveError `NOT_SUPPORTED`
+ */
 export function startJobThread(): ProgramThread {
   try {
-    // Node would reject this flag of `node --eval` for a file.
+    // `--input-type` is valid only with `node --eval`, so Node would reject it for the thread's file.
     const options = process.execArgv.some((flag) => flag.startsWith("--input-type")) ? { execArgv: [] } : {};
-    // Bundlers would take `new Worker` for a request to bundle its file.
+    // Avoid `new Worker`, because bundlers would try to bundle its file.
     const worker: object = Reflect.construct(Worker, [findFile(), options]);
     return worker as ProgramThread;
   } catch (cause) {
@@ -19,7 +23,10 @@ export function startJobThread(): ProgramThread {
   }
 }
 
-/** Not `new URL("./file", import.meta.url)`: bundlers would copy that file without its imports, or fail. */
+/**
+ * Returns the path of the thread's file. It avoids `new URL("./file", import.meta.url)`, because bundlers would copy
+ * that file without its imports, or fail.
+ */
 function findFile(): string {
   const url = (import.meta as { readonly url?: string }).url ?? "";
   const [, sources] = /^(file:.*)\/platform\/runtime\/thread\/[^/]*\.ts(\?.*)?$/.exec(url) ?? [];

@@ -2,19 +2,19 @@
 
 import { Buffer } from "node:buffer";
 
-/** The system only provides the pages that are used. */
+/** The size of each of the two slots. Unused parts cost no memory, because the system allocates pages on first use. */
 const SLOT_BYTES = 1024 * 1024;
-/** The number of writes, and the length of the text in each of the two slots. */
+/** The header holds the number of writes, and the length of the text in each of the two slots. */
 const HEADER_BYTES = 12;
 
-/** Writes alternate between two slots, so that a writer that is interrupted or ends leaves a complete one. */
+/** Writes alternate between two slots, so that one slot is complete even if the writer is interrupted or ends. */
 export class SharedJson<T> {
   readonly memory: SharedArrayBuffer;
   readonly #header: Int32Array;
   readonly #bytes: Buffer;
   #last: { readonly writes: number; readonly value: T } | null = null;
 
-  /** @param memory that of the other thread's `SharedJson` */
+  /** @param memory the `memory` of the other thread's `SharedJson` */
   constructor(memory = new SharedArrayBuffer(HEADER_BYTES + 2 * SLOT_BYTES)) {
     this.memory = memory;
     this.#header = new Int32Array(memory, 0, 3);
@@ -28,14 +28,15 @@ export class SharedJson<T> {
     Atomics.add(this.#header, 0, 1);
   }
 
-  /** Only after the first write. */
+  /** Returns the newest value. Call it only after the first write. */
   read(): T {
     for (;;) {
       const writes = Atomics.load(this.#header, 0);
       if (writes === this.#last?.writes) return this.#last.value;
       const start = (writes & 1) * SLOT_BYTES;
       const text = this.#bytes.toString("utf8", start, start + Atomics.load(this.#header, 1 + (writes & 1)));
-      // After one more write, the next one may have begun in this slot.
+      // Retry if another write has finished, because the write after that may already have begun to overwrite this
+      // slot.
       if (Atomics.load(this.#header, 0) !== writes) continue;
       this.#last = { writes, value: JSON.parse(text) };
       return this.#last.value;

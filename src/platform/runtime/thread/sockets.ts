@@ -31,7 +31,7 @@ export class ThreadSockets {
     this.#bridge = bridge;
   }
 
-  /** The bridge has to serve these. */
+  /** The functions that the other thread calls. Pass them to `Bridge.serve`. */
   readonly functions: SocketFunctions = {
     receive: (id, message) => {
       const open = this.#open.get(id);
@@ -72,11 +72,11 @@ export class ThreadSockets {
       send: (message) => {
         if (!this.#open.has(id)) return;
         Atomics.add(outgoing, 0, message.byteLength);
-        // A clone of a view would copy all of its buffer.
+        // Copy a view first, because `postMessage` would copy its whole buffer.
         const isView = message.byteLength < message.buffer.byteLength;
         this.#bridge.tell("receive", id, isView ? new Uint8Array(message) : message);
       },
-      // Links limit this, as they do for a socket whose other side does not read.
+      // The link limits these bytes, as it does for a real socket whose peer does not read.
       get bufferedBytes() {
         return Atomics.load(outgoing, 0);
       },
@@ -85,7 +85,7 @@ export class ThreadSockets {
     };
   }
 
-  /** The other thread has ended. */
+  /** Closes all connections. Call it when the other thread has ended. */
   breakOff(): void {
     for (const id of this.#open.keys()) this.functions.closed(id, ABNORMAL, "");
   }

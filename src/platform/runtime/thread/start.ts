@@ -6,10 +6,14 @@ import process from "node:process";
 import { Worker } from "node:worker_threads";
 import { isPermitted } from "../permissions.ts";
 
-/** Tests turn this off: another thread would not use their virtual time. */
+/**
+ * Whether nodes use a thread by default. Tests turn this off, because another thread would not use their virtual time.
+ */
 export const threads = { isDefault: true };
 
-/** The flags that Node has for each thread, and that a node has to follow. Others load code of the program. */
+/**
+ * The flags of Node that the node's thread inherits. Other flags are dropped, because they may load the program's code.
+ */
 const PASSED_FLAG = /^--(tls-m(in|ax)-|dns-result-order=)/;
 
 const IS_DENO = "Deno" in globalThis;
@@ -17,17 +21,18 @@ const IS_DENO = "Deno" in globalThis;
 /** @throws Error if the file is missing, as in a bundle, or if the process may not read it or start a thread */
 export async function checkThread(file: string): Promise<void> {
   if (IS_DENO && cluster.isWorker) throw new Error("on Deno, a thread fails in a worker of node:cluster");
-  // A thread with other flags would escape that model, and one with the same flags may not flush directly.
+  // A thread with other flags would escape the permission model, and a thread with the same flags may not flush files
+  // synchronously.
   if (!IS_DENO && process.permission !== undefined) throw new Error("Node runs with its permission model");
   if (!isPermitted({ name: "read", path: file })) throw new Error(`Deno needs --allow-read for ${file}`);
-  // Without this, Deno would print an error.
+  // Check that the file exists, because Deno would print an error if the thread failed to load it.
   await stat(file).catch(() => Promise.reject(new Error(`${file} is missing, as in a bundle or in Jest`)));
 }
 
 /** @throws Error as `checkThread` */
 export async function startThread(file: string, workerData: unknown): Promise<Worker> {
   await checkThread(file);
-  // Bundlers would take `new Worker` for a request to bundle its file.
+  // Avoid `new Worker`, because bundlers would try to bundle its file.
   return Reflect.construct(Worker, [file, { workerData, ...(IS_DENO ? {} : getFlags()) }]);
 }
 
