@@ -14,13 +14,13 @@ export const CloseCode = {
   abnormal: 1006,
   tooBig: 1009,
   internalError: 1011,
-  /** The process has no connection for this secret now. */
+  /** The process has no free connection for this secret at the moment. */
   tryAgainLater: 1013,
 
   /** The two sides have no protocol version in common. */
   wrongProtocol: 4001,
   wrongCluster: 4002,
-  /** The name belongs to another process, or to other data. */
+  /** The name in the hello belongs to another process, or to a node with other data. */
   wrongIdentity: 4003,
   /** Both sides connected at the same time; the other connection is kept. */
   duplicate: 4004,
@@ -52,7 +52,7 @@ export interface LinkRejection {
   readonly reason: string;
 }
 
-/** True if connecting again does not help until a person has changed something. */
+/** True if connecting again is useless until an operator has changed something, such as the secret. */
 export const isRejection = ({ code }: Pick<Closing, "code">): boolean => REJECTIONS.includes(code);
 
 const REJECTIONS: readonly number[] = [

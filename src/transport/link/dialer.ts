@@ -5,7 +5,7 @@ import { CloseCode, type Closing, isRejection } from "./close.ts";
 import { Link, type LinkOwner } from "./link.ts";
 
 export interface RedialDelays {
-  /** The longest delay after the first failure. It doubles with each further one, up to `longestMs`. */
+  /** The longest delay after the first failure. It doubles with each further failure, up to `longestMs`. */
   readonly firstMs: number;
   readonly longestMs: number;
   /** The longest delay after a process of another cluster has answered. Default: as after any other rejection. */
@@ -14,7 +14,7 @@ export interface RedialDelays {
 
 export const DEFAULT_BACKOFF: RedialDelays = { firstMs: 20, longestMs: 1_000 };
 
-/** The delay after a rejection, which lasts until a person has changed something. */
+/** The delay after a rejection. It is long, because a rejection lasts until an operator has changed something. */
 const REJECTED_MS = 5_000;
 
 export class Dialer {
@@ -89,7 +89,10 @@ export class Dialer {
     this.#link?.close(code, reason);
   }
 
-  /** Connects again after a delay, if that is wanted. The delay is random, so that not all clients of a server return at once. */
+  /**
+   * Connects again after a delay, if a link is still wanted. The delay is random, so that the clients of a server do
+   * not all reconnect at once.
+   */
   retry(closing: Closing | null = null): void {
     if (this.#isStopped || this.#timer !== null || this.#link !== null || !this.#isWanted()) return;
     const { firstMs, longestMs, wrongClusterMs = REJECTED_MS } = this.#backoff;

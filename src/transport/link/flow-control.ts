@@ -1,14 +1,15 @@
 /**
- * Flow control for calls and bulk data, so that Raft messages never wait behind them for long. Nothing can overtake what the
- * operating system has buffered, which is several MiB if the other side reads slowly. So each side acknowledges what it
- * receives, and the other sends no more than a window ahead of that.
+ * Flow control for calls and bulk data, so that Raft messages never wait behind them for long. A message can't overtake
+ * the data that the operating system has buffered, which is several MiB if the receiver is slow. To keep that buffer
+ * small, the receiver acknowledges the bytes that it gets, and the sender stays at most one window ahead of the
+ * acknowledgements.
  */
 
 import { TrafficClass } from "./frame.ts";
 
 /**
- * How many bytes may be sent and not acknowledged. A client sends at most as many bytes of commands without an answer, and a
- * node fetches a snapshot in parts of about this size: so neither waits for acknowledgements if the other side keeps up.
+ * The most bytes that may be sent but not yet acknowledged. The windows match the unanswered commands of a client and
+ * one part of a snapshot, so neither has to wait for acknowledgements if the receiver keeps up.
  */
 const WINDOW_BYTES = { [TrafficClass.call]: 4 * 1024 * 1024, [TrafficClass.bulk]: 512 * 1024 } as const;
 
@@ -40,7 +41,7 @@ export class FlowControl {
     this.#waitingBytes += frame.byteLength;
   }
 
-  /** The other side has received this many bytes. */
+  /** Handles an acknowledgement of this many bytes, and sends the frames that now fit into the window. */
   acknowledge(bytes: number): void {
     this.#unacknowledgedBytes = Math.max(0, this.#unacknowledgedBytes - bytes);
     this.#sendWaiting();

@@ -12,7 +12,10 @@
 import { allocate, ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 
 export const HEADER_BYTES = 10;
-/** The most frames in one message: an empty frame takes ten times its size in memory, and may request an answer. */
+/**
+ * The most frames in one message. The limit is needed because an empty frame takes ten times its size in memory, and
+ * may request an answer.
+ */
 export const MAX_FRAMES = 4_096;
 
 /** Frames of the link itself. Kinds from `FIRST_FREE_KIND` on belong to the layer above. */
@@ -22,17 +25,23 @@ export const LinkKind = {
   accepted: 3,
   ping: 4,
   pong: 5,
-  /** Acknowledge bytes of a traffic class (`flow-control.ts`). The correlation says how many. */
+  /**
+   * These two kinds acknowledge bytes of a traffic class (`flow-control.ts`). Their correlation field holds the number
+   * of bytes.
+   */
   receivedCalls: 6,
   receivedBulk: 7,
 } as const;
 export const FIRST_FREE_KIND = 16;
 
 /**
- * Decides what a frame waits for if the other side reads slowly. Order is kept within a class, not between classes.
- * `raft`: Raft messages, renewals of leases with their answers, and the link's own frames, which never wait. `call`:
- * requests and small answers. `bulk`: snapshots, backups and large answers. `bulkPart`: a part of a bulk frame that
- * continues in the next frame.
+ * The priority of a frame when the other side reads slowly. Frames stay in order within a class, but not between
+ * classes.
+ *
+ * - `raft` never waits: Raft messages, renewals of leases with their answers, and the link's own frames.
+ * - `call`: requests and small answers.
+ * - `bulk`: snapshots, backups and large answers.
+ * - `bulkPart`: a part of a bulk frame that continues in the next frame.
  */
 export const TrafficClass = { raft: 0, call: 1, bulk: 2, bulkPart: 3 } as const;
 export type TrafficClass = (typeof TrafficClass)[keyof typeof TrafficClass];
@@ -64,7 +73,7 @@ export function endFrame(writer: ByteWriter, traffic: TrafficClass): Uint8Array 
   return complete(writer.finish(), traffic);
 }
 
-/** Fills in what a header says about the whole frame. */
+/** Writes the length of the body and the traffic class into the frame's header. */
 function complete(frame: Uint8Array, traffic: TrafficClass): Uint8Array {
   const bodyBytes = frame.byteLength - HEADER_BYTES;
   for (let i = 0; i < 4; i++) frame[i] = bodyBytes >>> (8 * i);

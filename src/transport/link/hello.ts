@@ -9,8 +9,9 @@ import { ByteReader, ByteWriter, decodeText, encodeText } from "../../platform/c
 import { CloseCode, type LinkRejection } from "./close.ts";
 
 /**
- * The protocol versions that this program speaks. A version also defines the entries of the log, and the snapshots. They are
- * written in the highest version that the cluster has activated, see `server/machine-activation.ts`.
+ * The protocol versions that this program speaks. A version also defines the entries of the log, and the snapshots.
+ * Entries and snapshots are written in the highest version that the cluster has activated, see
+ * `server/machine-activation.ts`.
  */
 export const PROTOCOL_VERSIONS: VersionRange = { lowest: 1, highest: 1 };
 const MAX_TEXT_CHARS = 255;
@@ -22,7 +23,10 @@ export interface VersionRange {
   readonly highest: number;
 }
 
-/** How far the disk of a node has come, see `server/membership/watermarks.ts`. */
+/**
+ * The term and the last entry that a node has stored on its disk. Other nodes use it to detect a disk that was rolled
+ * back, see `server/membership/watermarks.ts`.
+ */
 export type Watermark = readonly [term: number, entryTerm: number, entryIndex: number];
 
 /** The failure domains of a replica. The zone is empty if it is not known. */
@@ -31,10 +35,10 @@ export interface Place {
   readonly host: string;
 }
 
-/** Texts have 1 to 255 characters. */
+/** The information that each side of a link sends about itself. Each text has 1 to 255 characters. */
 export interface Hello {
   readonly versions: VersionRange;
-  /** Names of optional abilities, without spaces. A link uses those that both sides have, and ignores the others. */
+  /** The names of optional protocol features, without spaces. A link uses only the features that both sides have. */
   readonly features: readonly string[];
   /** The name of the cluster. Processes of different clusters do not connect. */
   readonly cluster: string;
@@ -52,7 +56,10 @@ export interface Hello {
   readonly quotaBytes?: number;
   /** Where a replica runs. Missing for all processes without the option `discover`. */
   readonly place?: Place;
-  /** The `processName` of a client. A process that listens has none here, because it sends its hello to strangers. */
+  /**
+   * The `processName` of a client. A process that listens omits it, because it sends its hello to peers that have not
+   * authenticated yet.
+   */
   readonly processName?: string;
   /** The address of the process, if it listens. */
   readonly url: string | null;
@@ -100,7 +107,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   return writer.finish();
 }
 
-/** Returns a hello that ends with data for the `Authenticator` of the other side. */
+/** Appends the authentication data for the other side to an encoded hello. */
 export function withAuthentication(hello: Uint8Array, data: Uint8Array): Uint8Array {
   if (data.byteLength === 0) return hello;
   const writer = new ByteWriter(hello.byteLength + FIELD_HEADER_BYTES + data.byteLength).raw(hello);

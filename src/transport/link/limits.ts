@@ -3,11 +3,17 @@
 export interface LinkLimits {
   /** The largest frame, header included, and the largest WebSocket message. */
   readonly maxMessageBytes: number;
-  /** A link that holds more than this for a slow reader is closed. */
+  /** A link is closed if it has buffered more than this for a slow reader. */
   readonly maxSendBufferBytes: number;
-  /** The time for TCP, after `Network.maxConnectDelayMs`. A host that does not answer delays a retry this long. */
+  /**
+   * The timeout for the TCP connection, in addition to `Network.maxConnectDelayMs`. A host that does not answer delays
+   * the next attempt by this time.
+   */
   readonly connectTimeoutMs: number;
-  /** The time for TLS and the upgrade, and again for the handshake, for which clients may have to fetch a token. */
+  /**
+   * The timeout for TLS and the WebSocket upgrade. The link's own handshake gets this time again, because a client may
+   * have to fetch a token.
+   */
   readonly handshakeTimeoutMs: number;
   /** A ping is sent if nothing was received for this long. */
   readonly pingAfterMs: number;

@@ -9,8 +9,9 @@
  *     proof     ------------->    verifies the dialer
  *     open      <-------------    accepted, open
  *
- * The acceptor's hello and the proof also authenticate their senders (`platform/security/authenticator.ts`). Before `accepted`, each side
- * takes nothing but these messages, in this order, each of them short, and all of them within `handshakeTimeoutMs`.
+ * The acceptor's hello and the proof also authenticate their senders (`platform/security/authenticator.ts`). Before
+ * `accepted`, each side accepts only these messages, in this order. Each message must be short, and the handshake must
+ * finish within `handshakeTimeoutMs`.
  */
 
 import { ByteWriter } from "../../platform/codec/bytes.ts";
@@ -70,7 +71,10 @@ export interface LinkOwner {
   readonly security?: Security | undefined;
   /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
   verify(remote: Hello): Promise<LinkRejection | null>;
-  /** Decides last whether there is room for an accepted link. If so, that opens at once. */
+  /**
+   * The last check of an incoming link: decides whether the process has room for it. If so, the link opens at once.
+   * Returns the link's account if its secret is limited.
+   */
   admit?(link: Link, identity: Identity): LinkRejection | LinkAccount | null;
   onOpen(link: Link): void;
   onFrames(link: Link, frames: readonly Frame[]): void;
@@ -78,7 +82,10 @@ export interface LinkOwner {
   onClose(link: Link, closing: Closing): void;
 }
 
-/** `hello`, `proof` and `accepted`: waits for that message. `verifying`: the owner decides. */
+/**
+ * In the states `hello`, `proof` and `accepted`, the link waits for the message of that name. In `verifying`, it waits
+ * for an asynchronous check of the peer.
+ */
 type State = "connecting" | "hello" | "verifying" | "proof" | "accepted" | "open" | "closing" | "closed";
 
 /** The largest message of a handshake. It can contain a token. */
@@ -86,7 +93,10 @@ export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_SECRET_LENGTH + 1024;
 /** Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its own. */
 const MAX_JOINED_BYTES = 64 * 1024;
 
-/** Timers can't be longer than 24 days, and the time of day can jump. */
+/**
+ * The longest interval between checks of a secret's expiry. One long timer would not do, because timers last at most 24
+ * days, and the time of day can jump.
+ */
 const EXPIRY_CHECK_MS = 60_000;
 
 const NOTHING = new Uint8Array(0);
@@ -114,7 +124,10 @@ export class Link {
   #outboxBytes = 0;
   readonly #calls = new FlowControl(TrafficClass.call, (frame) => this.#post(frame));
   readonly #bulk = new FlowControl(TrafficClass.bulk, (frame) => this.#post(frame));
-  /** The parts of a bulk frame whose last part has not been received. They are copied: each could be a small part of a message. */
+  /**
+   * The received parts of an incomplete bulk frame. They are copied, because a view would keep the whole message of
+   * each part in memory.
+   */
   #parts: ByteWriter | null = null;
   #closing: Closing | null = null;
   #lastReceivedMs: number;
@@ -135,7 +148,8 @@ export class Link {
   /** Connects to the process that listens at `url`. */
   static dial(owner: LinkOwner, network: Network, url: string): Link {
     const options = { maxMessageBytes: owner.limits.maxMessageBytes, security: owner.security };
-    // Many TLS handshakes at once take longer than `connectTimeoutMs`. If they all started again, none would finish.
+    // Once TCP is connected, allow the longer `handshakeTimeoutMs`. Many simultaneous TLS handshakes take longer than
+    // `connectTimeoutMs`, and none would finish if all were restarted.
     const onConnect = (link: Link): void => {
       if (link.#state !== "connecting") return;
       link.#timer.cancel();
@@ -189,7 +203,7 @@ export class Link {
     return this.#identity;
   }
 
-  /** The IP address of the other side, if that has connected. */
+  /** The IP address of the other side; null if this side has opened the connection. */
   get remoteAddress(): string | null {
     return this.#accepted?.channel.address ?? null;
   }
@@ -229,7 +243,10 @@ export class Link {
     this.#shut(code, reason);
   }
 
-  /** A secret with all rights adds nothing to a trusted socket, so the two sides need not have the same. */
+  /**
+   * On a trusted socket, a process with the cluster's secret sends no proof, because the socket already grants all
+   * rights. The two sides may therefore have different secrets.
+   */
   get #authenticator(): Authenticator {
     const { security } = this.#owner;
     const isNeeded = security !== undefined && !(this.#socket.isTrusted && security.verifier !== undefined);
@@ -263,7 +280,10 @@ export class Link {
     }
   }
 
-  /** True while another link to the same process replaces this one: what was sent over this one is still delivered. */
+  /**
+   * True while this link closes because another link to the same process replaces it. Messages that still arrive on
+   * this link are delivered.
+   */
   get #isReplaced(): boolean {
     return this.#closing?.code === CloseCode.duplicate && this.remote !== null;
   }
@@ -333,7 +353,8 @@ export class Link {
     if (remote === null || verifier === null) return;
     this.#verify(async () => {
       const identity = await verifier.identify(proof, this.#answer, this.#exchange);
-      // Only nodes and directories have names and addresses that others use. No node can have a name with a colon.
+      // Only nodes and directories may choose their name and URL. A client's URL is dropped, and its name gets a colon,
+      // which no node's name has, so it can't pose as a node.
       const isNode = identity.right === "node";
       const claimed = isNode ? remote : { ...remote, url: null, name: `${remote.name}:${nameOf(identity)}` };
       const rejection = await this.#owner.verify(claimed);
@@ -414,7 +435,8 @@ export class Link {
         }
       }
     }
-    // A user who does not read must not collect pongs here. Whatever waits to be sent is a sign of life, too.
+    // Send no pong to a limited secret while data is buffered, because pongs would pile up if the peer never reads. The
+    // buffered data is a sign of life too.
     if (isPinged && (this.#account === null || this.#socket.bufferedBytes === 0)) this.#post(linkFrame(LinkKind.pong));
     if (forOwner.length > 0) this.#owner.onFrames(this, forOwner);
   }
@@ -465,14 +487,16 @@ export class Link {
       this.#pingSentMs = nowMs;
       this.#post(linkFrame(LinkKind.ping));
     }
-    // After a stall of the event loop the ping is late, and the other side still needs its time to answer.
+    // Measure from the ping instead of from the last message. After a stall of the event loop, the ping is late, and
+    // the other side still needs time to answer.
     const leftMs = (this.#pingSentMs ?? Infinity) + limits.silenceMaxMs - limits.pingAfterMs - nowMs;
     if (leftMs <= 0) {
       this.#shut(CloseCode.silent, `nothing was received for ${Math.round(silentMs)} ms`);
       return;
     }
     const nextMs = this.#pingSentMs === null ? limits.pingAfterMs - silentMs : Math.min(limits.pingAfterMs, leftMs);
-    // After a stall of the event loop this timer fires late, while messages wait in the socket: those are read first.
+    // Defer the check, so that waiting messages are read first. After a stall of the event loop, this timer fires
+    // before the socket is read.
     this.#timer = clock.setTimer(nextMs, () =>
       clock.defer(() => {
         if (this.#state === "open") this.#checkSilence();
@@ -492,7 +516,8 @@ export class Link {
 
   #closed(code: number, reason: string): void {
     if (this.#state === "closed") return;
-    // An expiry ends the loops of a client, so it only counts from a process that has proved to be a node.
+    // Believe "secret expired" only from a peer that has proved to be a node, because that error permanently ends the
+    // client's workers and other loops.
     const isUnproven = code === CloseCode.secretExpired && this.#state !== "accepted" && !this.#hasOpened;
     this.#state = "closed";
     this.#timer.cancel();

@@ -15,15 +15,23 @@ import type { Link, LinkLimits } from "../link/index.ts";
 const OVERDRAWN_MS = 1_000;
 /** An account that keeps sending while it has to wait for longer than this loses its connections. */
 const MAX_WAIT_MS = 5_000;
-/** About the work for a message that is handled, apart from what is measured. */
+/** The estimated time to handle a message, in addition to the time that is measured. */
 const HANDLING_MS = 0.01;
-/** About the work to receive a message, and for each of its frames, which may get an error as its answer. */
+/**
+ * The estimated time to receive a message, and below for each of its frames. Each frame may have to be answered with an
+ * error.
+ */
 const MESSAGE_MS = 0.01;
 const FRAME_MS = 0.005;
-/** A link with fewer unsent bytes does not count for its account, and a smaller request is cheap to send again. */
+/**
+ * Sizes up to this are negligible. Such a send buffer does not count for its account, and such a request is cheap to
+ * send again.
+ */
 const SMALL_BYTES = 16 * 1024;
 const BUFFER_RETRY_MS = 100;
-/** An account without links is kept for this time, so that connecting again gains nothing. */
+/**
+ * An account is remembered for this time after its last link has closed, so that reconnecting does not reset its usage.
+ */
 const IDLE_MS = 60_000;
 /** The share of the connections that only nodes and administrators can use. */
 const RESERVED_SHARE = 1 / 8;
@@ -38,9 +46,12 @@ export class Account {
   readonly #clock: Clock;
   readonly #maxBytes: number;
   readonly #work: TimeShare;
-  /** Apart from the work: otherwise clients that are rejected, and try again, would leave no time for any of them. */
+  /**
+   * The time spent on receiving. It is counted separately from `#work`, because otherwise rejected requests and their
+   * retries would use up the share, and no request would be handled.
+   */
   readonly #receiving: TimeShare;
-  /** When the last of its large rejected requests can be handled. */
+  /** The time until which retries of large rejected requests are already scheduled. */
   #retriesEndMs = Number.NEGATIVE_INFINITY;
   readonly #sending = new Set<Pick<Link, "bufferedBytes">>();
   #incompleteBytes = 0;
@@ -58,12 +69,17 @@ export class Account {
     this.#work.charge(workMs);
   }
 
-  /** Records that the process has accepted a request of this account, which it has received at a time of its clock. */
+  /**
+   * Charges the account for an accepted request. `receivedMs` is the time, by `clock.nowMs`, at which the process began
+   * to handle it.
+   */
   chargeAccepted(bytes: number, receivedMs: number): void {
     this.charge(this.#clock.nowMs() - receivedMs + workMsOf(bytes));
   }
 
-  /** Records a message of one of its links, whatever that contains. Returns why the link has to be closed, or null. */
+  /**
+   * Charges the account for a received message, whatever it contains. Returns why the link has to be closed, or null.
+   */
   handleReceived(bytes: number, frames: number): string | null {
     this.#receiving.charge(MESSAGE_MS + frames * FRAME_MS + bytes / SOCKET_BYTES_PER_MS);
     return this.isFlooding ? FLOODING : null;
@@ -74,17 +90,23 @@ export class Account {
     return this.bufferedBytes > this.#maxBytes ? BUFFER_RETRY_MS : this.#work.waitMs;
   }
 
-  /** Whether requests that were accepted have to be rejected, too. Paying for one's own message does not cause this. */
+  /**
+   * Whether the account is so far beyond its share that even accepted requests must be rejected. The cost of one
+   * ordinary message never causes this.
+   */
   get isOverdrawn(): boolean {
     return this.bufferedBytes > this.#maxBytes || this.waitMs > OVERDRAWN_MS;
   }
 
-  /** It keeps sending although it has to wait, or although it does not read the answers. */
+  /** Whether the account keeps sending although it has to wait, or although it does not read the answers. */
   get isFlooding(): boolean {
     return Math.max(this.#receiving.waitMs, this.#work.waitMs) > MAX_WAIT_MS || this.bufferedBytes > 2 * this.#maxBytes;
   }
 
-  /** Returns the error for a request of this size. Large ones get times to try again at which they come in turn. */
+  /**
+   * Returns the `BUSY` error for a request of this size. Large requests get staggered retry times, so that they are
+   * handled one after the other.
+   */
   reject(bytes = 0): ConclaveError {
     let retryMs = Math.max(1, this.waitMs);
     if (bytes > SMALL_BYTES) {
@@ -120,13 +142,15 @@ export class Account {
   }
 }
 
-/** Divides the connections of a process, and keeps the accounts that have some. */
+/**
+ * Divides the connections of a process among the accounts, and keeps an `Account` for each account that is connected.
+ */
 export class Accounts {
   readonly #clock: Clock;
   readonly #limits: LinkLimits;
   readonly #connections = new Shares();
   readonly #accounts = new Map<string, Account>();
-  /** Since when accounts have no links, oldest first. */
+  /** For each account without links, the time at which its last link closed. The oldest comes first. */
   readonly #idleSinceMs = new Map<string, number>();
   #count = 0;
 
@@ -135,7 +159,7 @@ export class Accounts {
     this.#limits = limits;
   }
 
-  /** Returns why there is no connection for a process, or null if there is one. */
+  /** Returns why a peer can't get a connection, or null if there is room for it. */
   findShortage(identity: Identity, maxConnections: number): string | null {
     if (hasRight(identity, "admin")) return null;
     if (this.#count >= maxConnections * (1 - RESERVED_SHARE)) return "it has too many connections";

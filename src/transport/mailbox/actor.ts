@@ -8,13 +8,17 @@ import type { Protocol } from "./protocol.ts";
 
 /** Sends messages to an actor, in this process or in another one. */
 export interface ActorRef<M, A> {
-  /** Sends a message without an answer. Returns false if it certainly does not arrive: no link, or a full mailbox here. */
+  /**
+   * Sends a message without an answer. Returns false if the message will certainly not arrive, because there is no
+   * link, or a local mailbox is full.
+   */
   tell(message: M): boolean;
   /**
    * Sends a message and waits for the answer.
    *
-   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `UNREACHABLE`, `BUSY`, `CLOSED`, `TOO_LARGE`, `UNKNOWN_ACTOR`, or the code
-   * with which the actor answers. With the first three, `details.isSent` is false if the message never arrives
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `UNREACHABLE`, `BUSY`, `CLOSED`, `TOO_LARGE`, `UNKNOWN_ACTOR`, or the
+   * code with which the actor answers. For the first three codes, `details.isSent` is false if the message will
+   * certainly never arrive
    */
   ask(message: M, options: AskOptions): Promise<A>;
 }
@@ -22,18 +26,18 @@ export interface ActorRef<M, A> {
 export interface AskOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Gets a function that aborts the question. It is much cheaper than a signal for each question. */
+  /** Called with a function that aborts the question. That is much cheaper than creating a signal for each question. */
   readonly onOpen?: (abort: () => void) => void;
 }
 
-/** The process at the other end of one link. After a reconnect it is another `Peer`. */
+/** The process at the other end of one link. After a reconnect, the same process is a new `Peer` object. */
 export interface Peer {
   readonly hello: Hello;
   /** The URL that this side has dialed, otherwise the one that the process states; null if it does not listen. */
   readonly url: string | null;
   /** The rights of the process. */
   readonly identity: Identity;
-  /** Its share of this process, if its secret is limited. */
+  /** The account that limits the peer's use of this process; null unless the peer's secret is limited. */
   readonly account: Account | null;
   /** The IP address from which the process has connected; null if this side has connected. */
   readonly remoteAddress: string | null;
@@ -72,9 +76,12 @@ export interface ActorContext<I = never> {
   readonly name: string;
   /** An actor by its address, `ws://host:port/name`. */
   ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A>;
-  /** Keeps a link to a process, and delivers each opening and loss of it. Returns a function that ends this. */
+  /**
+   * Keeps a link to a process open, and delivers an event each time the link opens or is lost. Returns a function that
+   * stops this.
+   */
   keepLink(url: string): () => void;
-  /** Delivers the loss of the link to this peer; at once if the link is already lost. */
+  /** Delivers an event when the link to this peer is lost, or at once if it is already lost. */
   watch(peer: Peer): void;
   /** Delivers an event to this actor itself. */
   post(event: I): void;

@@ -9,11 +9,11 @@ import type { AskOptions } from "./actor.ts";
 import { Endpoint } from "./endpoint.ts";
 import { type Codec, decodeError } from "./protocol.ts";
 
-/** Reports from the sender of a question. */
+/** The callbacks through which the code that sends a question settles it. */
 export interface Settle<A> {
   ok(answer: A): void;
   fail(error: ConclaveError): void;
-  /** The question travels over this link or endpoint: if it is lost, the question fails. */
+  /** Records the link or endpoint that carries the question. If that carrier is lost, the question fails. */
   sentOver(carrier: object, frame: Uint8Array): void;
 }
 
@@ -26,11 +26,14 @@ interface QuestionOptions<A> {
   readonly reject: (error: unknown) => void;
 }
 
-/** It is in the map of open questions until it ends. Only its first end has an effect. */
+/**
+ * An open question. It stays in the map of open questions until it is settled, and only the first attempt to settle it
+ * has an effect.
+ */
 class Question<A> implements Settle<A> {
   readonly deadlineMs: number;
   carrier: object | null = null;
-  /** The question, while it waits at an endpoint. */
+  /** The encoded question, while it waits at an endpoint for a link. */
   frame: Uint8Array | null = null;
   removeListener: (() => void) | undefined;
   readonly #open: Questions;
@@ -76,7 +79,7 @@ class Question<A> implements Settle<A> {
     return this.#open.get(this.#options.correlation) === this;
   }
 
-  /** Returns true if the question still waited for a link. It is not sent any more. */
+  /** Withdraws the question if it still waits for a link, so that it is never sent. Returns whether it has done so. */
   #withdraw(): boolean {
     return this.carrier instanceof Endpoint && this.frame !== null && this.carrier.withdraw(this.frame);
   }

@@ -15,7 +15,7 @@ export interface LinkWatcher {
 export class Endpoint {
   readonly url: string;
   readonly watchers = new Set<LinkWatcher>();
-  /** True while the event `link-up` counts. It stays true while one link replaces another. */
+  /** Whether `link-up` was emitted, and the link was not lost since. It stays true while one link replaces another. */
   isReportedUp = false;
   readonly #dialer: Dialer;
   #link: Link | null = null;
@@ -59,12 +59,12 @@ export class Endpoint {
     return this.#link === null && this.#keepers === 0 && this.#waiting.length === 0 && !this.#dialer.isDialing;
   }
 
-  /** The time for which this side has been making a link; null if it is not making one, or if there is one. */
+  /** The age of this side's current attempt to connect; null if there is no attempt, or if a link exists. */
   get dialingMs(): number | null {
     return this.#link === null && this.#dialer.isDialing ? this.#dialer.attemptAgeMs : null;
   }
 
-  /** Keeps a link until `release` was called as often as this. */
+  /** Keeps a link open until each call of `keep` has had its call of `release`. */
   keep(): void {
     this.#keepers++;
     if (this.#link === null) this.#dialer.dial();

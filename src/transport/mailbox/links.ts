@@ -36,7 +36,7 @@ export interface LinksOptions {
   readonly link: Pick<LinkOwner, "limits" | "hello">;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;
-  /** @param url the one that was dialed, otherwise the one that the process states */
+  /** @param url the URL that this side has dialed, otherwise the URL in the peer's hello */
   peerOf(link: Link, url: string | null, account: Account | null): Peer;
   onFrames(link: Link, peer: Peer, frames: readonly Frame[]): void;
   /** Questions that were sent over `carrier`, a link or an endpoint, will not be answered. */
@@ -61,7 +61,7 @@ interface OpenLink {
   /** The endpoint with the peer's URL; null if the peer does not listen. */
   readonly endpoint: Endpoint | null;
   readonly watchers: Set<LinkWatcher>;
-  /** In Unix time. */
+  /** The time at which the link opened, in milliseconds since 1970. */
   readonly openedAt: number;
 }
 
@@ -70,11 +70,17 @@ const WEBSOCKET_BYTES = 1024;
 const DEFAULT_MAX_CONNECTIONS = 20_000;
 /** How long `close` waits for the closing handshakes. */
 const CLOSE_TIMEOUT_MS = 1_000;
-/** An older attempt to connect may be half open. It must not keep the other side out until the handshake times out. */
+/**
+ * This side's own attempt to connect wins against an incoming connection only for this time. An older attempt may be
+ * stuck, and must not keep the other side out until its timeout.
+ */
 const MAX_PREFERRED_DIAL_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
-/** How many failures of unknown processes and limited secrets are reported per minute, so that they can't fill the log. */
+/**
+ * The most failures of unauthenticated peers and limited secrets that are reported per minute, so that they can't fill
+ * the log.
+ */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
 const STOPPING = "the process is stopping";
@@ -195,7 +201,7 @@ export class Links {
     for (const link of this.#links.keys()) if (isAffected(link)) link.close(CloseCode.secretExpired, REVOKED);
   }
 
-  /** Closes links, also those in their handshake. The ones that are needed are made again. */
+  /** Closes links, also those in their handshake. Links that are still needed are opened again. */
   replace(isAffected: (link: Link) => boolean): void {
     const dialed = [...this.#endpoints.values()].flatMap(({ dialedLink }) => dialedLink ?? []);
     for (const link of [...this.#links.keys(), ...dialed]) {
@@ -241,7 +247,7 @@ export class Links {
       : null;
   }
 
-  /** @param dialedUrl null for links that others open */
+  /** @param dialedUrl null for incoming links */
   #owner(dialedUrl: string | null, endpointOf: (link: Link) => Endpoint | null): LinkOwner {
     const { environment, link, verify } = this.#options;
     return {
@@ -300,9 +306,9 @@ export class Links {
   }
 
   /**
-   * Chooses between two links to the same URL. If both sides connected at the same time, both must keep the same link: the one
-   * that the side with the smaller process id opened. Otherwise the newer link is kept: the other side has lost the older one,
-   * or was restarted.
+   * Returns true if the existing link to a URL should be kept instead of a newer link. If both sides connected at the
+   * same time, both must choose the same link: the link that the side with the smaller process id has opened. Otherwise
+   * the newer link wins, because the other side has lost the older link, or was restarted.
    */
   #isPreferred(existing: Link, newer: Link): boolean {
     const remote = newer.remote?.process ?? "";
@@ -363,7 +369,7 @@ export class Links {
     return ++this.#strangers.reported <= MAX_STRANGERS_REPORTED;
   }
 
-  /** The link no longer carries messages to its peer: reports that to its watchers. */
+  /** Stops using a link for messages to its peer, and reports that to the link's watchers. */
   #detach(link: Link, closing: Closing | null): void {
     const open = this.#openLinks.get(link);
     if (open === undefined) return;

@@ -29,8 +29,9 @@ export class Mailbox<D> {
   }
 
   /**
-   * Adds a delivery. Returns false if the mailbox is closed, or has no room for this sender. One sender can take only a share of
-   * the free places, so that a flood from one leaves room for the others (dynamic thresholds: Choudhury and Hahne, 1998).
+   * Adds a delivery. Returns false if the mailbox is closed, or has no room for this sender. One sender can take only a
+   * share of the free places, so that a flood from one sender leaves room for other senders (dynamic thresholds:
+   * Choudhury and Hahne, 1998).
    *
    * @param sender null for this process itself, which can take all places
    */

@@ -1,4 +1,4 @@
-/** The HTTP pages on the port of each process. The live page (`src/server/ui`) is on those of nodes. */
+/** The HTTP pages on the port of each process. Only nodes also serve the live page (`src/server/ui`). */
 
 import { METRICS_CONTENT_TYPE } from "../../platform/codec/prometheus.ts";
 import type { Page } from "../../platform/runtime/environment.ts";
@@ -20,7 +20,10 @@ export interface UiSources {
   readonly isMemberOrigin: (origin: string) => boolean;
 }
 
-/** The pages that Kubernetes uses require no right, so they reveal nothing else. */
+/**
+ * `/livez` and `/readyz` require no right, so that Kubernetes can probe them. They must therefore reveal nothing but
+ * the health.
+ */
 export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", ui }: PageSources) =>
   ({
     "/livez": { right: "none", allowsAnyHost: true, answer: () => ({ body: "ok\n" }) },
@@ -40,8 +43,8 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", u
   }) satisfies Record<string, Page>;
 
 /**
- * Returns the headers of the live page. They repeat the policy in its document, and add that no other page may embed
- * it, which only a header can say.
+ * Returns the headers of the live page. They repeat the content security policy of the document, and also forbid other
+ * pages to embed it, which only a header can do.
  */
 export function getUiHeaders(html: string) {
   const policy = /"content-security-policy" content="([^"]+)"/.exec(html)?.[1] ?? "default-src 'none'";

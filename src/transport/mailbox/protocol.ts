@@ -21,19 +21,25 @@ export interface Protocol<M, A> {
   readonly answer: Codec<A>;
   /** The traffic class of answers. By default, it depends on their size. */
   readonly answerTraffic?: TrafficClass;
-  /** Returns the right that the sender of a message must have. It reads only the type: other messages are not decoded. */
+  /**
+   * Returns the right that the sender of a message must have. It reads only the type, so that a forbidden message is
+   * never decoded.
+   */
   rightOf(encoded: Uint8Array): Right;
   /**
-   * Returns all that a message touches. A limited secret has to allow each.
+   * Returns the parts of the state that a message touches. A limited secret must allow all of them.
    *
-   * @throws ConclaveError `DIVERGED` if this process can't tell, so that the sender asks another one
+   * @throws ConclaveError `DIVERGED` if this process can't determine them. The sender then asks another node
    */
   scopesOf(message: M): Iterable<Scope>;
   /** The traffic class of a message; `call` if not given. */
   trafficOf?(message: M): TrafficClass;
 }
 
-/** A message may hold millions of wrong elements: collecting an issue for each would exhaust the memory. */
+/**
+ * Validation stops at the first issue, because collecting issues for millions of invalid elements would exhaust the
+ * memory.
+ */
 const FIRST_ISSUE_ONLY = { abortEarly: true } as const;
 
 /** A codec for plain values, which checks their schema on receipt. For small or infrequent messages. */
@@ -44,7 +50,7 @@ export function packed<T>(schema: v.GenericSchema<unknown, T>): Codec<T> {
   };
 }
 
-/** Decoding this many bytes can take tens of milliseconds. */
+/** The largest message of `variants`. Decoding this many bytes can already take tens of milliseconds. */
 const MAX_VARIANT_BYTES = 1024 * 1024;
 
 /** A codec for small messages that begin with their type, so that their right is known before the rest is decoded. */
@@ -136,13 +142,13 @@ export function parseAddress(text: string): Address {
 const knownUrls = new Map<string, string | null>();
 const MAX_KNOWN_URLS = 1_000;
 
-/** The lookbehind keeps this linear: without it, a match is tried from every slash of a run. */
+/** The lookbehind keeps the time linear. Without it, a match would be tried from every slash in a run of slashes. */
 const TRAILING_SLASHES = /(?<!\/)\/+$/;
 
 function urlOf(text: string): string | null {
   const known = knownUrls.get(text);
   if (known !== undefined) return known;
-  // A password would have no effect, and URLs appear in errors and events.
+  // Reject URLs with a password, because the password would have no effect, and URLs appear in errors and events.
   const parsed = URL.canParse(text) && !mayHaveSecret(text) ? new URL(text) : null;
   const isWebSocket = parsed?.protocol === "ws:" || parsed?.protocol === "wss:";
   const path = parsed?.pathname.replace(TRAILING_SLASHES, "");
@@ -160,7 +166,7 @@ function decodeName(path: string): string {
   }
 }
 
-/** Stands before the payload of each tell and ask. */
+/** The header of each tell and ask, before its payload. */
 export interface Envelope {
   /** The name of the receiving actor. */
   readonly to: string;

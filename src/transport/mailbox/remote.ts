@@ -27,7 +27,7 @@ export const Kind = {
 /** Longer answers are sent as bulk data. */
 const MAX_CALL_BYTES = 64 * 1024;
 
-/** The way to another process. */
+/** The means to send frames and questions to another process. */
 export interface Route {
   readonly asks: Asks;
   readonly maxMessageBytes: number;
@@ -102,7 +102,7 @@ export class LinkPeer implements Peer {
   }
 }
 
-/** The message is encoded into the very bytes that the link sends. */
+/** Encodes a message directly into the frame that the link sends, to avoid a copy. */
 function encodeMessage<M>(
   frame: ByteWriter,
   envelope: Envelope,
@@ -118,10 +118,12 @@ function encodeMessage<M>(
 export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message: M): Uint8Array =>
   encodeMessage(beginFrame(Kind.tell, 0), { to, from: "" }, protocol, message);
 
-/** The fields of a question that its answer needs. Its body may be a part of a large message. */
+/**
+ * The fields of a question that its answer needs. The body is left out, because it may keep a large message in memory.
+ */
 type Question = Pick<Frame, "correlation" | "traffic">;
 
-/** Returns the answer to a question, which is sent over the link that has carried it. */
+/** Returns the `Answer` for a question. It replies over the link that has carried the question. */
 export function answerOver<M, A>(link: Link, { correlation, traffic }: Question, protocol: Protocol<M, A>): Answer<A> {
   let isOpen = true;
   return {

@@ -34,7 +34,10 @@ export type ActorEvent =
   | { readonly type: "listening"; readonly url: string }
   /** An actor's handler threw. `count` is how often it has done so. */
   | { readonly type: "handler-failed"; readonly actor: string; readonly error: string; readonly count: number }
-  /** The option `insecure` is set, or the cluster is about to get its first secret. */
+  /**
+   * The process accepts unencrypted connections, because `insecure` is set, or because the cluster is getting its first
+   * secret.
+   */
   | { readonly type: "plain-text-accepted"; readonly hasSecret: boolean }
   /** A message was rejected because its sender does not have the right that it requires. */
   | {
@@ -45,7 +48,9 @@ export type ActorEvent =
       readonly caller: string;
       readonly remoteAddress: string | null;
       readonly reason: string;
-      /** The number of messages that were rejected on this link, or on all of a limited secret. */
+      /**
+       * The number of messages that were rejected on this link, or for a limited secret, on all links of its account.
+       */
       readonly count: number;
     }
   /** `rejected` is how many messages to this actor have been rejected so far. */
@@ -68,7 +73,9 @@ export interface SystemOptions {
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
   readonly backoff?: RedialDelays;
-  /** The most deliveries that wait in one mailbox. Those of one link may take an eighth of the free places. */
+  /**
+   * The most deliveries that wait in one mailbox. The deliveries from one link may take an eighth of the free places.
+   */
   readonly maxMailboxSize?: number;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   readonly verify?: (remote: Hello, dialedUrl: string | null) => Promise<LinkRejection | null>;
@@ -82,7 +89,7 @@ const DEFAULT_MAX_MAILBOX_SIZE = 65_536;
 const MAILBOX_RETRY_MS = 50;
 /** Reports a full mailbox once in this many rejections. */
 const REJECTIONS_PER_EVENT = 1_024;
-/** The reason why a message is invalid may quote it. */
+/** The reason why a message is invalid is truncated to this length, because it may quote the message. */
 const MAX_REASON_LENGTH = 300;
 const MAX_PROCESS_NAME_LENGTH = 200;
 const MAX_URGENT_BYTES = 256;
@@ -213,7 +220,10 @@ export class ActorSystem {
     return this.#hello.process;
   }
 
-  /** Changes the hello, and replaces all links: the other sides have accepted them for the old one. */
+  /**
+   * Changes the cluster id in the hello. Also replaces all links, because the peers have accepted them with the old
+   * hello.
+   */
   setClusterId(clusterId: string): void {
     this.#hello.clusterId = clusterId;
     this.replaceLinks(() => true);
@@ -284,7 +294,7 @@ export class ActorSystem {
     answer?.fail(new ConclaveError("FORBIDDEN", reason));
     const count = (this.#denials.get(peer.account ?? peer) ?? 0) + 1;
     this.#denials.set(peer.account ?? peer, count);
-    // At the 1st, 2nd, 4th, 8th, … message.
+    // Emit the event only at the 1st, 2nd, 4th, 8th, … rejection, so that a peer can't flood the log.
     if ((count & (count - 1)) !== 0) return;
     const { hello, identity, remoteAddress } = peer;
     this.#emit({
@@ -358,7 +368,7 @@ export class ActorSystem {
     }
   }
 
-  /** Rejects a question of an account that has used up its share, before it is read. Returns like `#deliver`. */
+  /** Like `#deliver`, but rejects a question without decoding it if the sender's account has used up its share. */
   #deliverWithinShare(link: Link, peer: Peer, frame: Frame): boolean {
     const { account } = peer;
     if (account === null) return this.#deliver(link, peer, frame);
@@ -406,11 +416,14 @@ function decodeIfAllowed<M>(
   return denied === null ? { message } : { denied };
 }
 
-/** Returns the text of an internal error, unless the secret of its receiver is limited. */
+/** Returns the text of an internal error for a peer. A peer with a limited secret gets no details. */
 export const reasonFor = (peer: Pick<Peer, "account"> | null, error: unknown): string =>
   peer?.account == null ? messageOf(error) : "only secrets without limits get the reason.";
 
-/** Wraps an event listener so that it never throws: peers cause many events, and a log that fails must not end the process. */
+/**
+ * Wraps an event listener so that it never throws. Peers can trigger events, and a listener that fails must not end the
+ * process.
+ */
 export function harmless<Event>(onEvent: (event: Event) => void): (event: Event) => void {
   return (event) => {
     try {

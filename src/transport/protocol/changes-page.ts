@@ -5,7 +5,7 @@ import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 export type ChangesPage<Change> =
   /** Changes, oldest first, and the revision at which the next page starts. */
   | { readonly type: "changes"; readonly changes: readonly Change[]; readonly nextRevision: number }
-  /** The requested changes are no longer kept: only those from `firstRevision` on. */
+  /** The requested changes are no longer kept. The oldest change that is kept has `firstRevision`. */
   | { readonly type: "compacted"; readonly firstRevision: number };
 
 const Kind = { changes: 0, compacted: 1 } as const;

@@ -3,8 +3,8 @@
  * cluster began:
  *
  * - `FOUNDERS-RANDOM`: `FOUNDERS` is a hash of the names of the nodes that have started it together.
- * - `ORIGIN.GENERATION.RANDOM`: it was forced from the data of another cluster. `ORIGIN` is the id of the first one,
- *   and later generations have higher numbers, see `server/membership/generation.ts`.
+ * - `ORIGIN.GENERATION.RANDOM`: it was forced from the data of another cluster. `ORIGIN` is the id of the original
+ *   cluster, and later generations have higher numbers, see `server/membership/generation.ts`.
  * - `ORIGIN.GENERATION.RANDOM.restored`: the same, from a backup.
  */
 
@@ -39,7 +39,7 @@ export const isBootstrapped = (clusterId: string): boolean =>
 
 export const isForced = (clusterId: string): boolean => generationOf(clusterId) > 0 && !isRestored(clusterId);
 
-/** Whether the first cluster is a later generation of the second one. */
+/** Whether `clusterId` is a later generation of `ofId`, from a restore or a forced cluster. */
 export const isSuccessor = (clusterId: string, ofId: string): boolean =>
   originOf(clusterId) === originOf(ofId) && generationOf(clusterId) > generationOf(ofId);
 

@@ -9,9 +9,14 @@ const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
 export const DISCOVERY_MESSAGES = [
   /** Returns a `ReplicaDescription`. `member` is the URL of the sender, if that is a replica with a cluster. */
   v.object({ type: v.literal("describe"), member: v.nullable(address) }),
-  /** From an operator: the receiver founds a cluster, or with `isForced` continues alone with its data. */
+  /**
+   * From an operator: the receiver bootstraps a cluster. With `isForced`, it forces a new cluster from its own data.
+   */
   v.object({ type: v.literal("start-cluster"), isForced: v.boolean() }),
-  /** From a replica that stops. Answered when it is no longer a member, or no other one can take its vote. */
+  /**
+   * From a replica that stops. Answered when the replica is no longer a member, or when no other replica can take its
+   * vote.
+   */
   v.object({ type: v.literal("leave"), term: count }),
 ] as const;
 
@@ -19,11 +24,11 @@ export const descriptionSchema = v.object({
   type: v.literal("description"),
   id: text,
   url: address,
-  /** Null until it has founded or found a cluster. */
+  /** Null until the replica has bootstrapped a cluster, or has found one. */
   clusterId: v.nullable(text),
   hasLeader: v.boolean(),
   isDiverged: v.boolean(),
-  /** The end of its log. */
+  /** The term and the index of the last entry in the replica's log. */
   lastTerm: count,
   lastIndex: count,
 });

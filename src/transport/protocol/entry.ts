@@ -1,4 +1,7 @@
-/** The encoding of the payloads of log entries, and of the outcomes of their commands. Raft does not read them. */
+/**
+ * The encoding of the payloads of log entries, and of the outcomes of their commands. The Raft core treats payloads as
+ * opaque bytes.
+ */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Principal, UNRESTRICTED } from "../../platform/security/rights.ts";
@@ -22,11 +25,17 @@ export interface CommandBatch {
   readonly principal?: Principal;
 }
 
-/** Returns the secret for the sessions of a client. It names the process of the client, if the node can see that end. */
+/**
+ * Returns the secret for the sessions of a client. On one host, it begins with the id of the client's process, so that
+ * the node can end these sessions when that process ends.
+ */
 export const sessionSecretOf = (randomId: string, processId?: string): string =>
   processId === undefined ? randomId : `${processId}.${randomId}`;
 
-/** Returns "" if the secret of a session names no process. A client that lies can only end what it holds itself. */
+/**
+ * Returns the process id in the secret of a session, or "" if it has none. A false id is harmless, because it can only
+ * end the client's own sessions.
+ */
 export const processOf = (secret: string): string => secret.slice(0, Math.max(0, secret.indexOf(".")));
 
 /** The hash of the outcomes that the commands of one machine had in one entry. */
@@ -36,11 +45,14 @@ export interface OutcomeHash {
   readonly hash: number;
 }
 
-/** The outcomes of the leader since the last record, up to the entry `through`. See `machine/outcomes.ts`. */
+/**
+ * The hashes of the leader's outcomes since the last record, up to the entry `through`. Other nodes compare their own
+ * outcomes with them, see `machine/outcomes.ts`.
+ */
 export interface OutcomeRecord {
   readonly type: "record-outcomes";
   readonly through: number;
-  /** The commands among them that it has skipped, as the option `skipCommands` names them. */
+  /** The commands in that range that the leader has skipped, named as in the option `skipCommands`. */
   readonly skipped: readonly string[];
   readonly hashes: readonly OutcomeHash[];
 }
@@ -53,27 +65,30 @@ export type Payload =
   /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
   /**
-   * Fires the deadlines that are due at its time. The first tick of a leader has readings of the clocks of earlier
-   * ones, and `downtime` if processes take turns to run the only node.
+   * Fires the deadlines that are due at the time of this entry. The first tick of a leader also has readings of the
+   * clocks of earlier leaders, and has `downtime` if processes take turns to run the only node.
    */
   | { readonly type: "tick"; readonly readings: readonly ClockReading[]; readonly downtime?: Downtime | undefined }
-  /** Restarts the time to live of those of these leases that have not ended. */
+  /** Restarts the time to live of these leases, unless they have ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }
   /** These processes have provably ended. Ends their sessions, and fires the deadlines that are tied to them. */
   | { readonly type: "end-processes"; readonly ids: readonly string[] }
   | MachineSwitch
-  /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
+  /**
+   * Sets the quota of the state. `canRaise` is false if the leader has not heard from all members, and the entry can
+   * then only lower the quota.
+   */
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
   | { readonly type: "compare" }
-  /** The decision of an operator: the state that this node has after the entry is that of the cluster. */
+  /** An operator's decision that the whole cluster adopts the state that this node has after this entry. */
   | { readonly type: "adopt-state"; readonly node: string }
   /** A backup was saved at the time of this entry. */
   | { readonly type: "record-backup" }
   /** From now on no process may connect with the secret that has this id. */
   | { readonly type: "revoke-secret"; readonly id: string };
 
-/** The times of an entry, set by the leader that receives it. Before that, both are 0. */
+/** The times of an entry. The leader sets them when it appends the entry, and both are 0 before that. */
 export interface EntryTimes {
   /** The leader's wall clock, in milliseconds since 1970. It can go back from one entry to the next. */
   readonly timeMs: number;
@@ -92,7 +107,7 @@ export interface ClockReading {
 export interface HostClock {
   /** Only readings with the same id can be compared. "" if the leader knows of no such clock. */
   readonly id: string;
-  /** The time of the host's clock when that of the leader showed 0. */
+  /** The time on the host's clock at which the leader's monotonic clock showed 0. */
   readonly originMs: number;
   /** The most by which `originMs` may be wrong. */
   readonly errorMs: number;
@@ -101,7 +116,7 @@ export interface HostClock {
 /** The clocks by which a leader measures the time since the last entry of another process. */
 export interface Downtime {
   readonly host: HostClock;
-  /** The time for which the storage has had no write, by its own clock; 0 if it has none. */
+  /** The time since the last write to the database, by the database's own clock; 0 if the storage has no clock. */
   readonly idleMs: number;
 }
 
@@ -208,7 +223,10 @@ export function encodePayload(payload: Payload): Uint8Array {
   }
 }
 
-/** Appends the sender to a payload. A client can't do that itself: `decodeClientBatch` rejects a batch with one. */
+/**
+ * Appends the verified sender to a payload. A client can't forge that, because `decodeClientBatch` rejects a batch that
+ * already has a sender.
+ */
 export const withPrincipal = (payload: Uint8Array, principal: Principal = UNRESTRICTED): Uint8Array =>
   isAnonymous(principal)
     ? payload
@@ -219,7 +237,10 @@ export const principalBytes = (principal?: Principal): number => withPrincipal(N
 
 const NO_BYTES = new Uint8Array(0);
 
-/** Whether there is nothing to know about a sender, because it has the secret of the cluster, or that has none. */
+/**
+ * Whether a sender needs no record in the log. That is so if it has the cluster's own secret, or if the cluster has no
+ * secret.
+ */
 export const isAnonymous = ({ caller, secretIds }: Principal): boolean => caller === null && secretIds.length === 0;
 
 export function writePrincipal(writer: ByteWriter, { caller, account, secretIds }: Principal): ByteWriter {
@@ -394,7 +415,7 @@ export interface QuotaOwner {
   readonly name: string;
 }
 
-/** No machine can have this name. */
+/** The `machine` of a `QuotaOwner` that is an account. No real machine can have this name. */
 export const ACCOUNTS = "(accounts)";
 
 /** Returns, for example, `"mail" in machine "queues"`. */
@@ -437,7 +458,7 @@ export type Applied =
       readonly hasEffect: boolean;
     }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
-  /** `isComplete` is false while attachments of its leases are left for later entries. */
+  /** `isComplete` is false while the secret's leases still have attachments that later entries will end. */
   | { readonly type: "secret-revoked"; readonly isComplete: boolean }
   | { readonly type: "state-adopted"; readonly node: string }
   | { readonly type: "backup-recorded" }
@@ -497,7 +518,10 @@ export function decodeList(bytes: Uint8Array, maxCount: number): Uint8Array[] {
   return items;
 }
 
-/** Far more than a session may have unanswered. A message has room for millions, which would take seconds to read. */
+/**
+ * The most commands that are decoded from one batch. No real client sends this many, but a message has room for
+ * millions, which would take seconds to read.
+ */
 const MAX_COMMANDS = 100_000;
 
 function commandCountOf(reader: ByteReader): number {

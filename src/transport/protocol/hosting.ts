@@ -12,8 +12,9 @@ export interface Hosting {
   /** The process that runs the node: its host, its process id and its program, such as `web-1, pid 4711, server.js`. */
   readonly holder: string;
   /**
-   * The first 100 of the connected processes, by the time since which they are connected: in Unix time, by the clock of
-   * the node. Each states its own name, so escape that before you show it. Browsers have none, and are left out.
+   * The 100 processes that have been connected for longest. `connectedAt` is in milliseconds since 1970, by the node's
+   * clock. Each process chooses its own name, so escape the name before you show it. Browsers have no name, and are
+   * left out.
    */
   readonly processes: readonly { readonly name: string; readonly connectedAt: number }[];
   /** The number of all connected processes. */

@@ -1,6 +1,6 @@
 /**
- * The commands with which a client uses its leases, and their results. They share the session of its other commands, so
- * they take effect once and in order. Renewals are not commands, see `node.ts`.
+ * The commands with which a client uses its leases, and their results. They use the same session as the client's other
+ * commands, so they take effect once and in order. Renewals are not commands, see `node.ts`.
  *
  *     u8         kind: different from the first byte of a call, see `target.ts`
  *     short text the id of the lease
@@ -15,7 +15,10 @@ import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 export const MIN_TTL_MS = 10;
 export const MAX_TTL_MS = 24 * 60 * 60 * 1_000;
 
-/** The client chooses the id at random, and keeps it secret: the replicas accept it as the proof of ownership. */
+/**
+ * The format of a lease's id. The client chooses the id at random and keeps it secret, because nodes accept the id as
+ * proof of ownership.
+ */
 export const LEASE_ID = /^[\w-]{1,64}$/;
 
 export type LeaseCommand = { readonly id: string } & (
@@ -26,7 +29,7 @@ export type LeaseCommand = { readonly id: string } & (
   | { readonly type: "release"; readonly handle: number }
   /** Ends the lease with all its attachments. */
   | { readonly type: "end" }
-  /** Returns a number that is larger than all earlier ones. */
+  /** Returns a fencing token: a number that is larger than all earlier tokens. */
   | { readonly type: "token" }
 );
 
@@ -72,9 +75,13 @@ export function callsAmong(commands: readonly Uint8Array[]): readonly Uint8Array
 }
 
 /**
- * `empty`, `attached`: whether the handle has attachments after the command; after `end`, whether the lease has.
- * `ended`, `full`: nothing was done, because the lease has ended, or there are too many leases.
- * `early`: nothing was done, because a lease of an earlier generation may not have expired yet.
+ * The statuses of a lease command:
+ *
+ * - `empty`, `attached`: the handle has no attachments after the command, or has some. After `end`, this is about the
+ *   whole lease.
+ * - `ended`: nothing was done, because the lease has ended.
+ * - `full`: nothing was done, because the cluster has too many leases.
+ * - `early`: nothing was done, because a lease from before a restore or a forced cluster may not have expired yet.
  */
 const STATUSES = ["empty", "attached", "ended", "full", "early"] as const;
 

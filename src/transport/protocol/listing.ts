@@ -6,20 +6,20 @@ export type CommandWords = readonly string[];
 /** The answer of `GET /ui/listing?command=JSON`. Its texts are for display, and may contain any character. */
 export interface Listing {
   readonly tables: readonly Table[];
-  /** A field of the page. Its text replaces the null in the command. */
+  /** A search field on the page. The text that the user enters replaces the null in `command`. */
   readonly search?: { readonly label: string; readonly text: string; readonly command: readonly (string | null)[] };
 }
 
 export interface Table {
   readonly title: string;
-  /** None if each row is a name and its value. */
+  /** The headings of the columns. Empty if each row is a name and its value. */
   readonly columns: readonly string[];
   readonly rows: readonly Row[];
-  /** For the thing that the whole table describes. */
+  /** Buttons that act on the object that the whole table describes. */
   readonly buttons?: readonly Button[];
-  /** Says that there are no rows, or more. */
+  /** A remark that the table is empty, or that there are more rows. */
   readonly note?: string | undefined;
-  /** Lists the following rows. */
+  /** The command that lists the next page of rows. */
   readonly next?: CommandWords | undefined;
 }
 
@@ -30,17 +30,17 @@ export interface Row {
 
 export interface Cell {
   readonly text: string;
-  /** Lists the details. */
+  /** The command that lists the details of this cell. */
   readonly link?: CommandWords;
-  /** It needs the attention of an operator. */
+  /** Whether the cell needs the attention of an operator. */
   readonly isBad?: boolean;
-  /** Its line breaks and its indentation are kept, as for a stack. */
+  /** Whether the cell keeps its line breaks and indentation, as a stack trace does. */
   readonly hasLines?: boolean;
   /** The lines of a tree before the text: for each level, one of "│", "├", "└" and a space. */
   readonly branch?: string;
 }
 
-/** Runs a command that changes something, after a question. */
+/** A button that runs a command that changes something, after the user has confirmed `question`. */
 export interface Button {
   readonly label: string;
   readonly question: string;

@@ -7,14 +7,17 @@ import type { MachineDescription } from "./machine-calls.ts";
 export interface Access {
   /** Whether the secret of the page allows recordings and changes. Otherwise the page shows only data. */
   readonly isAdmin: boolean;
-  /** The processes of the nodes, by id; null if only `conclave start` can control them. */
+  /**
+   * The processes of the nodes, by id. Null unless `conclave start` serves the page, because only that command controls
+   * the processes.
+   */
   readonly processes: Readonly<Record<string, ProcessState>> | null;
 }
 
 export interface ProcessState {
   readonly isRunning: boolean;
   readonly isPaused: boolean;
-  /** It has no links to the other nodes. */
+  /** Whether the node's links to the other nodes are cut. */
   readonly isIsolated: boolean;
 }
 
@@ -52,7 +55,7 @@ export type NodeAction =
   | { readonly type: "add"; readonly id: string; readonly url: string }
   | { readonly type: (typeof NODE_ACTIONS)[number]; readonly id: string };
 
-/** The actions on a node. Those after `remove` need `conclave start`. */
+/** The actions on a node. The actions after `remove` in this list need `conclave start`. */
 export const NODE_ACTIONS = [
   "transfer",
   "remove",

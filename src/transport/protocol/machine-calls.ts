@@ -33,9 +33,12 @@ export interface MachineDescription {
   readonly queries: readonly string[];
   /** See `MachineOptions.key`. */
   readonly key: string | null;
-  /** It has no timers, and its state equals the initial one. */
+  /** Whether the machine has no timers, and its state equals its initial state. */
   readonly isEmpty: boolean;
-  /** It keeps its version until `cluster.unpinMachine`. A machine that was removed is pinned at version 0. */
+  /**
+   * Whether the machine keeps its version until `cluster.unpinMachine`. A machine that was removed is pinned at version
+   * 0.
+   */
   readonly isPinned: boolean;
 }
 
@@ -70,7 +73,10 @@ export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
   }
 }
 
-/** Takes the keys out of the arguments: they are sent in the target, and only there. "" if the arguments have no key. */
+/**
+ * Takes the keys out of the arguments, because keys are sent only in the `Target`, where rights are checked. The key is
+ * "" if the arguments have none.
+ */
 function withoutKeys(args: unknown, { key: field, otherKeys }: Callee): Pick<Target, "keys"> & { rest: unknown } {
   if (field === undefined || !isObject(args) || !isPlainObject(args)) return { keys: [""], rest: args };
   const { [field]: key, ...rest } = args;
@@ -122,7 +128,10 @@ function readCall(
   }
 }
 
-/** Puts the key back. The arguments must not have another one: the caller may not have the right to use that. */
+/**
+ * Puts the key back into the arguments. Throws if the arguments already have a key, because the caller's right was not
+ * checked for that key.
+ */
 function withKey(args: unknown, field: string | undefined, key: string): unknown {
   if (key === "") return args;
   if (field === undefined || !isObject(args) || !isPlainObject(args) || Object.hasOwn(args, field)) {
@@ -143,7 +152,10 @@ function withOtherKeys(args: unknown, field: string | undefined, keys: readonly 
 /** Why a call was rejected: by the machine's code, by a check of the node, or because the cluster does not use the machine. */
 export interface CallRejection {
   readonly type: "rejected" | "error" | "inactive";
-  /** For `rejected`, the code that the machine has chosen. For `error`, an `ErrorCode`. For `inactive`, its name. */
+  /**
+   * For `rejected`, the code that the machine has chosen. For `error`, an `ErrorCode`. For `inactive`, the name of the
+   * machine.
+   */
   readonly code: string;
   readonly message: string;
   readonly details: unknown;
@@ -194,7 +206,10 @@ export const inactive = (machine: string, message: string): CallRejection => ({
   details: undefined,
 });
 
-/** A change that a machine has emitted. Its topic is not sent: only those who know it can subscribe to it. */
+/**
+ * A change that a machine has emitted. Its topic is not sent, so that a client can subscribe only to topics that it
+ * already knows.
+ */
 export interface EmittedChange {
   readonly revision: number;
   readonly bytes: Uint8Array;

@@ -5,7 +5,10 @@ import type { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 /** The version of a machine that the cluster does not run. */
 export const NO_VERSION = 0;
 
-/** Creates a machine, or upgrades it to this version. Without a name: activates this protocol version. */
+/**
+ * Creates a machine, or upgrades it to this version. If `name` is empty, activates this version of the protocol
+ * instead.
+ */
 export interface Activation {
   readonly name: string;
   readonly version: number;

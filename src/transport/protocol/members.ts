@@ -17,8 +17,8 @@ export interface MemberView {
   readonly id: string;
   readonly url: string;
   /**
-   * `voter` and `learner` are permanent. The others last while a membership change is in progress: `incoming` becomes a voter,
-   * `demoting` becomes a learner, and `leaving` is removed.
+   * `voter` and `learner` are permanent roles. The other roles last only while a membership change is in progress:
+   * `incoming` becomes a voter, `demoting` becomes a learner, and `leaving` is removed.
    */
   readonly role: "voter" | "learner" | "incoming" | "demoting" | "leaving";
   readonly priority: number;
@@ -52,7 +52,7 @@ export type MembershipChange =
   | { readonly type: "promote"; readonly id: string }
   /** Makes a voter a learner. */
   | { readonly type: "demote"; readonly id: string }
-  /** Replaces a member by a new one, when that has caught up. */
+  /** Replaces the member `id` with the new member `by`, once the new member has caught up. */
   | { readonly type: "replace"; readonly id: string; readonly by: string; readonly url: string }
   /** Sets the priority. Nodes with a higher priority are preferred as leader. */
   | { readonly type: "set-priority"; readonly id: string; readonly priority: number };

@@ -10,8 +10,8 @@ export interface NodeStatus {
   /** The version of Conclave that the node runs. */
   readonly version: string;
   /**
-   * `joining`: the node does not vote until every other node has registered it. `stopped`: it was closed, or has failed; see
-   * `failure`.
+   * The node's role in Raft. `joining` means that the node does not vote until every other node has registered it.
+   * `stopped` means that the node was closed or has failed, see `failure`.
    */
   readonly role: "joining" | "learner" | "follower" | "pre-candidate" | "candidate" | "leader" | "stopped";
   /** When the node took this role, in Unix time by its own clock. */
@@ -40,17 +40,17 @@ export interface NodeStatus {
   readonly state: "sound" | "disputed" | "diverged";
   /** True if the disk with the log is full. The node writes nothing until space is free. */
   readonly isDiskFull: boolean;
-  /** The longest recent delay of the event loop. */
+  /** The longest recent delay of the node's event loop, in milliseconds. */
   readonly lagMs: number;
   /**
-   * The number of further voters that can fail while the cluster keeps working: 1 for three healthy voters, and 0 without
-   * a leader. Use the lowest number of the leader and its followers: only the leader sees that a voter is silent or lags,
-   * and only a follower that it can't reach another one.
+   * The number of further voters that can fail while the cluster keeps working: 1 for three healthy voters, and 0
+   * without a leader. Ask all nodes, and use the lowest number. Only the leader sees that a voter is silent or lags
+   * behind, and only a follower sees that it can't reach another follower.
    */
   readonly failureTolerance: number;
   /**
-   * The health of each member, as this node sees it. `healthy`: it responds, keeps up and has disk space. `proven`: it has
-   * been healthy for 10 s. Replicas get their votes by the leader's view.
+   * The health of each member, as this node sees it. `healthy`: it responds, keeps up and has disk space. `proven`: it
+   * has been healthy for 10 s. With `discover`, the leader's view decides which replicas vote.
    */
   readonly health: Readonly<Record<string, "proven" | "healthy" | "unhealthy">>;
   /** Whether the node has a link to each of the other members. */

@@ -58,12 +58,12 @@ const controlAnswerSchema = v.variant("type", [
     /** The size of the snapshot, and the node that has written it. Chunks of different nodes do not fit together. */
     total: count,
     source: v.string(),
-    /** The sender is `adopting`, so the state in the snapshot may be wrong. */
+    /** The sender is a diverged node in the state `adopting`, so the state in the snapshot may be wrong. */
     isDiverged: v.exactOptional(v.boolean()),
   }),
-  /** The answer of the state machine; null if it had none before the time was over. */
+  /** The answer to a `poll`. `result` is null if the state machine had no answer within `waitMs`. */
   v.object({ type: v.literal("polled"), result: v.nullable(bytes) }),
-  /** A pin is applied. The members in `unprepared` have no snapshot after it. */
+  /** The pin has been applied. The members in `unprepared` have not yet written a snapshot that includes it. */
   v.object({ type: v.literal("pinned"), unprepared: v.array(name) }),
   descriptionSchema,
   v.object({ type: v.literal("done") }),
@@ -88,22 +88,25 @@ const versions = v.pipe(v.array(count), v.maxLength(MAX_VERSIONS));
 /** The most membership changes in one request. */
 const MAX_CHANGES = 64;
 
-/** Of a session: only its client knows it, so no other can use the session. */
+/** The secret of a session. Only its client knows it, so no other client can use the session. */
 const secret = v.pipe(v.string(), v.maxLength(64));
 
 const conflictSchema = v.variant("type", [
   /** The receiver is one of `memberCount` members of the sender's cluster, but has the id of another. */
   v.object({ type: v.literal("other-cluster"), clusterId: text, memberCount: count, hasLeader: v.boolean() }),
-  /** The receiver has started with less than an earlier process with the same data had on its disk. */
+  /** The receiver has started with less on its disk than it had earlier, so its disk was rolled back. */
   v.object({ type: v.literal("rolled-back"), watermark }),
-  /** Another process with the same data runs at this URL, which the sender's configuration at `index` has. */
+  /**
+   * The receiver's data is a copy. The original node runs at `original`, according to the sender's configuration at
+   * `index`.
+   */
   v.object({ type: v.literal("copied"), original: address, index: count }),
 ]);
 
 /** The reason why a node rejects the link to one of its members. */
 export type Conflict = v.InferOutput<typeof conflictSchema>;
 
-/** 139 years. Sums of such times stay safe integers. */
+/** A time of at most 139 years, so that sums of such times stay safe integers. */
 const clockMs = v.pipe(count, v.maxValue(2 ** 42));
 
 const controlSchema = v.variant("type", [
@@ -120,7 +123,7 @@ const controlSchema = v.variant("type", [
   /** Returns the leader that this node knows, and sends every new leader to the sender from then on. */
   v.object({ type: v.literal("subscribe") }),
   v.object({ type: v.literal("status") }),
-  /** Returns what the node has recorded after the record with that number. */
+  /** Returns the node's records for the live page that follow the record with the number `after`. */
   v.object({ type: v.literal("recording"), after: count }),
   /** The sender has registered the receiver with its incarnation, durably. Sent when a link between members opens. */
   v.object({ type: v.literal("recognized") }),
@@ -139,14 +142,17 @@ const controlSchema = v.variant("type", [
     wasMember: v.boolean(),
     isInOwnLog: v.boolean(),
   }),
-  /** From a node that has rejected the link to this process, over a link for this message alone. */
+  /**
+   * From a node that has rejected the link to this process: says why. It arrives over a separate link that carries only
+   * this message.
+   */
   v.object({
     type: v.literal("conflict"),
     process: text,
     from: v.object({ id: name, url: address }),
     conflict: conflictSchema,
   }),
-  /** How far the disk of the sender has come. */
+  /** The term and the last entry that the sender has stored on its disk. */
   v.object({ type: v.literal("watermark"), watermark }),
   /** The sender's readings of the clocks of recent leaders. See `server/leader-clocks.ts`. */
   v.object({
@@ -157,7 +163,10 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("am-i-a-member") }),
   /** The receiver was removed by the entry `index`. */
   v.object({ type: v.literal("not-a-member"), index: count }),
-  /** From a node without a leader: the nodes to which it is connected. The receiver may have an old URL of one. */
+  /**
+   * From a node without a leader: the nodes to which it is connected. The receiver may learn a new URL of a member from
+   * this.
+   */
   v.object({
     type: v.literal("peers"),
     peers: v.pipe(v.array(v.object({ id: text, url: address })), v.maxLength(MAX_PEERS)),
@@ -173,7 +182,9 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("replica-state"), state: v.picklist(REPLICA_STATES) }),
   /** The digest of the sender's state after the entry `index`. Only digests of the same form can be compared. */
   v.object({ type: v.literal("state-digest"), index: count, form: v.pipe(v.string(), v.maxLength(32)), digest }),
-  /** Lets the members compare their states. Answered when the leader has applied the entry at which they do. */
+  /**
+   * Lets the members compare their states. Answered when the leader has applied the entry that triggers the comparison.
+   */
   v.object({ type: v.literal("compare") }),
   /** Rejects a derived secret from now on. Answered when that is committed. */
   v.object({ type: v.literal("revoke-secret"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
@@ -183,13 +194,16 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("pin-machine"), name, version: v.nullable(count) }),
   /** Changes the members. Answered when the change is complete. */
   v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(MAX_CHANGES)) }),
-  /** With `ofLeader`, only the leader answers: another node may know an older list, or none. */
+  /**
+   * Returns the members. With `ofLeader`, only the leader answers, because another node may know an older list, or
+   * none.
+   */
   v.object({ type: v.literal("members"), ofLeader: v.exactOptional(v.literal(true)) }),
   /** From a client: takes a snapshot that includes all acknowledged commands, and keeps it while the client reads it. */
   v.object({ type: v.literal("take-snapshot") }),
   /** The client has read the snapshot, which can be deleted. */
   v.object({ type: v.literal("release-snapshot"), index: count }),
-  /** The client has stored a backup. Answered when the time of that is committed. */
+  /** Reports that the client has stored a backup. Answered when the time of the backup is committed. */
   v.object({ type: v.literal("record-backup") }),
   /** Requests chunks of the snapshot at entry `index`. `offset` is the start of a chunk. */
   v.object({ type: v.literal("read-snapshot"), index: count, offset: count }),
@@ -201,7 +215,7 @@ const controlSchema = v.variant("type", [
 export type NodeMessage =
   /** A Raft message, encoded by `raft-codec.ts`. */
   | { readonly type: "raft"; readonly packed: Uint8Array }
-  /** A batch of this type, encoded by `entry.ts`. The leader stores the same bytes as the payload of a log entry. */
+  /** A batch of commands, encoded by `entry.ts`. The leader stores the same bytes as the payload of a log entry. */
   | { readonly type: "commands"; readonly batch: Uint8Array }
   /** A list of queries, encoded by `entry.ts`. */
   | {
@@ -381,10 +395,17 @@ function rightOf(bytes: Uint8Array): Right {
 /** Returns what a command or query touches. See `StateMachine.scopesOf`. */
 type ScopesOfCall = (target: Target) => Iterable<Scope>;
 
-/** The most keys in a message of a limited secret: each is compared with all names in its grants. Clients split a longer batch. */
+/**
+ * The most keys in a message of a limited secret, because each key is compared with all names in the secret's grants.
+ * Clients split a longer batch.
+ */
 const MAX_KEYS = MAX_QUERIES;
 
-/** A generator, so that no call is read after one that is denied. @throws RangeError */
+/**
+ * Returns the scopes of a message. It is a generator, so that decoding stops at the first call that is denied.
+ *
+ * @throws RangeError
+ */
 function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<Scope> {
   let keys = 0;
   for (const call of callsIn(message)) {
@@ -397,7 +418,10 @@ function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<S
   else if (!WITHOUT_OWN_SCOPE.includes(message.type)) yield WHOLE_CLUSTER;
 }
 
-/** These only carry calls, find the leader, or concern the sender's own sessions, leases and polls. */
+/**
+ * These messages need no scope of their own. They only carry calls, find the leader, or concern the sender's own
+ * sessions, leases and polls.
+ */
 const WITHOUT_OWN_SCOPE: readonly NodeMessage["type"][] = [
   "commands",
   "queries",
@@ -425,5 +449,5 @@ export const nodeProtocolWith = (scopesOfCall: ScopesOfCall): Protocol<NodeMessa
   trafficOf: ({ type }) => (type === "raft" || type === "renew-lease" ? TrafficClass.raft : TrafficClass.call),
 });
 
-/** For the senders of messages. */
+/** The protocol for processes that only send messages to a node, and so never check scopes. */
 export const nodeProtocol = nodeProtocolWith(() => [WHOLE_CLUSTER]);

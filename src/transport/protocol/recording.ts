@@ -4,8 +4,8 @@ import type { Hosting } from "./hosting.ts";
 import type { MemberView, NodeStatus } from "./node.ts";
 
 /**
- * The part of a message that the page shows. `request-vote`, its response and `timeout-now` are always recorded, each by its sender
- * and by its receiver. Of the others, only the sender records a sample.
+ * The part of a message that the page shows. `request-vote`, its response and `timeout-now` are always recorded, each
+ * by its sender and by its receiver. For other messages, only the sender records a sample.
  */
 export type RecordedMessage =
   | { readonly type: "request-vote"; readonly term: number; readonly isPreVote: boolean }
@@ -21,7 +21,7 @@ export type RecordedMessage =
   /** Contains `count` entries, the first of them after `prevLogIndex`. */
   | { readonly type: "append-entries"; readonly term: number; readonly prevLogIndex: number; readonly count: number };
 
-/** Records the state after every change, but at most a number of times per second. */
+/** The state of the node. It is recorded after every change, but with a limit on the records per second. */
 export interface RecordedState
   extends Pick<NodeStatus, "role" | "term" | "lastIndex" | "durableIndex" | "commitIndex" | "appliedIndex"> {
   readonly type: "state";
@@ -50,9 +50,9 @@ export interface Recording {
   readonly cluster: string;
   /** The node that answers. */
   readonly id: string;
-  /** When its process has started. If this changes, the numbers of the records begin again. */
+  /** The start time of the node's process. If it changes, the numbers of the records begin again. */
   readonly startedMs: number;
-  /** The time of its clock as it answers, to estimate how much clocks differ. */
+  /** The time on the node's clock when it answered. The page uses it to estimate how much the clocks differ. */
   readonly nowMs: number;
   /** The members that this node knows, with the URL of each one's recording. */
   readonly members: readonly RecordedMember[];
@@ -71,6 +71,6 @@ export interface Recording {
 export interface RecordedMember extends Pick<MemberView, "id" | "url" | "role"> {
   /** Where the page reads the recording: absolute, or relative to the folder with the parts of the page. */
   readonly recordingUrl: string;
-  /** Whether the node that answers has a link to it, or is it. */
+  /** Whether the answering node has a link to this member, or is this member. */
   readonly isLinked: boolean;
 }

@@ -4,7 +4,10 @@ import type { Peer } from "../mailbox/index.ts";
 import { CLIENT_ACTOR, clientProtocol } from "./client.ts";
 import type { LeaderView } from "./leader.ts";
 
-/** To notify thousands of clients in one turn would delay heartbeats, and cause an election. */
+/**
+ * The most notifications in one turn. Notifying thousands of clients at once would delay heartbeats, and cause an
+ * election.
+ */
 const MAX_PER_TURN = 100;
 
 export class Subscribers {
@@ -27,7 +30,10 @@ export class Subscribers {
     this.#names.delete(peer);
   }
 
-  /** Sends the leader to all subscribers. Those that have not received the previous one yet receive only this one. */
+  /**
+   * Sends the leader to all subscribers. A subscriber that has not received the previous notification yet gets only
+   * this new notification.
+   */
   tell(view: LeaderView): void {
     this.#notification = { view, remaining: this.#names.entries() };
     this.run();

@@ -1,6 +1,6 @@
 /**
- * The target of a command or query: a header that names the machine, the command and its keys. They are encoded only here, so
- * that a call can't affect other keys than those for which the rights of the caller were checked.
+ * The target of a command or query: a header that names the machine, the command and its keys. The keys are encoded
+ * only in this header, so a call can affect only the keys for which the caller's rights were checked.
  *
  *     u8         type: see `KINDS`
  *     short text machine
@@ -31,7 +31,10 @@ export interface Target {
   readonly keys: readonly string[];
 }
 
-/** More than the longest transaction has. The largest flow of jobs can have this many queues and groups. */
+/**
+ * The most keys of a call. That is more than the longest transaction has, and enough for the queues and groups of the
+ * largest flow of jobs.
+ */
 const MAX_KEYS = 2_000;
 
 /** Without keys, a call concerns everything. */

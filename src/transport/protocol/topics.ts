@@ -33,9 +33,9 @@ export interface TopicMessage<Type extends string> {
   readonly value: Uint8Array;
 }
 
-/** The name of the machine of virtual actors, which is also theirs in the rights of secrets. */
+/** The name of the machine for virtual actors. It is also the name of the feature in a secret's `allow`. */
 export const ACTORS = "actors";
-/** The right to run actors. It includes all actors, because these can call each other. */
+/** The right to run actors. It includes all actors, because actors can call each other. */
 export const HOSTING: Access = { verb: "host", touches: "everything" };
 
 interface Declaration {
@@ -64,7 +64,10 @@ export const TOPIC_REQUESTS = {
   answer: { right: "write", scope: [ACTORS, HOSTING] },
   broadcast: { right: "write", scope: [ACTORS, HOSTING] },
   "subscribe-calls": { right: "write", scope: [ACTORS, HOSTING] },
-  /** Callers get their answers anyway. This tells them when the leader steps down. */
+  /**
+   * A caller gets its answers even without this subscription. The subscription only notifies the caller when the leader
+   * steps down.
+   */
   "subscribe-answers": { right: "read" },
   "subscribe-broadcasts": { right: "read", scope: [ACTORS, { verb: ["read", "host"] }] },
 } as const satisfies Record<string, Declaration>;
@@ -87,13 +90,16 @@ export type MessageKind = keyof typeof SUBSCRIPTIONS;
 /** The topic of the answers that a client gets. */
 export const ANSWERS = "answers";
 
-/** The requests that send a message. The others can be repeated. */
+/** Whether a request sends a message, and so must not be repeated. All other requests are safe to repeat. */
 export const isSending = (type: TopicRequestType): boolean =>
   type === "publish" || type === "call" || type === "ask-host" || type === "answer" || type === "broadcast";
 
-/** The value of a `call` as its host gets it. The leader has written all but `body`, so the host can rely on them. */
+/**
+ * The value of a `call` as its host gets it. The leader writes all fields except `body`, so the host can trust these
+ * fields.
+ */
 export interface Forwarded extends Pick<Principal, "caller" | "secretIds"> {
-  /** The actor, which the sender may call; null for `ask-host`. */
+  /** The name of the actor. The leader has checked that the sender may call it. Null for `ask-host`. */
   readonly name: string | null;
   /** The address of the sender's link, for the answer. */
   readonly replyTo: string;
@@ -104,8 +110,11 @@ export interface Forwarded extends Pick<Principal, "caller" | "secretIds"> {
 }
 
 /**
- * After the kinds of messages: `joined`, `left`: a member. `messages-dropped`: some were not sent, because the client
- * reads too slowly. `stepped-down`: the sender no longer leads, and has no subscriptions.
+ * The notifications to a client. Besides the kinds of messages, these are:
+ *
+ * - `joined`, `left`: a member of the topic has joined or left.
+ * - `messages-dropped`: some messages were not sent, because the client reads too slowly.
+ * - `stepped-down`: the sender is no longer the leader, and has dropped all subscriptions.
  */
 const NOTIFICATION_TYPES = [
   ...(Object.keys(SUBSCRIPTIONS) as MessageKind[]),
@@ -134,13 +143,19 @@ function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessag
   };
 }
 
-/** To how many clients a message was sent; after a subscription, how many clients have any; otherwise 0. */
+/**
+ * The answer to a request. For a message, it is the number of clients to which the message was sent. For a
+ * subscription, it is the number of clients that have subscriptions. Otherwise it is 0.
+ */
 const answer: Codec<number> = {
   write: (writer, count) => void writer.count(count),
   decode: (bytes) => new ByteReader(bytes).count(),
 };
 
-/** For the actor on nodes. Answers and notifications are of the same class, so that they arrive in their order. */
+/**
+ * For the actor on nodes. Answers have the same traffic class as notifications, so that both arrive in the order in
+ * which they were sent.
+ */
 export const topicsProtocol: Protocol<TopicRequest, number> = {
   message: codecOf(REQUEST_TYPES),
   answer,
