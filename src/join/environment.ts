@@ -58,12 +58,12 @@ const EMPTY_SECRETS =
   'pass ["none"] to run without one.';
 
 const TLS_WITHOUT_SECRET =
-  "A certificate encrypts connections, but everyone could connect. Set CONCLAVE_SECRET, or `requestCertificates` for " +
+  "A certificate encrypts connections, but does not keep strangers out. Set CONCLAVE_SECRET, or `requestCertificates` for " +
   "mutual TLS.";
 
 const UNUSED_PROXIES =
   "`proxies` only has an effect with a `server` that does not use TLS. Pass such a server, or leave `proxies` out.";
 
 const UNUSED_CERTIFICATE =
-  "`tls.cert` has no effect, because `server` has its own TLS, or none. Give the certificate to an HTTPS server, or " +
+  "`tls.cert` has no effect, because `server` decides whether to use TLS. Give the certificate to an HTTPS server, or " +
   "leave `server` out.";

@@ -12,7 +12,7 @@ import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { NodeEvent } from "../server/index.ts";
 
 const BLOCKED =
-  "The event loop was blocked, or the process suspended, for so long that its node failed to answer the others. Move " +
+  "The event loop was blocked, or the process suspended, for so long that its node failed to answer other processes. Move " +
   "long work to a worker thread, or run the nodes in processes of their own, and `connect` to them.";
 
 /**

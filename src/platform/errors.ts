@@ -22,7 +22,7 @@ export const ERROR_CODES = {
   BUSY: "A limit was reached. Nothing was changed. Retry later: after `details.retryAfterMs`, if the error has it.",
   TOO_LARGE: "A key, value, command or message exceeds its limit. Nothing was changed.",
   QUOTA_EXCEEDED:
-    "The cluster has no memory for more data of this name. Nothing was changed. Delete data, or add memory to all nodes.",
+    "This store, queue or other object has used up its memory. Nothing was changed. Delete data, or add memory to all nodes.",
   ANSWER_TOO_LARGE: "The answer does not fit into one message. Request less at a time.",
   COMPACTED:
     "The requested changes are no longer kept. `details.firstRevision` is the first one that a watch can read.",
@@ -65,7 +65,7 @@ export const ERROR_CODES = {
   // Errors that stop a process, or prevent its start.
   SECRET_INVALID: "A secret is incomplete or was changed. `conclave secret` creates one.",
   CONFIG_INVALID: "The configuration is invalid. The message names the file, the setting and the remedy.",
-  ADDRESS_IN_USE: "Another process or node uses the address, or can: workers of a Node.js cluster share their ports.",
+  ADDRESS_IN_USE: "Another process or node uses the address, or shares it, as workers of `node:cluster` do.",
   LISTEN_FAILED: "The process can't listen on its address. The message has the reason and the remedy.",
   PERMISSION_DENIED: "Deno has not granted a permission that a node needs. The message names the flags.",
   DATA_LOCKED: "Another process uses the data directory.",
@@ -78,7 +78,7 @@ export const ERROR_CODES = {
     "The leader lacks entries that this node knows to be committed. The node keeps them, and stays stopped.",
   MACHINE_MISSING: "The cluster uses a state machine, or a version of one, that this program does not have.",
   MACHINE_CHANGED:
-    "Commands in the log have other outcomes with this program than the cluster has acknowledged. The message has the remedy.",
+    "The code of a state machine has changed, so past commands now have different outcomes. The message has the remedy.",
   REMOVED: "The node was removed from its cluster. To add it again, it needs an empty data directory and `joinUrls`.",
   DATA_CORRUPT: "The log or a snapshot is damaged. The message names the file and the offset.",
   DATA_TOO_NEW: "The data of the node or its cluster needs a newer release of Conclave. The message says which data.",

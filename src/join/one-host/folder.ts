@@ -123,7 +123,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       // If the folder was replaced, the client of this process would silently continue with the data of another
       // cluster.
       if ((await readId(this.path)) !== this.id) {
-        const message = `The folder ${this.path} was deleted or replaced while this process used it. Start it again.`;
+        const message = `The folder ${this.path} was deleted or replaced while this process used it. Restart the process.`;
         throw new ConclaveError("DATA_FOREIGN", message);
       }
       const owner = await findOwner(this.path);

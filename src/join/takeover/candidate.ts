@@ -175,7 +175,7 @@ function findOutdated(
 const conflictError = (added: string, lacking: string): ConclaveError =>
   new ConclaveError(
     "MACHINE_MISSING",
-    `No process can run machine "${added}": this one lacks machine "${lacking}", which the cluster uses, and the node ` +
+    `No process can run machine "${added}": this process lacks machine "${lacking}", which the cluster uses, and the node ` +
       "needs all machines. Pass both to `join` in one program. If the programs have nothing in common, give each its " +
       `own dataDir or schema. If "${lacking}" is no longer needed, run \`conclave client remove-machine ${lacking}\`.`,
   );

@@ -55,7 +55,7 @@ async function checkOwnMachine(disk: Disk, folder: string, hasMachine: boolean):
   if ((await disk.list(folder)).includes(OWN_MACHINE_FILE) === hasMachine) return;
   if (!hasMachine) {
     const message =
-      "The data belongs to a program with the option `machine`, which this one lacks. Start that program.";
+      "The data belongs to a program with the option `machine`, which this process lacks. Start that program.";
     throw new ConclaveError("MACHINE_MISSING", message, { details: { machine: "" } });
   }
   await (await disk.open(`${folder}/${OWN_MACHINE_FILE}`, "create")).close();

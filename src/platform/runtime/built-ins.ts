@@ -70,7 +70,7 @@ export function checkBuiltIns(writer: Writer, isQuick = false): void {
   recorded = recordAll();
   if (undone === 0) return;
   const what = "A write to a built-in object, such as Object.prototype, was undone";
-  warn("built-in-changed", `${what}. Keep names from clients in a Map.`);
+  warn("built-in-changed", `${what}. If clients choose the keys of an object, use a Map instead.`);
 }
 
 /**

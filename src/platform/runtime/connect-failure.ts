@@ -51,7 +51,7 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
 }
 
 const UNKNOWN_CERTIFICATE =
-  "its certificate is not one of this cluster: it is a proxy without its server, or a node with other secrets. If it has " +
+  "its certificate is not one of this cluster: it is a proxy whose server is down, or a node with other secrets. If it has " +
   "a certificate of your own, write wss://, or name its authority in `tls.ca`";
 
 const NO_TLS =
@@ -59,7 +59,7 @@ const NO_TLS =
   "on both sides";
 
 const REJECTED_HOST =
-  "the server rejects this host (HTTP status 403). A node without a secret only accepts its own, and only by an IP " +
+  "the server rejects this host (HTTP status 403). A node without a secret only accepts its own host, and only by an IP " +
   "address, localhost, or the name in its URL";
 
 const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;

@@ -196,6 +196,6 @@ function locked(folder: string, file: string, { pid, host }: Owner, state: "runn
       : isThisProcess
         ? `This process (${pid}) already uses the data directory ${folder}. Close the node that uses it before you start ` +
           "another one, also when your program reloads its modules."
-        : `The data directory ${folder} is used by ${owner}. Stop that process first: each node has one directory, and runs once.`;
+        : `The data directory ${folder} is used by ${owner}. Stop that process first, or choose another dataDir: two processes can't share one.`;
   return new ConclaveError("DATA_LOCKED", message);
 }

@@ -44,7 +44,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
     if (method === "GET") return answer({ query, host, origin, body: "" });
     // Checking the header is enough, because the HTTP parser reads no more bytes than the header states.
     const isBounded = Number(headers["content-length"]) <= MAX_BODY_BYTES;
-    if (!isBounded) return { status: 413, body: `At most ${MAX_BODY_BYTES} bytes, with their length.\n` };
+    if (!isBounded) return { status: 413, body: `Send Content-Length, and at most ${MAX_BODY_BYTES} bytes.\n` };
     return answer({ query, host, origin, body: await text(request) });
   }
   const { status, reason } = denial;

@@ -71,7 +71,7 @@ export class CertificateFiles {
 function findProblem({ cert, key, ca, requestCertificates }: TlsFiles): string | null {
   if ((cert === undefined) !== (key === undefined)) return "`tls.cert` and `tls.key` need each other. Set both.";
   if (requestCertificates && (cert === undefined || ca === undefined)) {
-    return "Mutual TLS needs a certificate, and the authority of the others. Set `tls.cert`, `tls.key` and `tls.ca`.";
+    return "Mutual TLS needs a certificate, and an authority to verify peers. Set `tls.cert`, `tls.key` and `tls.ca`.";
   }
   if (cert !== undefined || ca !== undefined) return null;
   return "`tls` names no file. Set its `cert` and `key`, or its `ca`, to the paths of PEM files, or leave it out.";

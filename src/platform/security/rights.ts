@@ -152,7 +152,7 @@ export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: I
   for (const scope of scopes) {
     if (grants.every((grant) => allows(grant, scope))) continue;
     const { machine, verbs, touches, name } = scope;
-    if (machine === null) return "This concerns the whole cluster, and the secret is limited.";
+    if (machine === null) return "This concerns the whole cluster, so it needs a secret without `allow`.";
     const quoted = quote(name);
     const all = name === "" ? "all names" : `all names that begin with ${quoted}`;
     const names = { name: quoted, prefix: all, any: name === "" ? "any name" : `any name in ${quoted}` }[touches];

@@ -86,7 +86,9 @@ function readSecret(text: string): Secret | string {
   if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text.slice(ACCESS_PREFIX.length));
   if (text.startsWith(INVITATION_PREFIX)) return parseInvitation(text.slice(INVITATION_PREFIX.length));
   if (/^["'`]/.test(text)) return "It is in quotes: remove them.";
-  return text === "" ? "It has a comma too many." : `A secret begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`;
+  return text === ""
+    ? "The list of secrets has an extra comma."
+    : `A secret begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`;
 }
 
 function parseInvitation(text: string): Secret | string {

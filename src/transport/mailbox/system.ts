@@ -418,7 +418,7 @@ function decodeIfAllowed<M>(
 
 /** Returns the text of an internal error for a peer. A peer with a limited secret gets no details. */
 export const reasonFor = (peer: Pick<Peer, "account"> | null, error: unknown): string =>
-  peer?.account == null ? messageOf(error) : "only secrets without limits get the reason.";
+  peer?.account == null ? messageOf(error) : "the reason is hidden, because the secret is limited.";
 
 /**
  * Wraps an event listener so that it never throws. Peers can trigger events, and a listener that fails must not end the
