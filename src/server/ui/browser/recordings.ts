@@ -6,8 +6,13 @@ import { History } from "./history.ts";
 
 const POLL_MS = 250;
 const TIMEOUT_MS = 2_000;
-/** A node that answers later than this counts as silent. */
-const SILENCE_MS = 1_200;
+/**
+ * A node counts as silent when another node has answered more polls than this since the node's last answer. A timer can't decide
+ * that, because on a busy host the browser and the server of the page are slow, too.
+ */
+const SILENT_POLLS = 5;
+/** A running node records something every second, so records that are older than this are not the present. */
+const RECORD_AGE_MS = 1_200;
 const CONNECTION_LOST_MS = 3_000;
 
 /** `secret-required`: the cluster has a secret, so that only `conclave ui` can show it. */
@@ -19,8 +24,10 @@ interface Source {
   after: number;
   startedMs: number;
   isBusy: boolean;
-  /** Whether the first request has ended. */
+  /** Whether the page knows the state of the node: it has answered, has refused the connection, or is silent. */
   isTried: boolean;
+  /** For each other source, the number of its answers since the last answer of this source. */
+  readonly answersOfOthers: Map<Source, number>;
   /** Whether everything of a replay was received. */
   hasEnded: boolean;
 }
@@ -31,6 +38,7 @@ const createSource = (url: string): Source => ({
   startedMs: 0,
   isBusy: false,
   isTried: false,
+  answersOfOthers: new Map(),
   hasEnded: false,
 });
 
@@ -68,7 +76,7 @@ export class Recordings {
 
   /** Call this when `isActive` has become true again. Old records are not the present, and their age is not a failure. */
   resume(): void {
-    if (this.endMs !== null || Date.now() - this.#answeredMs < SILENCE_MS) return;
+    if (this.endMs !== null || Date.now() - this.#answeredMs < RECORD_AGE_MS) return;
     this.#resumedMs = Date.now();
     for (const [id, source] of this.#sources) {
       source.isTried = false;
@@ -76,7 +84,7 @@ export class Recordings {
     }
   }
 
-  /** Whether all members have answered, or do not. */
+  /** Whether the page knows of each member that it answers, or that it does not. */
   get isReady(): boolean {
     return this.#sources.size > 0 && [...this.#sources.values()].every(({ isTried }) => isTried);
   }
@@ -109,21 +117,31 @@ export class Recordings {
     if (source.isBusy || source.hasEnded) return;
     source.isBusy = true;
     try {
-      for (let hasMore = true; hasMore; ) {
-        // A silent node is shown before its request ends.
-        const silence = setTimeout(() => {
-          this.#noteSilence(id, false);
-          source.isTried = true;
-        }, SILENCE_MS);
-        const recording = await this.#request(source).finally(() => clearTimeout(silence));
-        hasMore = recording?.hasMore ?? false;
-      }
+      while ((await this.#request(source))?.hasMore) source.answersOfOthers.clear();
+      source.isTried = true;
+      this.#countAnswer(source);
     } catch (error) {
-      this.#noteSilence(id, !(error instanceof DOMException));
+      const isTimeout = error instanceof DOMException;
+      if (!isTimeout) this.#noteSilence(id, true);
+      // A refusal counts only once another node has answered, and a timeout only if no node answers.
+      const connection = this.connection(Date.now());
+      source.isTried ||= isTimeout ? connection === "lost" : connection !== "connecting";
     } finally {
       source.isBusy = false;
-      // A refusal counts only once another node has answered.
-      source.isTried ||= this.connection(Date.now()) !== "connecting";
+    }
+  }
+
+  /** Counts an answer against all other nodes, and notes the nodes that have become silent. */
+  #countAnswer(answering: Source): void {
+    answering.answersOfOthers.clear();
+    if (this.endMs !== null) return;
+    for (const [id, source] of this.#sources) {
+      if (source === answering) continue;
+      const count = (source.answersOfOthers.get(answering) ?? 0) + 1;
+      source.answersOfOthers.set(answering, count);
+      if (count <= SILENT_POLLS) continue;
+      this.#noteSilence(id, false);
+      source.isTried = true;
     }
   }
 
@@ -135,7 +153,8 @@ export class Recordings {
     const receivedMs = Date.now();
     this.#isSecretRequired = response.status === 401 || response.status === 426;
     if (this.#isSecretRequired) return null;
-    // A proxy answers for a node that does not.
+    // A proxy, such as `conclave ui`, answers in place of a node that is slow (504) or down.
+    if (response.status === 504) throw new DOMException("The node has not answered the proxy.", "TimeoutError");
     if (!response.ok) throw new Error(`status ${response.status}`);
     const recording = (await response.json()) as Recording;
     const isRestarted = source.startedMs !== 0 && source.startedMs !== recording.startedMs;
@@ -162,8 +181,7 @@ export class Recordings {
       const lastMs = records.at(-1)?.atMs ?? recording.startedMs;
       this.history.add(recording, 0, lastMs);
       source.hasEnded = !recording.hasMore;
-      // A running node records something every second.
-      if (source.hasEnded && lastMs < endMs - SILENCE_MS) this.history.addSilence(id, true);
+      if (source.hasEnded && lastMs < endMs - RECORD_AGE_MS) this.history.addSilence(id, true);
     }
     if (this.#firstId === null) {
       this.#firstId = recording.id;
@@ -185,7 +203,7 @@ export class Recordings {
     }
   }
 
-  /** If no node answers, the fault is probably between them and this page. */
+  /** Does nothing while no node answers, because the fault is then probably between the nodes and this page. */
   #noteSilence(id: string | null, isDown: boolean): void {
     if (id === null || this.connection(Date.now()) !== "connected") return;
     this.history.addSilence(id, isDown, this.clocks.toAxis(Date.now()));

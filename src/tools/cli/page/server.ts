@@ -2,7 +2,7 @@
 
 import * as v from "valibot";
 import type { Client } from "../../../client.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
+import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import type { Page, PageContent, PageRequest } from "../../../platform/runtime/environment.ts";
 import { realEnvironment } from "../../../platform/runtime/real-environment.ts";
 import { hasRight } from "../../../platform/security/rights.ts";
@@ -87,18 +87,18 @@ async function readListing(json: string, context: ConsoleContext): Promise<Listi
   return listing;
 }
 
-/** Answers an expected error with its message. */
+/** Answers an expected error with its message. The status tells the page whether a node is only slow, or down. */
 const page = (answer: (request: PageRequest) => PageContent | Promise<PageContent>): Pick<Page, "answer"> => ({
   answer: async (request) => {
     try {
       return await answer(request);
     } catch (error) {
-      return { status: 502, body: reasonOf(error) };
+      return { status: hasCode(error, "TIMEOUT") ? 504 : 502, body: reasonOf(error) };
     }
   },
 });
 
-/** Returns a function that reads the recording of a node, or if it is null, of any. */
+/** Returns a function that reads the recording of a node. Without a node, it reads that of the first node that answers. */
 function recordingReader(client: Client, urls: readonly string[]) {
   /** The URLs of all members, by id. */
   const members = new Map<string, string>();
