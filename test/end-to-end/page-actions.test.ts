@@ -215,6 +215,7 @@ inBrowser("the page of conclave start isolates a leader, and connects it again",
       await start.text(new RegExp(`${isolated} .*following n`));
       assert.is(await act(url, { type: "kill", id: isolated }), "200 ");
       await heading(page, `It works, but ${isolated} is down.`);
+      await page.getByText(`restart ${isolated}`, { exact: true }).waitFor();
       await page.getByRole("button", { name: `Restart: ${isolated}` }).waitFor();
     });
   } finally {

@@ -53,6 +53,16 @@ test("the verdict gives the command to type", () => {
   assert.is(advice?.command, "npx --no-install conclave node --id n1 --data-dir <its folder>");
 });
 
+test("in the demo, the advice is the command of the prompt that brings the node back", () => {
+  const moment = momentAt(clusterWithElection(), START_MS + 3_000);
+  const commandIf = (changes: object): string | undefined =>
+    verdictOf(moment, { n1: { isRunning: true, isPaused: false, isIsolated: false, ...changes } }).advice?.command;
+  assert.is(commandIf({ isRunning: false }), "restart n1");
+  assert.is(commandIf({ isPaused: true }), "resume n1");
+  assert.is(commandIf({ isIsolated: true }), "reconnect n1");
+  assert.is(commandIf({}), undefined, "a node that is starting needs no command");
+});
+
 test("a node that the browser cannot read is not down if other nodes have a link to it", () => {
   const history = new History();
   const links = ["n1", "n3"].map((peer) => event(0, "link-up", { peer }));

@@ -150,7 +150,7 @@ function rangeAt(atMs: number, newestMs: number): Range {
 function drawCurrentVerdict(moment: Moment, newestMs: number): void {
   const isPast = !playback.isPresent(newestMs);
   const past = isPast ? { newest: verdictOf(momentAt(history, newestMs)), agoMs: newestMs - moment.atMs } : null;
-  drawVerdict(verdictOf(moment), past, isReplay());
+  drawVerdict(verdictOf(moment, server.access?.processes), past, isReplay());
 }
 
 function drawText(moment: Moment, newestMs: number): void {

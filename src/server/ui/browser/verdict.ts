@@ -1,6 +1,7 @@
-/** The sentence at the top: how the cluster is, and what to do. */
+/** The headline of the page: whether the cluster works, and what to do if it does not. */
 
 import { onOneLine } from "../../../platform/codec/escape.ts";
+import type { Access } from "../../../transport/protocol/live-data.ts";
 import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";
 import { duration, shellWord, verb } from "./text.ts";
 
@@ -8,16 +9,43 @@ export interface Verdict {
   readonly level: "ok" | "warn" | "bad";
   readonly title: string;
   readonly details: string;
-  /** The next step, and the command for it. */
-  readonly advice: { readonly text: string; readonly command: string } | null;
+  readonly advice: Advice | null;
+}
+
+/** The next step, and the command for it. */
+interface Advice {
+  readonly text: string;
+  readonly command: string;
+  /** The nodes that may be down or cut off, if the advice is about bringing a node back. */
+  readonly nodes?: readonly NodeView[];
 }
 
 /** The other nodes learn of a new leader within this time. */
 const NEW_LEADER_MS = 1_000;
 /** An election that takes longer does not succeed by itself. */
 const MAX_ELECTION_MS = 5_000;
+const STATUS_COMMAND = "npx --no-install conclave client status";
 
-export function verdictOf(moment: Moment): Verdict {
+/** @param processes the processes of the nodes, if `conclave start` serves the page */
+export function verdictOf(moment: Moment, processes: Access["processes"] = null): Verdict {
+  const found = ofCluster(moment);
+  const nodes = found.advice?.nodes ?? [];
+  if (processes === null || !nodes.some(({ id }) => Object.hasOwn(processes, id))) return found;
+  return { ...found, advice: demoAdvice(nodes, processes) };
+}
+
+/** Returns the command that undoes an experiment of the demo. Returns null if none is needed, as while a node restarts. */
+function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<Access["processes"]>): Advice | null {
+  for (const { id } of nodes) {
+    const { isRunning = true, isPaused, isIsolated } = processes[id] ?? {};
+    const name = !isRunning ? "restart" : isPaused ? "resume" : isIsolated ? "reconnect" : null;
+    if (name === null) continue;
+    return { text: "Use the button under Members, or type at the prompt", command: `${name} ${shellWord(id)}` };
+  }
+  return null;
+}
+
+function ofCluster(moment: Moment): Verdict {
   const { voters, majority, leader } = moment;
   if (moment.hosting !== null) return ofSharedNode(moment, moment.hosting);
   if (voters.length === 0) return verdict("warn", "The members are not known yet.", "No node has reported them.");
@@ -37,12 +65,12 @@ function ofSharedNode({ leader, atMs }: Moment, { storage, holder, sinceMs }: No
   if (leader.state?.isDiskFull !== true) return verdict("ok", "Healthy.", `${data} ${runs}`);
   const advice = {
     text: "Free some space: it continues by itself",
-    command: "npx --no-install conclave client status",
+    command: STATUS_COMMAND,
   };
   return verdict("bad", "Writes wait: the disk is full.", `${data} ${runs}`, advice);
 }
 
-/** Whether a node has contact with the leader, or is it. */
+/** Whether a node is the leader, or has contact with the leader. */
 const isFollowing = ({ atMs }: Moment, { id, sinceMs }: NodeView, node: NodeView): boolean =>
   isUp(node) && (node.state?.leader === id || atMs - sinceMs < NEW_LEADER_MS);
 
@@ -57,7 +85,7 @@ const verdict = (
 const isEmpty = ({ commitIndex }: Moment, node: NodeView): boolean =>
   isUp(node) && node.state?.role === "joining" && commitIndex > 0;
 
-/** With another folder, the node would start without its data. The shell rejects the placeholder. */
+/** The user has to fill in the folder, because with a wrong folder the node would start without its data. */
 const startCommand = ({ id }: NodeView): string =>
   `npx --no-install conclave node --id ${shellWord(id)} --data-dir <its folder>`;
 
@@ -83,6 +111,7 @@ function withoutMajority(moment: Moment): Verdict {
       : {
           text: `Start ${others.length > 0 ? "one of them" : first.id} again, on its host and with its data`,
           command: startCommand(first),
+          nodes: silent,
         },
   );
 }
@@ -102,10 +131,10 @@ function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: 
     const missing = voters.find((node) => !isUp(node));
     const title = `No leader for ${duration(atMs - leaderlessMs)}. Nothing can be written.`;
     if (missing !== undefined && commitIndex === 0) {
-      const advice = { text: `Start ${missing.id}, on its host`, command: startCommand(missing) };
+      const advice = { text: `Start ${missing.id}, on its host`, command: startCommand(missing), nodes: [missing] };
       return verdict("bad", title, "A new cluster elects its first leader once all of its nodes run.", advice);
     }
-    const advice = { text: "Check the network between the nodes", command: "npx --no-install conclave client status" };
+    const advice = { text: "Check the network between the nodes", command: STATUS_COMMAND, nodes: voters };
     return verdict("bad", title, "A majority runs, but its nodes do not reach each other.", advice);
   }
   const title =
@@ -139,7 +168,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
     const details = `${leads} ${firstFull.id} has missed ${missed} entries. ${margin}`;
     const advice = {
       text: `Free space on ${firstFull.id}: it continues by itself`,
-      command: "npx --no-install conclave client status",
+      command: STATUS_COMMAND,
     };
     return verdict(writing.length < majority ? "bad" : "warn", title.replace("wait, but", "wait:"), details, advice);
   }
@@ -158,6 +187,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
       {
         text: `${isDown ? "" : `Check the host of ${firstLost.id}. `}Start ${firstLost.id} again: it catches up by itself`,
         command: startCommand(firstLost),
+        nodes: lost,
       },
     );
   }
@@ -168,7 +198,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
     const title = `It works, but ${namesOf(isolated)} ${verb(isolated.length, "has", "have")} no contact with the leader.`;
     const details = `${leads} ${following.length} of ${voters.length} voters take part. ${margin}`;
     const text = `Check the network between ${firstIsolated.id} and ${leader.id}`;
-    return verdict("warn", title, details, { text, command: "npx --no-install conclave client status" });
+    return verdict("warn", title, details, { text, command: STATUS_COMMAND, nodes: isolated });
   }
 
   const unknown = nodes.filter(({ contact }) => contact === "unknown");
