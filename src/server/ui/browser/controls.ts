@@ -19,6 +19,7 @@ const TABS = new Map([
   ["locks", "locks"],
   ["holders", "locks"],
   ["actors", "actors"],
+  ["actor", "actors"],
 ]);
 
 const STEP_MS = 1_000;

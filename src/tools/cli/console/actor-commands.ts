@@ -1,11 +1,13 @@
 /** Commands that show actors and their processes, abort methods, and handle calls that are set aside. */
 
+import { inspect } from "node:util";
 import type { Actor } from "../../../features/actors/definition.ts";
 import { actors, type HostRequest } from "../../../features/actors/machine.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
 import { SLOTS, splitName } from "../../../features/actors/state.ts";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/status.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
+import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Button, Table } from "../../../transport/protocol/listing.ts";
 import type { ConsoleCommand, ConsoleContext } from "./command.ts";
@@ -20,6 +22,7 @@ import {
   type Page,
   row,
   textOf,
+  timeText,
 } from "./listing.ts";
 
 /** Other processes send the names and errors of their actors, so these can have any length. */
@@ -153,10 +156,42 @@ const list = listingCommand({
     tables.push({
       title: "Saved actors",
       columns: ["actor"],
-      rows: ids.map((id) => row([`${type}/${id}`])),
+      rows: ids.map((id) => row([{ text: `${type}/${id}`, link: commandOf("actor", [`${type}/${id}`]) }])),
       note: more ? `There are more. ${type}/PREFIX shows fewer.` : ids.length === 0 ? "None." : undefined,
     });
     return { tables, search, result: { ...result, ids, more } };
+  },
+});
+
+const show = listingCommand({
+  name: "actor",
+  usage: "actor TYPE/ID",
+  help: "show the state that an actor has saved, and its scheduled calls",
+  words: [1, 1],
+  complete: async (words, context) => {
+    const [text = ""] = words;
+    if (words.length > 1 || !text.includes("/")) return [];
+    return (await readSaved(text, MAX_COMPLETIONS, context)).items.map((id) => `${splitName(text)[0]}/${id}`);
+  },
+  read: async ({ words: [name = ""] }, context) => {
+    if (!name.includes("/")) throw invalidArgument('Usage: actor TYPE/ID. "actors TYPE" lists the ids.');
+    // This reads the cluster's copy, so it neither wakes the actor nor needs a process that runs it.
+    const { actor } = await context.client.machine(actors).load({ name }, { signal: context.signal });
+    if (actor === null) throw invalidArgument(`"${name}" has no saved state. "actors TYPE" lists the saved actors.`);
+    const { version, timers } = actor;
+    const state = decodeState(actor.state);
+    const stateText = { text: inspect(state, { depth: 8, maxStringLength: MAX_TEXT_LENGTH }), hasLines: true };
+    const scheduled = timers.map(({ id, method, atMs, failures }) => ({ id, method, atMs, failures }));
+    const tables: Table[] = [
+      { title: name, columns: [], rows: [row(["version", version]), row(["state", stateText])] },
+    ];
+    if (scheduled.length > 0) {
+      const rows = scheduled.map((call) =>
+        row([call.id, textOf(call.method), timeText(call.atMs, context), call.failures]),
+      );
+      tables.push({ title: "Scheduled calls", columns: ["id", "method", "due", "failures"], rows });
+    }
+    return { tables, result: { actor: name, version, state, scheduled } };
   },
 });
 
@@ -194,7 +229,7 @@ const callCommand = (method: "retry" | "remove", done: string, help: string): Co
   },
 });
 
-export const ACTOR_LISTINGS: readonly ListingCommand[] = [list];
+export const ACTOR_LISTINGS: readonly ListingCommand[] = [list, show];
 export const ACTOR_COMMANDS: readonly ConsoleCommand[] = [
   abort,
   callCommand("retry", "retried", "run a call of an actor that is set aside again"),

@@ -104,6 +104,24 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
     assert.is(await stuck, "ABORTED");
   }));
 
+test("actor shows the saved state and the scheduled calls, also while no process runs the actor", () =>
+  withPrompt(async ({ client, run, json, complete }, connect) => {
+    const host = await connect({ actors: [room] });
+    await client.actor(room, "a").add();
+    assert.equal(await run("actor room/a"), ["version | 1", "state | { count: 1 }"]);
+    await client.actor(room, "a").addLater();
+    await host.client.close();
+    assert.match(
+      (await run("actor room/a")).slice(-3).join("\n"),
+      /^Scheduled calls\nid . method . due .*\n\S+ . add /,
+    );
+    assert.equal(((await json("actor room/a")) as { state: unknown }).state, { count: 1 });
+    assert.equal(await complete("actor room/"), ["room/a "]);
+    assert.match((await run("actor room/b")).join(), /^INVALID_ARGUMENT "room\/b" has no saved state/);
+    const user = await connect({ secret: tokenFor("ann", { keys: ["a"] }) });
+    assert.match((await user.run("actor room/a")).join(), /^FORBIDDEN/);
+  }));
+
 test("actors shows the calls that are set aside, which can be retried and removed", () =>
   withPrompt(async ({ client, run, complete }, connect) => {
     const host = await connect({ actors: [room] });
