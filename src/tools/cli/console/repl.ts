@@ -35,7 +35,17 @@ export interface Repl {
 /** Reads commands and runs them one after the other. */
 export function startRepl(options: ReplOptions): Repl {
   const { context, extraCommands = [], processes = [], input: keys = process.stdin, output = process.stdout } = options;
-  const commands = [...CLIENT_COMMANDS, ...extraCommands];
+  const clear: ConsoleCommand = {
+    name: "clear",
+    usage: "clear",
+    help: "clear the screen, as Ctrl-L does",
+    words: [0, 0],
+    run: async () => {
+      readline.cursorTo(output, 0, 0);
+      readline.clearScreenDown(output);
+    },
+  };
+  const commands = [...CLIENT_COMMANDS, ...extraCommands, clear];
   let history = readHistory();
   const input = readline.createInterface({
     input: keys,

@@ -76,6 +76,15 @@ test("a log line appears above the prompt and keeps the typed text", async () =>
   repl.close();
 });
 
+test("clear leaves only the prompt on the screen", async () => {
+  const { screen, repl } = await start();
+  repl.print(LOG);
+  screen.type("clear\r");
+  await screen.shows("conclave>");
+  assert.equal(screen.cursor, { row: 0, column: "conclave> ".length });
+  repl.close();
+});
+
 for (const [how, parts] of [
   ["typed", [...LONG]],
   ["pasted", [LONG]],

@@ -47,7 +47,7 @@ export class Screen extends Writable {
 
   override _write(chunk: string | Buffer, _encoding: string, done: () => void): void {
     const text = String(chunk);
-    const parts = /\p{Cc}\[(\d*)([A-Za-z])|([\s\S])/gu;
+    const parts = /\p{Cc}\[(\d*)(?:;1)?([A-Za-z])|([\s\S])/gu;
     for (const [, count = "", command, char = ""] of text.matchAll(parts)) {
       if (command === undefined) this.#put(char);
       else this.#control(command, count === "" ? null : Number(count));
@@ -82,6 +82,7 @@ export class Screen extends Writable {
     else if (command === "C") this.#column = Math.min(this.columns - 1, column + (count ?? 1));
     else if (command === "D") this.#column = Math.max(0, column - (count ?? 1));
     else if (command === "G") this.#column = (count ?? 1) - 1;
+    else if (command === "H") [this.#row, this.#column] = [(count ?? 1) - 1, 0];
     else if (command === "J") {
       this.#cells.length = this.#row + 1;
       this.#cells[this.#row]?.splice(this.#column);
