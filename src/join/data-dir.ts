@@ -5,6 +5,8 @@ import * as path from "node:path";
 import { exists } from "../platform/runtime/host.ts";
 import { readOptionalVariable } from "../platform/runtime/permissions.ts";
 
+export const DEFAULT_DATA_DIR = ".conclave";
+
 /** A standalone server of Next.js changes its working directory to this folder, which the next build deletes. */
 const STANDALONE = /(?<=[\\/])\.next[\\/]standalone(?:[\\/].*)?$/;
 /** A script inside `node_modules` uses the data of the project that has installed it. */

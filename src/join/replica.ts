@@ -21,8 +21,7 @@ import {
 import type { DiscoveryOptions } from "../server/options.ts";
 import { findIdentity } from "../storage/index.ts";
 import { isUrl } from "../transport/mailbox/index.ts";
-import { resolveDataDir } from "./data-dir.ts";
-import { DEFAULT_DATA_DIR } from "./one-host/folder.ts";
+import { DEFAULT_DATA_DIR, resolveDataDir } from "./data-dir.ts";
 import { checkJoinOptions, configOfSettings, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 

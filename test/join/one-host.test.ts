@@ -24,7 +24,7 @@ import { offerSecret, requestSecret } from "../../src/join/one-host/secret-excha
 import { Takeover } from "../../src/join/takeover/takeover.ts";
 import { findOwner, lockFolder } from "../../src/platform/runtime/data-lock.ts";
 import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
-import { connectByOptions } from "../../src/tools/cli/processes/cluster.ts";
+import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";

@@ -2,7 +2,7 @@
 
 import type { Client, Job } from "../../../src/client.ts";
 import { readConfig } from "../../../src/platform/config/index.ts";
-import { connectToCluster } from "../../../src/tools/cli/processes/cluster.ts";
+import { connectToCluster } from "../../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "../cluster.ts";
 import { untilCaughtUp, untilLeader } from "../leader-changes.ts";
 import { LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.ts";

@@ -31,7 +31,6 @@ import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
 import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 
-export const DEFAULT_DATA_DIR = ".conclave";
 const FOLDER = "one-host";
 /** The interval at which a process polls the file `address` while the holder of the lock starts its node. */
 const ADDRESS_POLL_MS = 10;

@@ -7,10 +7,11 @@ import { machineOf } from "../../features/machines.ts";
 import { GlobalMap } from "../../platform/runtime/global-map.ts";
 import { VERSION } from "../../server/version.ts";
 import type { ClusterNode } from "../cluster-node.ts";
+import { DEFAULT_DATA_DIR } from "../data-dir.ts";
 import { sharedConfigOf } from "../takeover/node.ts";
 import { Participant } from "../takeover/participant.ts";
 import { requireThread } from "../thread/start.ts";
-import { DEFAULT_DATA_DIR, type HeldFolder, HostFolder } from "./folder.ts";
+import { type HeldFolder, HostFolder } from "./folder.ts";
 import { nodeStarter, ONE_HOST } from "./node.ts";
 import { checkOneHostOptions, type OneHostOptions } from "./options.ts";
 

@@ -20,8 +20,8 @@ import { readFile, toDiskError, type VerifiedBackup, verifyBackup } from "../../
 import { originOf } from "../../transport/protocol/cluster-id.ts";
 import { addBackup, checkContinues, listBackups } from "./backup-folder.ts";
 import type { ProcessEvent } from "./console/index.ts";
-import { type ClusterValues, connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
+import { type ClusterValues, connectByOptions, withClusterOptions } from "./processes/connect.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger } from "./processes/server.ts";
 
 export const define = (command: Command) =>

@@ -18,8 +18,8 @@ import {
   splitLine,
   startRepl,
 } from "./console/index.ts";
-import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, onStop } from "./processes/command.ts";
+import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 
 export const define = (command: Command) =>
   withClusterOptions(command)

@@ -6,8 +6,8 @@ import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
 import { counted } from "../../adapters/etcd/left-behind.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { onStop, repeated } from "./processes/command.ts";
+import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 
 export const define = (command: Command) =>
   withClusterOptions(command)

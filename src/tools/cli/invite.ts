@@ -5,7 +5,8 @@ import { createInvitation, portOf } from "../../platform/config/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { isAccessSecret } from "../../platform/security/secret.ts";
 import { readOwnSecret } from "../../platform/security/secret-variables.ts";
-import { CONFIG_OPTION, configOf, connectToCluster } from "./processes/cluster.ts";
+import { CONFIG_OPTION, configOf } from "./processes/cluster.ts";
+import { connectToCluster } from "./processes/connect.ts";
 
 export const define = (command: Command) =>
   command

@@ -18,8 +18,9 @@ import {
 import type { LocalServer } from "./page/local-server.ts";
 import { serveLivePage } from "./page/server.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
-import { CONFIG_FILE, CONFIG_OPTION, connectToCluster, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
+import { CONFIG_FILE, CONFIG_OPTION, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
 import { fail, onStop } from "./processes/command.ts";
+import { connectToCluster } from "./processes/connect.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
 

@@ -2,8 +2,8 @@
 
 import type { Command } from "commander";
 import { serveLivePage } from "./page/server.ts";
-import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
+import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 
 export const define = (command: Command) =>
   withClusterOptions(command)

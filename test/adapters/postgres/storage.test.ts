@@ -12,7 +12,7 @@ import { MAX_SILENCE_MS } from "../../../src/adapters/postgres/epoch.ts";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { type ClusterNode, connect, createSecret, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
-import { connectByOptions } from "../../../src/tools/cli/processes/cluster.ts";
+import { connectByOptions } from "../../../src/tools/cli/processes/connect.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { whenAborted } from "../../features/clients.ts";
 import { codeOf, eventually } from "../../support/network.ts";
