@@ -79,13 +79,18 @@ const MAX_ATTEMPTS = 5;
 /**
  * Inspects the data directory of a node. The node may be running.
  *
+ * @param onEntry receives the entries in the order in which they were written, also those that were overwritten later
  * @throws ConclaveError `INVALID_ARGUMENT` if the folder belongs to no node, `DATA_CORRUPT` if the identity is damaged,
  * `DATA_TOO_NEW`, `DISK_FAILED`
  */
-export async function inspect(disk: Disk, folder: string): Promise<Inspection> {
+export async function inspect(
+  disk: Disk,
+  folder: string,
+  onEntry: RecordHandler["entry"] = () => {},
+): Promise<Inspection> {
   for (let attempt = 1; ; attempt++) {
     try {
-      return await inspectOnce(disk, folder);
+      return await inspectOnce(disk, folder, onEntry);
     } catch (error) {
       // A running node has deleted a file after the folder was listed.
       const isDeleted = isNotFoundError(error) || (error instanceof Error && isNotFoundError(error.cause));
@@ -94,11 +99,11 @@ export async function inspect(disk: Disk, folder: string): Promise<Inspection> {
   }
 }
 
-async function inspectOnce(disk: Disk, folder: string): Promise<Inspection> {
+async function inspectOnce(disk: Disk, folder: string, onEntry: RecordHandler["entry"]): Promise<Inspection> {
   const identity = await readIdentity(disk, folder);
   if (identity === null) throw invalidArgument(`${folder} is not the data directory of a node.`);
   // The log comes first: a running node deletes a part of it only when a snapshot covers that part.
-  const log = await inspectLog(disk, folder, nodeSaltOf(identity));
+  const log = await inspectLog(disk, folder, nodeSaltOf(identity), onEntry);
   const snapshots: SnapshotReport[] = [];
   const names = await disk.list(folder);
   for (const index of snapshotIndexes(names)) {
@@ -146,7 +151,12 @@ interface LogInspection {
 }
 
 /** Does what `recoverLog` does, but changes nothing and reports what comes before damage. */
-async function inspectLog(disk: Disk, folder: string, salt: number): Promise<LogInspection> {
+async function inspectLog(
+  disk: Disk,
+  folder: string,
+  salt: number,
+  onEntry: RecordHandler["entry"],
+): Promise<LogInspection> {
   const numbers = segmentNumbers(await disk.list(folder));
   const segments: SegmentReport[] = [];
   const entries = new ValidEntries();
@@ -192,6 +202,7 @@ async function inspectLog(disk: Disk, folder: string, salt: number): Promise<Log
           index.entry(entry);
           ranges.entries.add(entry.index);
           ranges.terms.add(entry.term);
+          onEntry(entry);
         },
         state: (state) => index.state(state),
       };

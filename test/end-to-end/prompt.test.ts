@@ -110,7 +110,7 @@ slowTest("the prompt finds the next leader while the directory is down", async (
 });
 
 slowTest("Ctrl-C stops a cluster whose processes are still starting", async (terminal) => {
-  await terminal.see(/listening on/);
+  await terminal.see(/Starting /);
   terminal.type(CTRL_C);
   await terminal.see(/cluster +stopped/);
   assert.is(await terminal.ended, 0);
@@ -136,11 +136,12 @@ slowTest(
   },
 );
 
-slowTest("Ctrl-D at the prompt stops the cluster", async (terminal) => {
-  await firstPrompt(terminal);
+slowTest("the demo shows its election without the routine of each node, and Ctrl-D stops it", async (terminal) => {
+  await terminal.seeAll(/leader of term \d+, elected by/, /directory +tells its clients that n\d leads/, /conclave> /);
   terminal.type(CTRL_D);
   await terminal.see(/cluster +stopped/);
   assert.is(await terminal.ended, 0);
+  assert.not.match(terminal.screen, /listening|first start|quota|members:|transfer|n\d +stop/, terminal.screen);
 });
 
 /** Control sequences that set a colour, not those that move the cursor. */

@@ -6,8 +6,8 @@ import type { Network, Socket } from "../../platform/runtime/environment.ts";
 /**
  * Returns a network without connections to some nodes.
  *
- * @param input gets their ids, as a JSON array in each line. The nodes at the other ends get the same: each closes the connections
- * that it has opened.
+ * @param input has the ids of the unreachable nodes, as a JSON array in each line. A node closes only the connections
+ * that it has opened, so the nodes on both sides of a partition need such a line.
  */
 export function withPartition(
   network: Network,

@@ -6,21 +6,14 @@ import type { Client } from "../../client.ts";
 import { type Config, readConfig } from "../../platform/config/index.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import {
-  type ConsoleCommand,
-  formatLog,
-  type LogEntry,
-  logEntry,
-  ownIdentity,
-  type Repl,
-  startRepl,
-} from "./console/index.ts";
+import { type LogEntry, logEntry, ownIdentity, type Repl, startRepl } from "./console/index.ts";
+import { failureCommands } from "./demo/commands.ts";
+import { formatDemoLog } from "./demo/events.ts";
+import { logsCommand } from "./demo/logs.ts";
 import type { LocalServer } from "./page/local-server.ts";
-import { serveLivePage } from "./page/server.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
 import { CONFIG_FILE, CONFIG_OPTION, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
 import { fail, onStop } from "./processes/command.ts";
-import { connectToCluster } from "./processes/connect.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
 
@@ -46,8 +39,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   };
   let isStopping = false;
   const onLog = (entry: LogEntry): void => {
-    if (isStopping && entry.event.type === "quorum-lost") return; // The last node to stop loses the others.
-    const line = formatLog(values, entry);
+    const line = formatDemoLog(values, entry, isStopping);
     if (line !== null) show(line);
   };
   const supervisor = new Supervisor(onLog);
@@ -74,8 +66,13 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const dataDirs = config.nodes.map(({ id }) => path.join(values.dataDir, id));
   await prepareDataDirs(dataDirs, { clear: values.fresh });
   if (isStopping) return;
+  const started = startAll(supervisor, config, ["--config", configFile], ["--data-dir", values.dataDir]);
+  if (values.logFormat === "pretty")
+    show(`Starting ${supervisor.names.join(", ")}. --log-level debug shows every step.\n`);
+  // The client and the page are loaded while the nodes start, because the first election does not need them.
+  const loading = Promise.all([import("./processes/connect.ts"), import("./page/server.ts")]);
   try {
-    await startAll(supervisor, config, ["--config", configFile], ["--data-dir", values.dataDir]);
+    await started;
   } catch (error) {
     if (isStopping) return; // `stop` ends the process.
     if (supervisor.wasInterrupted) return stop();
@@ -84,13 +81,15 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
   if (isStopping) return;
   if (values.logFormat === "json" && !hasPrompt) return;
+  const [{ connectToCluster }, { serveLivePage }] = await loading;
   client = await connectToCluster(config);
   const urls = config.nodes.map(({ url }) => url);
   page = await serveLivePage({ client, urls, supervisor });
+  // The prompt appears after the first election. Without a leader, it appears when this call times out.
+  if (hasPrompt) await client.cluster.members().catch(() => {});
+  if (isStopping) return;
   show(`\nWatch the cluster in the browser: ${page.url}`);
   if (!hasPrompt) return;
-  await client.cluster.members().catch(() => {}); // The prompt appears after the first election, or without a leader after a while.
-  if (isStopping) return;
   show('The cluster is running. Type "help" for a list of commands, or try: put greeting hello\n');
   repl = startRepl({
     context: {
@@ -101,7 +100,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
       nodes: config.nodes.map(({ id }) => id),
       isPaused: (name) => supervisor.isPaused(name),
     },
-    extraCommands: processCommands(supervisor),
+    extraCommands: [...failureCommands(supervisor), logsCommand(values.dataDir)],
     processes: [...supervisor.names, "leader"],
   });
   await repl.closed;
@@ -122,45 +121,4 @@ async function startAll(
   const nodes = config.nodes.map(({ id }) => supervisor.start(id, "node", [...configArgs, ...dataArgs, "--id", id]));
   const results = await Promise.allSettled([...directories, ...nodes]);
   for (const result of results) if (result.status === "rejected") throw result.reason;
-}
-
-/** Commands for experiments with failures. */
-function processCommands(supervisor: Supervisor): ConsoleCommand[] {
-  const processCommand = (
-    name: "kill" | "restart" | "pause" | "resume" | "isolate" | "reconnect",
-    help: string,
-    done: (process: string) => string,
-  ): ConsoleCommand => ({
-    name,
-    usage: `${name} NODE`,
-    help,
-    words: [1, 1],
-    run: async ({ words: [target = ""] }, { client, print, signal }) => {
-      if (target === "leader" && client.leader === null) await client.cluster.members({ signal }); // Waits for a leader.
-      const process = target === "leader" ? (client.leader?.id ?? "") : target;
-      await supervisor[name](process);
-      print(done(process));
-      return { process };
-    },
-  });
-  return [
-    processCommand(
-      "kill",
-      'kill a process as a crash would; NODE can also be "leader" or "directory"',
-      (name) => `killed ${name}; "restart ${name}" starts it again`,
-    ),
-    { ...processCommand("restart", "start a killed process again", (name) => `restarted ${name}`), aliases: ["start"] },
-    processCommand(
-      "pause",
-      "stop a process for a while, as an overloaded computer would",
-      (name) => `paused ${name}; "resume ${name}" continues it`,
-    ),
-    processCommand("resume", "continue a paused process", (name) => `resumed ${name}`),
-    processCommand(
-      "isolate",
-      "break the links between a node and all others; clients still reach it",
-      (name) => `isolated ${name}; "reconnect ${name}" ends that`,
-    ),
-    processCommand("reconnect", "connect an isolated node with the others again", (name) => `reconnected ${name}`),
-  ];
 }

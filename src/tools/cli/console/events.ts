@@ -310,7 +310,7 @@ function describe(event: ProcessEvent): LogMessage {
     case "member-unregistered":
       return debug(`${node(event.name)} has disconnected`);
     case "leader-announced":
-      return debug(`${node(event.leader)} leads term ${event.term}`);
+      return debug(`tells its clients that ${node(event.leader)} leads term ${event.term}`);
     case "leader-stepped-down":
       return debug(`${node(event.leader)} no longer leads term ${event.term}`);
 

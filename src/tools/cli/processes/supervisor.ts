@@ -1,6 +1,7 @@
 /** Starts the processes of a cluster on this computer as children of this process, and controls them. */
 
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../platform/errors.ts";
 import type { ProcessState } from "../../../transport/protocol/live-data.ts";
 import { type LogEntry, logEntry, type ProcessEvent, parseLog } from "../console/index.ts";
@@ -8,6 +9,9 @@ import { type Child, COMMAND_LINE, HAS_SIGNALS, sendSignal, spawnProgram, stopCh
 
 /** A process that has not ended this long after the request to stop is killed. */
 const STOP_TIMEOUT_MS = 5_000;
+/** The longest wait until the links of an isolated node are closed. A paused node does not close its links. */
+const ISOLATE_TIMEOUT_MS = 2_000;
+const POLL_MS = 2;
 
 interface SupervisedProcess {
   readonly name: string;
@@ -20,6 +24,8 @@ interface SupervisedProcess {
   isPaused: boolean;
   /** It has no links to other nodes. */
   isIsolated: boolean;
+  /** The names of the processes to which it has a link, according to its events. */
+  readonly links: Set<string>;
 }
 
 export class Supervisor {
@@ -34,17 +40,20 @@ export class Supervisor {
 
   /** The states of the nodes, by id. */
   get nodes(): Record<string, ProcessState> {
-    const states = this.#nodes.map(({ name, child, isPaused, isIsolated }) => {
-      return [name, { isRunning: child !== null, isPaused, isIsolated }] as const;
-    });
-    return Object.fromEntries(states);
+    return Object.fromEntries(this.#nodes.map(({ name }) => [name, this.stateOf(name)]));
+  }
+
+  /** @throws ConclaveError if there is no such process */
+  stateOf(name: string): ProcessState {
+    const { child, isPaused, isIsolated } = this.#find(name);
+    return { isRunning: child !== null, isPaused, isIsolated };
   }
 
   get names(): string[] {
     return [...this.#processes.keys()];
   }
 
-  /** Ctrl-C has ended a process before it could ignore it. The signal for this process may arrive later. */
+  /** Whether Ctrl-C has ended a child that was still starting. The same Ctrl-C may reach this process later. */
   get wasInterrupted(): boolean {
     return this.#wasInterrupted;
   }
@@ -73,6 +82,7 @@ export class Supervisor {
       isStopping: false,
       isPaused: false,
       isIsolated: false,
+      links: new Set(),
     };
     this.#processes.set(name, process);
     return this.#run(process);
@@ -107,10 +117,20 @@ export class Supervisor {
     process.isPaused = false;
   }
 
-  /** Breaks the links between a node and all others. Clients still reach it. @throws ConclaveError */
-  isolate(name: string): void {
-    this.#find(name).isIsolated = true;
+  /**
+   * Breaks the links between a node and all other nodes. Clients still reach it. Resolves when the links are closed.
+   *
+   * @throws ConclaveError
+   */
+  async isolate(name: string): Promise<void> {
+    const process = this.#find(name);
+    process.isIsolated = true;
     for (const node of this.#nodes) this.#sendUnreachable(node);
+    const isLinked = (): boolean =>
+      process.command === "node" &&
+      this.#nodes.some(({ child, isPaused, links }) => child !== null && !isPaused && links.has(name));
+    const endMs = performance.now() + ISOLATE_TIMEOUT_MS;
+    while (isLinked() && performance.now() < endMs) await sleep(POLL_MS);
   }
 
   /** Allows links to other nodes again. @throws ConclaveError */
@@ -132,7 +152,7 @@ export class Supervisor {
     return [...this.#processes.values()].filter(({ command }) => command === "node");
   }
 
-  /** Tells a node which others it must not connect to; see `withPartition`. */
+  /** Tells a node to which other nodes it must not connect; see `withPartition`. */
   #sendUnreachable({ name, child, isIsolated }: SupervisedProcess): void {
     const unreachable = this.#nodes.filter((other) => other.name !== name && (isIsolated || other.isIsolated));
     child?.stdin.write(`${JSON.stringify(unreachable.map((other) => other.name))}\n`);
@@ -153,6 +173,7 @@ export class Supervisor {
     const logArgs = ["--log-format", "json", "--log-level", "debug"];
     const child = spawnProgram(COMMAND_LINE, [command, ...args, ...logArgs], { isServer: true });
     Object.assign(process, { child, isStopping: false, isPaused: false });
+    process.links.clear();
     if (child.pid !== undefined) this.#emit({ type: "child-started", child: name, pid: child.pid });
     child.stdin.on("error", () => {}); // The process has ended.
     this.#sendUnreachable(process);
@@ -163,11 +184,14 @@ export class Supervisor {
         if (entry === null) return;
         this.#onLog(entry);
         const { event } = entry;
+        // A node's process may also run a directory, which has its own name in the log.
+        const isOwn = entry.process === name;
+        if (event.type === "link-up" && isOwn) process.links.add(event.peer);
+        if (event.type === "link-lost" && isOwn) process.links.delete(event.peer);
         if (event.type === "failed") {
           failure = { code: isErrorCode(event.code) ? event.code : "CLOSED", message: event.error };
         }
-        // A node's process may also run a directory, which listens first.
-        if (event.type === "listening" && entry.process === name) resolve();
+        if (event.type === "listening" && isOwn) resolve();
       });
       createInterface({ input: child.stderr }).on("line", (line) => {
         failure ??= { code: "CLOSED", message: line };
