@@ -1,9 +1,13 @@
 /**
  * A lease of this client in the cluster, and the handles that share it.
  *
- * The client counts the time to live from before it sent the last renewal, and the cluster from when the leader
- * received it. So the signals of the handles are aborted before the cluster ends the lease, unless the client's clock
- * is slower than `MAX_CLOCK_DRIFT` allows.
+ * Each lock, registration or `client.lease()` has its own `LeaseHandle`. Handles with the same time to live share one
+ * `SharedLease`, so that one renewal serves all of them. An *attachment* is anything in the cluster that ends with a
+ * handle, such as a held lock or a key.
+ *
+ * The client counts the time to live from before it sent the last renewal. The cluster counts from when the leader
+ * received that renewal. The handles' signals are therefore aborted before the cluster ends the lease, unless the
+ * client's clock is slower than `MAX_CLOCK_DRIFT` allows.
  */
 
 /// <reference lib="esnext.disposable" preserve="true" />
@@ -15,11 +19,11 @@ import type { ClientEnvironment, Timer } from "../platform/runtime/environment.t
 import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
 import type { Lease } from "./options.ts";
 
-/** The share by which the client's clock may run slower than the leader's. */
+/** The fraction by which the client's clock may run slower than the leader's clock. */
 export const MAX_CLOCK_DRIFT = 0.01;
 /** The number of renewals within a time to live. */
 export const RENEWALS_PER_TTL = 5;
-/** The timer of a lease also fires between renewals, to notice blocks of the event loop. */
+/** The timer of a lease also fires between renewals, to detect a blocked event loop. This is its shortest interval. */
 const MIN_CHECK_MS = 500;
 
 const BLOCKED =
@@ -27,7 +31,7 @@ const BLOCKED =
   "actors. Move long work to a worker thread, or set `ttlMs` to five times the longest block: in the options of " +
   "`join` or `connect`, and in calls that have their own.";
 
-/** The part of a time to live that the client can rely on. */
+/** Shortens a time to live by the allowed clock drift. The client relies only on this shorter time. */
 export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - MAX_CLOCK_DRIFT);
 
 /** The leases of a cluster, or of another backend such as etcd. The client chooses their ids. */
@@ -38,13 +42,15 @@ export interface LeaseBackend {
   open(id: string, ttlMs: number): Promise<void>;
   /** Restarts the time to live. @throws ConclaveError `LOST` */
   renew(id: string, timeoutMs: number): Promise<unknown>;
-  /** Returns a number that is larger than all earlier ones. @throws ConclaveError `LOST` */
+  /** Returns a new fencing token, which is larger than all earlier tokens. @throws ConclaveError `LOST` */
   token(id: string, signal: AbortSignal): Promise<number>;
-  /** Ends the lease. Returns false if it has to be called again, because attachments are left. */
+  /** Ends the lease. Returns false if it had too many attachments for one call, and has to be called again. */
   end(id: string): Promise<boolean>;
   /**
-   * Ends the attachments of one handle, and returns like `end`. A backend with this method applies the client's calls
-   * in their order. Without it, each handle has a lease of its own, and its calls wait until that is open.
+   * Ends the attachments of one handle. Returns false if it has to be called again.
+   *
+   * Only a backend that applies a client's calls in order has this method, and only then do handles share a lease.
+   * Without it, each handle has its own lease, and its calls wait until that lease is open.
    */
   release?(id: string, handle: number): Promise<boolean>;
 }
@@ -53,11 +59,13 @@ export interface LeaseBackend {
 export interface LeaseContext {
   readonly environment: ClientEnvironment;
   readonly backend: LeaseBackend;
-  /** Repeats a call until it returns true, also after errors that may pass. @throws the other errors */
+  /** Repeats a call until it returns true, and retries after temporary errors. @throws any other error */
   repeat(call: () => Promise<boolean>): Promise<void>;
-  /** The lease has no handles left, and stays open for the next one. */
+  /**
+   * Called when a lease has no handles left. The lease stays open for a while, so that the next handle can reuse it.
+   */
   onIdle(lease: SharedLease): void;
-  /** The lease takes no more handles. The promise resolves when the cluster has confirmed its end. */
+  /** Called when a lease ends, and accepts no more handles. `confirmed` resolves when the cluster has ended it too. */
   onEnd(lease: SharedLease, confirmed: Promise<void>): void;
 }
 
@@ -66,7 +74,9 @@ type Reason = (what: string) => unknown;
 
 const expired: Reason = (what) => new ConclaveError("LOST", `${what} has expired.`);
 
-/** The error has no stack, which would cost more than the rest of a handle. */
+/**
+ * Creates the reason for a normal release. It has no stack, because capturing a stack costs more than the whole handle.
+ */
 export const released: Reason = (what) => {
   const limit = Reflect.get(Error, "stackTraceLimit");
   Reflect.set(Error, "stackTraceLimit", 0);
@@ -82,11 +92,11 @@ export class SharedLease {
   readonly context: LeaseContext;
   #lastHandle = 0;
   #opened: Promise<void> | null = null;
-  /** Infinite until the cluster has confirmed the lease. */
+  /** The time at which the client considers the lease lost. Infinity until the cluster has confirmed the opening. */
   #expiresAtMs = Number.POSITIVE_INFINITY;
-  /** The start of the last renewal. */
+  /** The time at which the last renewal was sent. */
   #sentMs = Number.NEGATIVE_INFINITY;
-  /** For the next renewal, check or expiry. */
+  /** The timer for the next renewal, check or expiry. `#dueMs` is the time at which it should fire. */
   #timer: Timer | null = null;
   #dueMs = Number.POSITIVE_INFINITY;
   #endReason: Reason | null = null;
@@ -98,7 +108,10 @@ export class SharedLease {
     this.ttlMs = ttlMs;
   }
 
-  /** Null while the lease lives. Reads the clock, because timers are late after a pause of the process. */
+  /**
+   * The reason why the lease has ended, or null. Checks the clock too, because the expiry timer fires late after a
+   * pause of the process.
+   */
   get endReason(): Reason | null {
     if (this.context.environment.clock.nowMs() >= this.#expiresAtMs) void this.end(expired);
     return this.#endReason;
@@ -114,32 +127,33 @@ export class SharedLease {
     return handle;
   }
 
-  /** Opens the lease, unless that has begun. Resolves when it is open, or has ended. */
+  /** Opens the lease in the cluster, on the first call only. Resolves when the lease is open, or has ended. */
   open(): Promise<void> {
     this.#opened ??= this.#open();
     return this.#opened;
   }
 
-  /** Resolves when the cluster has ended the attachments of the handle. */
+  /** Removes a handle from the lease. Resolves when the cluster has ended the handle's attachments. */
   async remove(handle: LeaseHandle, hasAttachments: boolean): Promise<void> {
     const { backend, repeat } = this.context;
     if (this.endReason !== null) return;
     this.handles.delete(handle);
-    // An open lease stays for the next handle. If none comes, `#renew` ends it.
+    // A shared lease that is open stays open for the next handle. If no handle comes, `#renew` ends the lease.
     if (backend.release === undefined || (this.handles.size === 0 && this.#opened === null)) return this.end(released);
     if (this.handles.size === 0) this.context.onIdle(this);
     if (!hasAttachments) return;
     try {
       await repeat(async () => this.#endReason !== null || (await backend.release?.(this.id, handle.number)) === true);
     } catch {
-      void this.end(expired); // The attachments must not live on with the other handles.
+      // Ends the whole lease. Otherwise the renewals for other handles would keep these attachments alive.
+      void this.end(expired);
     }
     return this.#ended;
   }
 
   /**
-   * Stops the renewals, aborts the signals of all handles, and ends the lease in the cluster, so that nothing waits for
-   * its expiry. Resolves when the cluster has confirmed that, or can't.
+   * Stops the renewals, and aborts the signals of all handles. Also ends the lease in the cluster, so that other
+   * clients need not wait for its expiry. Resolves when the cluster has confirmed the end, or the client has given up.
    */
   end(reason: Reason): Promise<void> {
     if (this.#endReason !== null) return this.#ended;
@@ -147,7 +161,8 @@ export class SharedLease {
     this.#endReason = reason;
     if (reason === expired) this.#warnOfBlock(true);
     this.#timer?.cancel();
-    // Ordered calls are sent right behind the opening, the others only after its confirmation.
+    // Decides whether the lease can have attachments. With an ordered backend, calls may have been sent right after
+    // `open`. With other backends, calls are sent only after `open` was confirmed.
     const isUsed = backend.release === undefined ? this.isConfirmed : this.#opened !== null;
     if (isUsed) this.#ended = repeat(() => backend.end(this.id)).catch(() => {});
     onEnd(this, this.#ended);
@@ -167,21 +182,25 @@ export class SharedLease {
     if (this.#endReason !== null) return;
     if (environment.clock.nowMs() - sentMs < this.ttlMs / 2) this.#extend(sentMs);
     else {
-      // After a late answer, the holder would have too little of the time to live.
+      // The answer was so slow that half of the time to live is gone. Renews first, so that the holder gets enough
+      // time.
       this.#setTimer(safeTtlMs(this.ttlMs), () => void this.end(expired));
       await this.#renew();
     }
     this.#keepAlive();
   }
 
-  /** The cluster has confirmed a request that was sent at this time. */
+  /** Moves the expiry, after the cluster has confirmed an opening or renewal that was sent at `sentMs`. */
   #extend(sentMs: number): void {
     this.#sentMs = Math.max(this.#sentMs, sentMs);
     const expiresAtMs = sentMs + safeTtlMs(this.ttlMs);
     if (!this.isConfirmed || expiresAtMs > this.#expiresAtMs) this.#expiresAtMs = expiresAtMs;
   }
 
-  /** A renewal does not wait for the answer to the last one: the lease would have to outlast two slow ones in a row. */
+  /**
+   * Sends a renewal if one is due, and sets the timer again. A renewal does not wait for the answer to the previous
+   * renewal, because the lease would then have to outlast two slow answers in a row.
+   */
   #keepAlive(): void {
     if (this.endReason !== null) return;
     this.#warnOfBlock(false);
@@ -194,14 +213,14 @@ export class SharedLease {
     this.#setTimer(this.#dueMs - nowMs, () => this.#keepAlive());
   }
 
-  /** Renews the lease, or ends it. */
+  /** Renews the lease. Ends it instead if it has no handles, or if the cluster rejects the renewal. */
   async #renew(): Promise<void> {
     const { environment, backend, repeat } = this.context;
     if (this.handles.size === 0) return void this.end(released);
     this.#sentMs = environment.clock.nowMs();
     const ownMs = this.#sentMs;
     const attempt = async (): Promise<boolean> => {
-      // Only the newest renewal is repeated.
+      // Stops retrying when a newer renewal has been sent.
       if (this.endReason !== null || this.#sentMs > ownMs) return true;
       const sentMs = environment.clock.nowMs();
       await backend.renew(this.id, safeTtlMs(this.ttlMs));
@@ -211,7 +230,7 @@ export class SharedLease {
     await repeat(attempt).catch(() => void this.end(expired));
   }
 
-  /** The timer is late by about the time for which the event loop was blocked. */
+  /** Warns if the event loop was blocked for a dangerous time. The lateness of the lease's timer measures the block. */
   #warnOfBlock(hasExpired: boolean): void {
     const { clock, warn: report = warn } = this.context.environment;
     const lateMs = clock.nowMs() - this.#dueMs;
@@ -230,7 +249,7 @@ export class SharedLease {
   }
 }
 
-/** A process that stops with the rest of its cluster does not wait longer for a release. */
+/** `release` waits at most this long, so that a process can exit when its whole cluster is shutting down. */
 const MAX_RELEASE_MS = 5_000;
 
 export class LeaseHandle implements Lease {
@@ -241,7 +260,7 @@ export class LeaseHandle implements Lease {
   readonly #what: string;
   #controller: AbortController | null = null;
   #abortReason: Reason | null = null;
-  /** The calls that may have attached something. */
+  /** The number of calls that may have attached something. While it is 0, `release` needs no command. */
   #attachingCalls = 0;
   #isForgotten = false;
   #work: Promise<unknown> | null = null;
@@ -253,7 +272,7 @@ export class LeaseHandle implements Lease {
     this.#what = what;
   }
 
-  /** Created on first use: a signal takes a quarter of the client's time for a lock. */
+  /** Created on first use, because creating a signal takes a quarter of the client's CPU time for a lock. */
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
@@ -287,9 +306,9 @@ export class LeaseHandle implements Lease {
   }
 
   /**
-   * Makes a call that may attach something to this handle.
+   * Makes a call that may attach something to this handle. Opens the lease first if necessary.
    *
-   * @param send calls `isEmpty` if the answer says that nothing is attached
+   * @param send sends the call. It calls `isEmpty` if the answer shows that nothing was attached
    * @throws ConclaveError `LOST` if the handle has ended; the error with which the lease could not be opened
    */
   async use<T>(send: (id: string, isEmpty: () => void) => Promise<T>): Promise<T> {
@@ -314,7 +333,7 @@ export class LeaseHandle implements Lease {
     }
   }
 
-  /** Runs a function with a signal that is aborted with that of this handle, and with that of the caller. */
+  /** Runs a function with a signal that is aborted when this handle ends, or when the caller's signal is aborted. */
   async withSignal<T>(callerSignal: AbortSignal | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const ended = callerSignal === undefined ? null : new AbortController();
     try {
@@ -324,7 +343,10 @@ export class LeaseHandle implements Lease {
     }
   }
 
-  /** Runs a function. A release aborts the signal at once, but keeps the attachments until the function has ended. */
+  /**
+   * Runs a function under this handle. If the handle is released during the run, its signal is aborted at once, but the
+   * cluster keeps its attachments until the function has ended.
+   */
   run<T>(work: () => Promise<T> | T): Promise<T> {
     const running = (async () => work())();
     this.#work = running.catch(() => {}).then(() => (this.#work = null));
@@ -340,7 +362,7 @@ export class LeaseHandle implements Lease {
     return this.release();
   }
 
-  /** Releases the handle without a command. Only for a caller that knows that its machine has detached everything. */
+  /** Releases the handle without telling the cluster. The caller must know that nothing is attached any longer. */
   forget(): void {
     this.#isForgotten = true;
     void this.release();
@@ -348,7 +370,8 @@ export class LeaseHandle implements Lease {
 
   abort(reason: Reason): void {
     if (this.#abortReason !== null) return;
-    this.#abortReason = reason; // First, because some runtimes read `signal.aborted` while they abort it.
+    // Set first, because some runtimes read `signal.aborted` during the abort, which calls this again.
+    this.#abortReason = reason;
     this.#controller?.abort(reason(this.#what));
   }
 
@@ -366,7 +389,7 @@ export class LeaseHandle implements Lease {
   }
 }
 
-/** Resolves with the promise, which must not reject, or after the time. */
+/** Resolves when the promise does, or after `delayMs` at the latest. The promise must not reject. */
 export const waitAtMost = ({ clock }: ClientEnvironment, delayMs: number, promise: Promise<unknown>): Promise<void> =>
   new Promise((resolve) => {
     const timer = clock.setTimer(delayMs, resolve);

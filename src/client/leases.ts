@@ -1,4 +1,6 @@
-/** The leases of a client: one for each time to live that it uses, however much it holds. */
+/**
+ * Manages the leases of a client. It has one lease for each time to live in use, however many locks or keys it holds.
+ */
 
 import { ByteReader } from "../platform/codec/bytes.ts";
 import { busy, ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
@@ -20,14 +22,18 @@ import type { CallOptions, Lease, LeaseOptions } from "./options.ts";
 import type { Requests } from "./requests.ts";
 
 /**
- * Other processes wait this long after a crash. But if all processes are blocked for 2 s again and again, a renewal
- * takes 4 s, and a lease has to last for two of them.
+ * The default time to live. Other processes wait this long after a crash, so it should be short. But it must survive
+ * busy programs: if all processes are repeatedly blocked for 2 s, a renewal takes 4 s, and the lease has to outlast two
+ * such renewals.
  */
 export const DEFAULT_TTL_MS = 10_000;
-/** Closing a client waits at most this time for the end of its leases. Otherwise they expire later. */
+/** A closing client waits at most this long for the cluster to end its leases. Leases that are left expire later. */
 export const MAX_CLOSE_MS = 500;
 const REOPEN_MS = 1_000;
-/** A new generation of the cluster opens no lease at first. All callers wait for that: it ends within a minute. */
+/**
+ * After a restore or a forced new cluster, the cluster opens no lease for up to a minute, until old leases have
+ * expired. Callers retry after this message even if they do not otherwise wait.
+ */
 const TOO_EARLY = "The cluster was just restored or forced, and waits until earlier locks and leases have expired.";
 
 export interface AcquireOptions {
@@ -35,7 +41,7 @@ export interface AcquireOptions {
   readonly signal?: AbortSignal | undefined;
   /** If true, the attempt is repeated until the cluster answers. */
   readonly wait: boolean;
-  /** Begins the messages of the lease's signal. Default: "The lease". */
+  /** The subject of the error messages of the handle's signal, such as `The lock "a"`. Default: "The lease". */
   readonly what?: string;
 }
 
@@ -54,11 +60,14 @@ export class Leases {
   readonly defaultTtlMs: number;
   readonly #context: LeaseContext;
   readonly #open = new Set<SharedLease>();
-  /** The leases that take more handles, by time to live. */
+  /** The leases that new handles can join, by time to live. */
   readonly #shared = new Map<number, SharedLease>();
-  /** The only lease that may be without handles. A program that computes its times to live would collect them. */
+  /**
+   * The only lease that may stay open without handles. Without this limit, a program that uses a different `ttlMs` in
+   * each call would pile up idle leases.
+   */
   #idle: SharedLease | null = null;
-  /** The ends that the cluster has not confirmed yet. */
+  /** One promise for each lease whose end the cluster has not confirmed yet. */
   readonly #ending = new Set<Promise<void>>();
   #isClosing = false;
   readonly #closed = new AbortController();
@@ -113,14 +122,16 @@ export class Leases {
   }
 
   /**
-   * Runs an attempt to acquire something with a new handle, and returns both while the handle is held. If the attempt
-   * fails, the handle is released, which also undoes calls whose outcome is unknown. If the lease is lost before the
-   * attempt has ended, it is repeated with a new one.
+   * Creates a handle, and runs an attempt to acquire something with it, such as a lock. Returns the handle and the
+   * attempt's result.
    *
-   * @param attempt its signal is aborted with that of the caller, and with that of the handle. If it calls `forget`,
-   * its result counts whether the lease lives or not
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`; errors of the attempt, except those that `wait`
-   * retries
+   * If the attempt fails, the handle is released. That also undoes any call of the attempt whose outcome is unknown. If
+   * the lease is lost during the attempt, the attempt is repeated with a new handle.
+   *
+   * @param attempt gets a signal that is aborted when the caller aborts or the handle ends. If the attempt calls
+   * `forget`, its result counts even though the handle has ended
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`; errors of the attempt, except temporary errors if
+   * `wait` is true
    */
   acquire<T>(
     options: AcquireOptions,
@@ -131,7 +142,7 @@ export class Leases {
     );
   }
 
-  /** Like `acquire`, for an attempt that seldom waits. It calls `withSignal` of the handle when it does. */
+  /** Like `acquire`, but saves the cost of a signal. An attempt that has to wait gets one from `withSignal`. */
   async acquireWithoutSignal<T>(
     { ttlMs, signal, wait, what }: AcquireOptions,
     attempt: (lease: LeaseHandle) => Promise<T>,
@@ -150,10 +161,12 @@ export class Leases {
         void lease.release();
         if (isAborted(signal)) throw abortedError(signal);
         if (this.#isClosing) throw closedError();
-        // A shared lease may have been about to end, so even a caller that does not wait gets a second one.
+        // Even a caller that does not wait gets one retry, because it may have joined a shared lease just before its
+        // end.
         if (hasEnded && hasCode(error, "LOST") && (wait || count === 1)) continue;
         const isEarly = hasCode(error, "BUSY") && error.message === TOO_EARLY;
-        // A backend without ordered calls does not repeat a write after a change of its leader. The release undoes it.
+        // A backend such as etcd does not retry a write by itself after a change of its leader. Retrying here is safe,
+        // because the release above undoes the first attempt.
         const isUndone =
           count === 1 && this.#context.backend.release === undefined && hasCode(error, "UNKNOWN_OUTCOME");
         if (!isEarly && !isUndone && (!wait || !isRetryable(error))) throw error;
@@ -165,7 +178,10 @@ export class Leases {
     }
   }
 
-  /** Waits until the cluster has confirmed the ends of leases so far. After their time to live, they expire anyway. */
+  /**
+   * Waits until the cluster has confirmed the end of all leases that are ending now. Waits at most `ttlMs`, because the
+   * leases expire by then anyway.
+   */
   waitForEnds(ttlMs = this.defaultTtlMs): Promise<void> {
     return waitAtMost(this.#context.environment, ttlMs, Promise.all(this.#ending));
   }
@@ -177,8 +193,9 @@ export class Leases {
   }
 
   /**
-   * The cluster has ended all leases. Nothing that rests on one may reach it, such as the state of an actor. Those that
-   * are being opened get their own error.
+   * Ends all confirmed leases with `LOST`, after the cluster has dropped them. Holders must stop at once, so that
+   * nothing based on an old lease, such as an actor's state, reaches the cluster. A lease that is still being opened
+   * fails by itself.
    */
   loseAll(reason: string): void {
     const lost = (what: string) => new ConclaveError("LOST", `${what} is lost: ${reason}.`);
@@ -229,10 +246,13 @@ function decodeResult(bytes: Uint8Array): LeaseResult {
   return result;
 }
 
-/** Commands without a deadline keep their position in the queue, however long the cluster is away. */
+/** Lease commands have no deadline, so that they stay in order with other commands however long the cluster is down. */
 const NO_DEADLINE: CallOptions = { timeoutMs: Number.POSITIVE_INFINITY };
 
-/** The leases of a Conclave cluster. Renewals do not pass through the queue of commands. */
+/**
+ * Returns the lease backend of a Conclave cluster. Renewals are separate requests, so that they never wait behind the
+ * client's commands.
+ */
 export function clusterLeases(commands: Pick<Commands, "submit">, requests: Pick<Requests, "request">): LeaseBackend {
   const submit = (command: LeaseCommand, options = NO_DEADLINE): Promise<LeaseResult> =>
     commands.submit(encodeLeaseCommand(command), decodeResult, options);

@@ -1,4 +1,4 @@
-/** The methods that clients of all backends have. The backends are the clusters of Conclave, and etcd. */
+/** The methods that a client has with every backend. A backend is either a Conclave cluster or etcd. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -110,7 +110,8 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Sets a key. With `ttlMs` or `lease` it expires. Without them it stays, also if it had an expiry before.
+   * Sets a key. With `ttlMs` or `lease`, the key expires. Without these options, the key is permanent, even if it had
+   * an expiry before.
    *
    * @example
    * ```ts
@@ -157,8 +158,8 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Compare-and-swap: sets a key like `put`, but only if it has the expected value or revision. A key that does not
-   * exist has revision 0.
+   * Compare-and-swap: sets a key like `put`, but only if the key has the expected value or revision. A revision is the
+   * number of the key's last change. Expect revision 0 to set a key only if it does not exist.
    *
    * @example
    * ```ts
@@ -172,8 +173,9 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Adds to an integer, and returns the sum. A key that does not exist counts as 0. The key keeps its expiry: `ttlMs`
-   * and `lease` apply only if it has none, so the first call starts a window in which calls are counted.
+   * Adds to the integer in a key, and returns the sum. A key that does not exist counts as 0. `ttlMs` and `lease` apply
+   * only if the key has no expiry yet. With `ttlMs: 60_000`, the key therefore counts the calls in the minute after the
+   * first call.
    *
    * @example
    * ```ts
@@ -228,12 +230,12 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Watches keys with a prefix: yields every change, once and in order, also after nodes have failed. The cluster keeps the
-   * changes, so a slow reader needs no memory.
+   * Yields every change of the keys with a prefix, once and in order, even if nodes fail. Unread changes stay in the
+   * cluster, so a slow reader does not use up the client's memory.
    *
-   * By default the watch starts with new changes, and includes all commands that this client sends after the call. To continue a
-   * list or another watch, pass the revision after it. The changes of one transaction come together: all but the last have
-   * `more: true`.
+   * By default the watch starts with new changes, which include all writes that this client sends after the call. To
+   * continue after a list or another watch, pass its revision plus 1 as `fromRevision`. The changes of one transaction
+   * are yielded in a row, and all but the last have `more: true`.
    *
    * @example
    * ```ts
@@ -245,8 +247,8 @@ export abstract class BaseClient implements KeyValueStore {
    * }
    * ```
    *
-   * @throws ConclaveError `COMPACTED` if the reader is too slow and the cluster no longer keeps the next change: then
-   * `details.firstRevision` is the first one that it keeps; `ABORTED`, `CLOSED`
+   * @throws ConclaveError `COMPACTED` if the reader is so slow that the cluster no longer keeps the next change.
+   * `details.firstRevision` is then the oldest revision that is kept. Also `ABORTED`, `CLOSED`
    */
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
     checkOptions("watch", options, WATCH_OPTIONS);
@@ -285,8 +287,9 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. If a holder fails,
-   * its lock expires after `ttlMs`.
+   * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. The
+   * client renews the lock by itself. If the holder dies or is disconnected, the next client gets the lock after
+   * `ttlMs`.
    *
    * @example
    * ```ts
@@ -315,7 +318,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Waits for a permit of a semaphore, which has a limited number of holders.
+   * Waits for a permit of a semaphore, which is a lock that up to `permits` callers can hold at the same time.
    *
    * @example
    * ```ts
@@ -330,7 +333,8 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Takes part in an election, and resolves when this client is elected. Only one client is the leader at a time.
+   * Takes part in an election among your processes, and resolves when this client is elected. At most one client leads
+   * an election at a time. This has nothing to do with the leader of the cluster's nodes.
    *
    * @example
    * ```ts
@@ -365,14 +369,19 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Runs a function in one of all the processes that call this: in the one that is elected. If that fails, another one takes over,
-   * by default within ten seconds. The function must stop when its signal is aborted; it runs again when this process is elected
-   * again. When it returns or throws, the call ends, and another process is elected: it runs the function as well. If its
-   * signal has fired before, the call does not get the result or error: an error that the signal has not caused is
-   * emitted as a warning. For a job that should run only once, use `runOnce`.
+   * Runs a function in only one of the processes that call this with the same name. If that process dies or is
+   * disconnected, another process takes over, by default after ten seconds. For a job that should run only once, use
+   * `runOnce`.
    *
-   * When this client is closed, another process is elected as soon as the function has ended, or after `ttlMs` if that
-   * takes more than half a second. The call then returns undefined.
+   * The function must stop when its signal is aborted. The call then continues, and runs the function again if this
+   * process is elected again. After the abort, a result is ignored, and an error that the abort has not caused becomes
+   * a process warning.
+   *
+   * If the function returns or throws before the abort, the call ends with that result or error. Another process is
+   * then elected, and runs the function too.
+   *
+   * When this client is closed, the call returns undefined. Another process takes over as soon as the function has
+   * ended, or after `ttlMs` if the function needs more than half a second to end.
    *
    * @example
    * ```ts
@@ -394,13 +403,13 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done.
-   * Returns true in the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has
+   * Runs a job once for each name, in one of the processes that call this. The other callers wait until the job is
+   * done. Returns true to the caller whose run was recorded. Returns false to all other callers, until `rememberMs` has
    * passed.
    *
-   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses
-   * or loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So
-   * it must not harm to do the job, or parts of it, twice.
+   * If the job throws, this call throws the same error, and the next caller runs the job. The job also runs again if
+   * its process dies, or is paused or disconnected for `ttlMs`, before the run is recorded. Write the job so that
+   * repeating it does no harm.
    *
    * @example
    * ```ts
@@ -418,7 +427,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Returns a rate limiter, which all clients share that pass the same name and numbers.
+   * Returns a rate limiter. All clients that pass the same name, `limit` and `windowMs` share the same limiter.
    *
    * @example
    * ```ts
@@ -433,8 +442,9 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Creates a lease, and renews it until it is released. Keys that are put with it are deleted with it, also if this
-   * process fails. So are the things that commands of your own machines attach to it, see `CommandContext.attach`.
+   * Creates a lease, and keeps renewing it until it is released. Keys that you put with the lease are deleted when it
+   * is released, or `ttlMs` after this process has died. Your own state machines can attach things to a lease too, see
+   * `CommandContext.attach`.
    *
    * @example
    * ```ts
@@ -477,8 +487,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Watches the instances of a service: yields all of them, first as they are and then after every change. Ends with `ABORTED` or
-   * `CLOSED`.
+   * Yields the list of all instances of a service now, and again after every change. Ends with `ABORTED` or `CLOSED`.
    *
    * @example
    * ```ts

@@ -101,7 +101,7 @@ export class Client extends BaseClient {
     return client;
   }
 
-  /** @internal Returns the highest log index that an answer to this client has shown. */
+  /** @internal Returns the highest log index that this client has seen in any answer. */
   static getLastSeenIndex(client: Client): number {
     return client.#actor.lastSeen.index;
   }
@@ -119,8 +119,9 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns a token with which a browser, or another program, can connect: as the option `accessToken` of `connect`. It allows
-   * what `allow` names, as far as this client's own secret does, and nothing without that.
+   * Creates an access token, which a browser or another program passes as the option `accessToken` of `connect`. The
+   * token allows only what `allow` lists, and never more than this client's own secret allows. Without `allow`, it
+   * allows nothing.
    *
    * @example
    * ```ts
@@ -129,22 +130,22 @@ export class Client extends BaseClient {
    *   client.accessToken({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
    * ```
    *
-   * @throws ConclaveError `SECRET_REQUIRED` if the client has no secret; `INVALID_ARGUMENT`, also if its own secret has another
-   * subject, or is limited and does not allow this one
+   * @throws ConclaveError `SECRET_REQUIRED` if this client has no secret; `INVALID_ARGUMENT`, also if this client's
+   * secret has another subject, or is limited and does not cover the token
    */
   accessToken(options: AccessTokenOptions): string {
     checkOptions("accessToken", options, ACCESS_TOKEN_OPTIONS);
     const { expiresInMs, right = "write", ...grant } = options;
     const { clock, security } = this.#environment;
     if (security?.deriveSecret === undefined) {
-      const reason = "This one has none, has a token of another issuer, or runs in a browser.";
+      const reason = "This client has no secret, has a token of another issuer, or runs in a browser.";
       throw new ConclaveError("SECRET_REQUIRED", `Tokens are derived from the secret of the client. ${reason}`);
     }
     return security.deriveSecret({ right, ...grant, expiresAt: clock.timeMs() + expiresInMs });
   }
 
   /**
-   * The leader of the cluster, updated by every change; null while none is known.
+   * The node that currently leads the cluster, or null while this client knows no leader.
    *
    * @example
    * ```ts
@@ -174,8 +175,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns a client of a typed machine: an object with its commands and queries as methods, and `changes` to watch what it
-   * emits.
+   * Returns a client for a state machine of `defineMachine`. The client has the machine's commands and queries as
+   * methods, and `changes` to watch what the machine emits.
    *
    * @example
    * ```ts
@@ -199,8 +200,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns an actor: an object with its methods. It runs in one of the processes that have its type in `actors`, and answers from
-   * any process.
+   * Returns an object whose methods call the actor with this type and id. Any process can call the actor. The actor
+   * itself runs in one of the processes that list its type in their option `actors`.
    *
    * @example
    * ```ts
@@ -218,8 +219,9 @@ export class Client extends BaseClient {
    * ```
    *
    * @param options apply to each call; the default timeout is 30 seconds
-   * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw every error of the method, `TIMEOUT`, `UNKNOWN_OUTCOME`, `BUSY`,
-   * `TOO_LARGE` and `CALL_CYCLE`. A call that fails has not changed this actor, but its calls of other actors stay
+   * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw every error of the method, `TIMEOUT`, `UNKNOWN_OUTCOME`,
+   * `BUSY`, `TOO_LARGE` and `CALL_CYCLE`. If a method throws, the state of this actor is unchanged, but calls that the
+   * method has made to other actors are not undone
    */
   actor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> {
     checkOptions("actor", options, CALL_OPTIONS);
@@ -227,7 +229,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * The existing actors, the processes that run them, and their scheduled calls that are set aside.
+   * Inspects actors: which actors exist, which processes run them, and which scheduled calls were set aside after
+   * failures.
    *
    * @example
    * ```ts
@@ -264,8 +267,9 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns a work queue. Each job is given to one client at a time, and to another one if it is not acknowledged in time: so it
-   * is done at least once. After too many failed attempts it is kept as a failed job.
+   * Returns a queue of jobs. One client at a time gets a job. If that client does not acknowledge the job in time,
+   * another client gets it, so a job can run more than once. A job that has used up its attempts is kept as a failed
+   * job.
    *
    * @example
    * ```ts
@@ -280,8 +284,9 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Sends a message to the present subscribers of a topic, at most once, and returns how many clients it was sent to. The cluster does
-   * not store it. Messages of one topic arrive in the same order everywhere. For messages that must not be lost, use a queue.
+   * Sends a message to the current subscribers of a topic, and returns the number of clients to which it was sent. All
+   * subscribers get the messages of a topic in the same order, and none gets a message twice. The cluster does not
+   * store messages, so use a queue for messages that must not be lost.
    *
    * @example
    * ```ts
@@ -321,8 +326,9 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Shows who is present in a topic: a list of members that is always up to date. With a `value`, this client is one of them, until it
-   * closes the presence, its process dies or it loses its connection. Messages of the topic are not received.
+   * Returns a list of the clients that are present in a topic, and keeps the list up to date. With a `value`, this
+   * client is in the list too, until it closes the presence, dies or loses its connection. To receive the topic's
+   * messages, also call `subscribe`.
    *
    * @example
    * ```ts
@@ -337,8 +343,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Waits until a number of clients have called this, and then lets all of them continue. All get the same token, which is larger
-   * than that of earlier rounds.
+   * Waits until `parties` callers have called this with the same name, and then lets all of them continue. All callers
+   * of one round get the same fencing token, which is larger than the tokens of earlier rounds.
    *
    * @example
    * ```ts
@@ -348,9 +354,9 @@ export class Client extends BaseClient {
    * ]);
    * ```
    *
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties; `LOST` if
-   * this client was disconnected while 20,000 others passed or left barriers, so that the cluster no longer knows
-   * whether it has passed
+   * @throws ConclaveError `ABORTED`, `CLOSED`; `INVALID_ARGUMENT` if other callers pass another number of parties;
+   * `LOST` if this client was disconnected while 20,000 other callers passed or left barriers, so that the cluster no
+   * longer knows whether this client has passed
    */
   barrier(name: string, options: BarrierOptions): Promise<{ readonly fencingToken: number }> {
     return barrier(this.#barriers, name, options);
@@ -399,8 +405,9 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Releases all locks, leases and jobs, and closes the connection. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME` if
-   * they were sent. A process that runs actors first waits for their methods, up to their `maxCloseMs`.
+   * Releases all locks, leases and jobs, and closes the connection. Pending calls fail with `CLOSED`, or with
+   * `UNKNOWN_OUTCOME` if they were already sent. A process that runs actors first waits for their running methods, up
+   * to their `maxCloseMs`.
    *
    * @example
    * ```ts

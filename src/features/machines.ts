@@ -12,7 +12,7 @@ import { queues } from "./queue/machine.ts";
 import { RATE_LIMIT_SPACE } from "./rate-limit/placement.ts";
 import { schedules } from "./schedule/machine.ts";
 
-/** The changes that a key space keeps. Clients that miss some read the keys again. */
+/** The limits of the change history of a key space. A client that falls further behind reads the keys again. */
 const WATCHED: FeedBounds = { maxCount: 4_096, maxBytes: 1024 * 1024 };
 const NOT_WATCHED: FeedBounds = { maxCount: 0, maxBytes: 0 };
 
@@ -39,7 +39,7 @@ interface ProgramOptions {
   readonly checkDeterminism?: boolean | undefined;
 }
 
-/** Returns the combined state machines of a node: those of the features, and those of its program. */
+/** Returns the state machine of a node, which combines the machines of the features with the program's machines. */
 export const machineOf = ({ machine, machines = [], checkDeterminism = true }: ProgramOptions): StateMachine =>
   new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], {
     checkDeterminism,

@@ -10,7 +10,7 @@ import { ACTOR_OPTIONS, type AnyActor } from "./actors/definition.ts";
 export interface ConnectOptions extends ClientOptions {
   /** The types of actors that this process runs, see `defineActor`. Default: none. */
   readonly actors?: readonly AnyActor[] | undefined;
-  /** The zone of this process. Actors whose type has it as `prefer` run here. */
+  /** The zone in which this process runs. Actors whose type names this zone in `prefer` run in such processes. */
   readonly zone?: string | undefined;
 }
 
@@ -41,7 +41,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
 export interface AccessTokenOptions extends Omit<Grant, "right" | "expiresAt"> {
   /** Default: `write`. */
   readonly right?: Grant["right"];
-  /** After this time, the client that uses the token needs a new one. */
+  /** The token expires after this time. Its user then needs a new token. */
   readonly expiresInMs: number;
 }
 

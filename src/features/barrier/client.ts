@@ -49,7 +49,7 @@ async function pass(
   callerSignal: AbortSignal | undefined,
 ): Promise<number> {
   const machine = client.machine();
-  /** The party of the last attempt. It may have passed, and then must not count for a second round. */
+  /** This caller's entry from its previous attempt. It may have passed unnoticed, and must not enter a second round. */
   let party: KnownParty | null = null;
   const { result } = await client.leases.acquire({ ttlMs, signal: callerSignal, wait: true }, async (lease, signal) => {
     let token = party && (await translateRejections(machine.withdraw(party, { signal })));
@@ -60,7 +60,7 @@ async function pass(
       const entered = await translateRejections(machine.enter({ name, owner, parties }, { lease, signal }));
       token =
         entered.token ?? (await nextChange(machine, joinNames(name, owner), entered.revision, signal))?.token ?? null;
-      // The notification may have been missed.
+      // The notification may have been missed, so asks the cluster whether this caller has passed.
       token ??= await translateRejections(machine.withdraw(party, { signal }));
     }
     lease.forget();

@@ -17,14 +17,17 @@ export interface BarrierChange {
 interface Barrier {
   /** The number of clients that it waits for. */
   readonly parties: number;
-  /** The owners of the waiting clients. */
+  /** The ids of the waiting clients, see `Party.owner`. */
   readonly waiting: Set<string>;
 }
 
 interface State {
   /** Barriers with at least one waiting client. */
   readonly barriers: Map<string, Barrier>;
-  /** The clients that have passed or left recently, by barrier and owner: with their token, or `LEFT`. */
+  /**
+   * The clients that have recently passed or left, by barrier and owner. The value is the round's token, or `LEFT`. A
+   * client that has missed its notification finds the answer here.
+   */
   readonly departed: RecentTokens;
 }
 
@@ -38,13 +41,15 @@ interface Party {
 }
 
 export interface KnownParty extends Party {
-  /** The `departures` before it entered. */
+  /**
+   * The count `departures` of `inspect` before the client entered. It shows whether the client's record may be gone.
+   */
   readonly departures: number;
 }
 
 const MAX_PARTIES = 10_000;
 const MAX_DEPARTED = 2 * MAX_PARTIES;
-/** Tokens start at 1. */
+/** Stands for a client that has left without passing. Real tokens start at 1. */
 const LEFT = 0;
 
 /** The state machine of `client.barrier`. */
@@ -68,7 +73,7 @@ export const barriers = defineMachine({
     inspect: args({ name: NAME }),
   },
   commands: {
-    /** Arrives at the barrier. `token` is null while that is closed. */
+    /** Adds a client to the barrier. Returns a null `token` if the client has to wait for more parties. */
     enter(state, { name, owner, parties }: Party & Pick<Barrier, "parties">, context) {
       context.useReserve();
       const barrier = state.barriers.get(name) ?? newBarrier(state, name, parties);
@@ -82,8 +87,8 @@ export const barriers = defineMachine({
     },
 
     /**
-     * Stops waiting. Returns the token if the client has passed before, and otherwise null. Rejected with `LOST` if it
-     * may have passed, and was forgotten.
+     * Stops waiting. Returns the round's token if the client has already passed, and otherwise null. Rejects with
+     * `LOST` if the client may have passed so long ago that its record is gone.
      */
     withdraw(state, { name, owner, departures }: KnownParty, context): number | null {
       context.useReserve();
@@ -95,11 +100,13 @@ export const barriers = defineMachine({
       return token === undefined || token === LEFT ? null : token;
     },
 
-    /** The lease of a waiting client has ended. */
+    /** Runs when the lease of a waiting client has ended. */
     leave: (state, party: Party, context) => leave(state, party, context),
   },
   queries: {
-    /** The number of clients that wait at a barrier, and of those that have passed or left any. */
+    /**
+     * Returns the number of clients that wait at this barrier, and the total that have ever passed or left any barrier.
+     */
     inspect: (state, { name }: Pick<Party, "name">) => ({
       waiting: state.barriers.get(name)?.waiting.size ?? 0,
       departures: state.departed.first + state.departed.order.size,
@@ -113,7 +120,7 @@ function newBarrier(state: State, name: string, parties: number): Barrier {
   return barrier;
 }
 
-/** Lets all waiting clients pass. The barrier is closed again for the next ones. */
+/** Lets all waiting clients pass, and returns their token. Clients that arrive later start a new round. */
 function open(state: State, name: string, { waiting }: Barrier, context: Context): number {
   const token = context.fencingToken();
   for (const owner of waiting) {

@@ -10,33 +10,36 @@ import type { Holder, LockOwner, LockRequest, locks, TimedLock } from "./machine
 
 /** The leader that an election has chosen. */
 export interface ElectedLeader {
-  /** Its fencing token. */
+  /** The leader's fencing token, which is larger than the token of every earlier leader. */
   readonly fencingToken: number;
-  /** The value that it has proclaimed. */
+  /** The `value` that the leader has passed to `elect` or `proclaim`. */
   readonly value: unknown;
 }
 
 /** A lock that was granted. */
 export interface GrantedLock extends LockOwner, Pick<Holder, "token"> {}
 
-/** Another backend can implement this: etcd, for example, by a key with a lease for every owner. */
+/**
+ * The operations on locks that a backend provides. `machineLocks` implements them for a cluster, and the adapter for
+ * etcd has its own implementation.
+ */
 export interface LockBackend {
   /**
-   * Acquires a lock, which is held until the lease ends. Returns null if it is not free, and `wait` is false.
+   * Acquires a lock, which is held until the lease ends. Returns null if the lock is not free and `wait` is false.
    *
-   * @param signal that of the caller. A wait for the lock also ends with the lease
+   * @param signal the caller's signal. Waiting also stops when the lease ends
    */
   acquire(request: Omit<LockRequest, "owner">, lease: LeaseHandle, signal?: AbortSignal): Promise<GrantedLock | null>;
-  /** Changes the value for observers. False if the owner does not hold the lock. */
+  /** Changes the value that `watchHolder` shows. Returns false if the owner does not hold the lock. */
   update(owner: LockOwner & { readonly value: unknown }, options: CallOptions): Promise<boolean>;
-  /** Yields the holder, and then the new one after every change. */
+  /** Yields the current holder, or null, and again after every change. */
   watchHolder(name: string, signal: AbortSignal): AsyncGenerator<ElectedLeader | null, void, undefined>;
 
   /** Acquires a free lock for a fixed time, without a lease. Returns its token; null if it is not free. */
   acquireFor(lock: TimedLock): Promise<number | null>;
-  /** Restarts the time of such a lock. False if it has expired. */
+  /** Restarts the time of a lock from `acquireFor`. Returns false if the lock has expired. */
   extend(lock: TimedLock): Promise<boolean>;
-  /** Releases such a lock. False if it is known to have expired. */
+  /** Releases a lock from `acquireFor`. Returns false if the lock is known to have expired. */
   release(owner: LockOwner): Promise<boolean>;
 }
 
@@ -79,7 +82,7 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
     let last: ElectedLeader | null | undefined;
     for await (const update of updates) {
       const { leader = null } = update.type === "current" ? (update.entries[0] ?? {}) : update.change;
-      // After changes were missed, there may be no holder, as before.
+      // Does not yield null twice in a row, which could happen when the state is read again after missed changes.
       if (leader !== null || last !== null) yield leader;
       last = leader;
     }

@@ -22,15 +22,19 @@ import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 /** Options of `lock` and `tryLock`. */
 export interface LockOptions {
   /**
-   * The time to live: if this client fails, others get the lock after this time. From 10 ms to 24 hours; default: the
-   * `ttlMs` of the client, 10,000 ms.
+   * If this client dies or is disconnected, the next client gets the lock after this time. A living client renews the
+   * lock, so this does not limit how long you hold it. From 10 ms to 24 hours. Default: the `ttlMs` of the client,
+   * which is 10,000 ms.
    */
   readonly ttlMs?: number;
   /** Stops waiting after this time, with `TIMEOUT`, and leaves the queue. By default, `lock` waits without a limit. */
   readonly timeoutMs?: number;
   /** Stops waiting, with `ABORTED`. */
   readonly signal?: AbortSignal;
-  /** This client can acquire the lock again while it holds it. The lock is released after the last `release`. */
+  /**
+   * If true, all calls of this client with this option share the lock, instead of waiting for each other. The lock is
+   * released when the last of them calls `release`.
+   */
   readonly reentrant?: boolean;
 }
 
@@ -55,14 +59,16 @@ export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "numb
 export interface Lock {
   readonly name: string;
   /**
-   * A fencing token: larger than that of every earlier holder of any lock. A store that remembers the largest token can
-   * reject late writes of earlier holders.
+   * A number that is larger than the token of every earlier holder of any lock. Send it along with your writes. A
+   * database that remembers the largest token can then reject late writes of earlier holders.
    */
   readonly fencingToken: number;
   /**
-   * Aborted before another client can hold the lock, if it could not be renewed in time, and when it is released. Check
-   * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the
-   * process.
+   * Aborted when the lock is released, or can't be renewed in time. The abort comes before another client can get the
+   * lock.
+   *
+   * Check `signal.aborted` before each step of your work. That property reads the clock, so it is right even just after
+   * a pause of the process, when the `abort` event has not fired yet.
    */
   readonly signal: AbortSignal;
   /** False as soon as another client may hold the lock. */
@@ -74,7 +80,7 @@ export interface Lock {
 
 /** Options of `elect` and `runSingleton`. */
 export interface ElectOptions {
-  /** A value for observers, such as the address of this process. At most 16 KiB, encoded. */
+  /** The value that `watchElection` shows while this client leads, such as its address. At most 16 KiB when encoded. */
   readonly value?: unknown;
   /**
    * If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default: the `ttlMs`
@@ -87,42 +93,45 @@ export interface ElectOptions {
 
 export const RUN_SINGLETON_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...LEASE_OPTIONS };
 
-/** Only `elect` has a timeout: `runSingleton` takes part again whenever it has lost the leadership. */
+/** The options of `elect`. `runSingleton` has no `timeoutMs`, because it waits again after each lost leadership. */
 export type TimedElectOptions = ElectOptions & Pick<LockOptions, "timeoutMs">;
 
 export const ELECT_OPTIONS: OptionTypes<TimedElectOptions> = { ...RUN_SINGLETON_OPTIONS, timeoutMs: "number?" };
 
 /** The leadership of an election, until it is released. */
 export interface Leadership extends Lock {
-  /** Changes the value for observers. @throws ConclaveError `LOST` */
+  /** Changes the value that `watchElection` shows. @throws ConclaveError `LOST` */
   proclaim(value: unknown, options?: CallOptions): Promise<void>;
 }
 
 /** The arguments of a function that `runSingleton` runs. */
 export interface LeaderContext {
-  /** Aborted before another process may run the function, and with the caller's signal. The function must stop then. */
+  /**
+   * Aborted before another process can run the function, and when the caller's `signal` is aborted. The function must
+   * stop then.
+   */
   readonly signal: AbortSignal;
-  /** The fencing token: larger than that of every earlier run. */
+  /** A number that is larger than in every earlier run. See `Lock.fencingToken`. */
   readonly fencingToken: number;
 }
 
 interface AcquireOptions {
   readonly ttlMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** How errors call it. Default: by its kind and name. */
+  /** The subject of error messages, such as `The singleton "mailer"`. Default: the result of `describe`. */
   readonly what?: string | undefined;
 }
 
-/** Only the first of several reentrant locks is acquired; the others share it. */
+/** A lock that several reentrant calls of this client share. Only the first call asks the cluster. */
 interface ReentrantLock {
   readonly acquired: Promise<HeldLock>;
   /** Stops waiting for the lock. */
   readonly controller: AbortController;
-  /** The calls that hold the lock or wait for it. */
+  /** The number of calls that hold the lock or wait for it. */
   count: number;
 }
 
-/** A lock that the cluster has granted, by the key of the backend. It is held as long as its lease. */
+/** A granted lock, which is held until its lease ends. Its `name` is the backend's key, see `keyOf`. */
 interface HeldLock extends GrantedLock {
   readonly lease: LeaseHandle;
 }
@@ -234,12 +243,13 @@ export class Locks {
     const attempt = (handle: LeaseHandle): Promise<GrantedLock | null> => {
       const ask = () => this.#backend.acquire({ name: key, permits, value, wait }, handle, signal);
       if (++attempts === 1) return ask();
-      // The holder may be the first attempt, if this one has overtaken the end of its lease.
+      // On a retry, the lock may still be held by this call's first attempt, whose lease has not ended in the cluster
+      // yet. So if the lock is taken, waits for that end and asks once more.
       return ask().then((granted) => granted ?? this.#leases.waitForEnds(ttlMs).then(ask));
     };
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
       this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what }, (handle) =>
-        // The backend may wait for the opening of the lease, which has no signal.
+        // The backend may be waiting for the lease to open, and that wait ignores the signal.
         translateRejections(rejectOnAbort(attempt(handle), signal)),
       ),
     );
@@ -263,7 +273,7 @@ export class Locks {
     const forget = (): void => {
       if (this.#reentrant.get(name) === own) this.#reentrant.delete(name);
     };
-    /** Returns true for the last of the calls that share the lock. */
+    /** Counts this call out. Returns true if it was the last call that shared the lock. */
     const leave = (): boolean => {
       own.count--;
       if (own.count === 0) forget();
@@ -277,7 +287,7 @@ export class Locks {
       if (leave()) {
         own.controller.abort();
         own.acquired.then(
-          (late) => late.lease.release(), // The lock was granted just before.
+          (late) => late.lease.release(), // The lock was granted just before the abort.
           () => {},
         );
       }
@@ -296,7 +306,7 @@ export class Locks {
   }
 }
 
-/** A class, because V8 keeps an object literal with getters until the next full garbage collection. */
+/** This is a class to save memory: V8 keeps an object literal with getters until the next full garbage collection. */
 class AcquiredLock implements Lock {
   readonly name: string;
   readonly fencingToken: number;
@@ -323,7 +333,7 @@ class AcquiredLock implements Lock {
   }
 }
 
-/** Returns how errors call the lock with this key of the backend, such as `The semaphore "uploads"`. */
+/** Returns the subject of an error message for a key of `keyOf`, such as `The semaphore "uploads"`. */
 function describe(key: string): string {
   const colon = key.lastIndexOf(":");
   return `The ${key.slice(colon + 1)} "${key.slice(0, colon)}"`;
@@ -333,10 +343,11 @@ function describe(key: string): string {
 export const lockKey = (name: string): string => keyOf("lock", name);
 
 /**
- * The key of the backend. Locks, semaphores and elections have names of their own. The key starts with the name,
- * because access rights depend on it.
+ * Returns the key under which the backend stores a lock. The key includes the kind, so that a lock and a semaphore with
+ * the same name are unrelated. The name comes first, because access rights match the start of the key.
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if the name is invalid: the backend only sees the key, which is never empty
+ * @throws ConclaveError `INVALID_ARGUMENT` if the name is invalid. The backend can't detect an empty name, because it
+ * sees only the whole key
  */
 function keyOf(kind: "lock" | "semaphore" | "election", name: string): string {
   try {

@@ -20,7 +20,7 @@ export type LockChange =
   /** `updated`: the holder has changed its value. */
   | { readonly type: "granted" | "updated"; readonly name: string; readonly token: number; readonly value: unknown }
   | { readonly type: "released"; readonly name: string; readonly token: number }
-  /** Notifies a waiting owner, on a topic of its own, that it holds the lock now. */
+  /** Tells a waiting owner that it now holds the lock. Each owner has its own change topic for this. */
   | { readonly type: "admitted"; readonly token: number };
 
 export interface Holder {
@@ -30,21 +30,21 @@ export interface Holder {
   readonly value: unknown;
 }
 
-/** The client behind an owner, for operators. */
+/** Describes the process that has asked for a lock, so that operators can find it. */
 interface Requester {
-  /** Its `processName`, as it states it. */
+  /** The client's `processName`. The client states it, and the cluster does not verify it. */
   readonly process?: string | undefined;
 }
 
-/** An owner that holds a lock or waits for it. It has nothing with which the lock can be released. */
+/** An owner that holds a lock or waits for it, as operators see it. It lacks the secret id that releases the lock. */
 export interface OwnerDescription {
-  /** Null while it waits. */
+  /** The fencing token. Null while the owner waits. */
   readonly token: number | null;
   readonly value: unknown;
   readonly process: string | null;
-  /** The verified subject of its secret. */
+  /** The verified subject of the client's secret, such as a user's name. */
   readonly caller: string | null;
-  /** The time of day at which it got the lock, or began to wait. */
+  /** The time at which the owner got the lock or began to wait, in milliseconds since 1970. */
   readonly startedAt: number;
 }
 
@@ -55,20 +55,20 @@ interface OwnerRow extends OwnerDescription {
   readonly permits: number;
 }
 
-/** An `OwnerRow` with its place in a table, without its texts and its value. */
+/** The memory of an `OwnerRow` and its table entry, without its strings and its value. */
 const OWNER_BYTES = 240;
 
 const ownerTable = <R extends OwnerRow>(): TableOptions<R> => ({
   sizeOf: ({ id, value, process, caller }) =>
     OWNER_BYTES + sizeOf(id) + sizeOf(value) + sizeOf(process) + sizeOf(caller),
-  // The default format has no Maps and Sets, which a value can contain.
+  // A row needs this format in snapshots, because its value can contain Maps and Sets, which the default format lacks.
   newFormat: () => ({ write: (writer, row) => writeValue(writer, row), read: (reader) => readValue(reader) as R }),
 });
 
 /** The owners by the name of their lock. A lock exists while it has a holder. */
 class State extends Tables {
   readonly holders = this.addTable<OwnerRow & Holder>(ownerTable());
-  /** In the order of their requests. */
+  /** The owners that wait, in the order of their requests. */
   readonly waiting = this.addTable<OwnerRow>(ownerTable());
 }
 
@@ -84,7 +84,7 @@ export interface LockOwner {
 }
 
 export interface LockRequest extends LockOwner, Requester, Pick<Holder, "value">, Pick<OwnerRow, "permits"> {
-  /** If false, the owner does not enter the queue. */
+  /** If false, the request does not wait for a lock that is held. */
   readonly wait: boolean;
 }
 
@@ -96,26 +96,37 @@ export interface TimedLock extends LockOwner {
 const MAX_PERMITS = 1_000_000;
 /** The most owners in the queue of one lock. */
 const MAX_WAITING = 10_000;
-/** Each request is written to the log, so thousands of clients must not repeat theirs at once. */
+/**
+ * The delay before a client asks again when a lock's queue is full. It is long because each retry is a log entry, and
+ * thousands of clients are waiting.
+ */
 const FULL_RETRY_MS = 2_000;
 /** The most holders of a lock in an answer. */
 const MAX_HOLDERS_SHOWN = 10;
 /** The most holders, and the most waiting owners, of a lock in an answer to an operator. */
 export const MAX_OWNERS_SHOWN = 1_000;
-/** Observers can decode the values of `MAX_HOLDERS_SHOWN` holders, however many objects they consist of. */
+/**
+ * The largest value of a holder. It is so small that a client can always decode an answer with `MAX_HOLDERS_SHOWN`
+ * values, however many objects they contain.
+ */
 const MAX_VALUE_BYTES = 16 * 1024;
 
-/** A name that `checkName` accepts, and the kind of its lock. */
+/** The key of a lock: a name that `checkName` accepts, followed by the kind, such as ":semaphore". */
 const KEY = matching<string>(
   (key) => isName(key, MAX_NAME_LENGTH + MAX_SUFFIX_LENGTH + ":semaphore".length),
   NAME_RULE,
 );
 const OWNER = { name: KEY, owner: NAME };
-/** The time of a lock without a lease. Nothing renews it, so the limits of leases do not apply. */
+/**
+ * The duration of a lock from `acquireFor`. Such a lock has no lease, so the limits of a lease's `ttlMs` do not apply.
+ */
 const DURATION = integer(1, Number.MAX_SAFE_INTEGER);
 const VALUE = matching<unknown>(isStorable, `plain data of at most ${MAX_VALUE_BYTES} bytes`);
 
-/** The rights to a name include its lock, its semaphore and its election. */
+/**
+ * Returns an access rule that ignores the kind in a key, so one right covers the lock, semaphore and election of a
+ * name.
+ */
 const ofLock =
   (...verb: readonly string[]): AccessRule =>
   (key) => ({ verb, name: nameOf(key).replace(/:(lock|semaphore|election)$/, "") });
@@ -169,24 +180,24 @@ export const locks = defineMachine({
       return token;
     },
 
-    /** Restarts the time of `acquireFor`. False if the owner does not hold the lock. */
+    /** Restarts the time of a lock from `acquireFor`. Returns false if the owner does not hold the lock. */
     extend(state, lock: TimedLock, context): boolean {
       const isHeld = state.holders.get(lock.name, lock.owner) !== undefined;
       if (isHeld) releaseLater(lock, context);
       return isHeld;
     },
 
-    /** Releases a lock of `acquireFor`. False if the owner did not hold it. */
+    /** Releases a lock from `acquireFor`. Returns false if the owner did not hold the lock. */
     release(state, { name, owner }: LockOwner, context): boolean {
       context.useReserve();
       context.clearTimer(joinNames(name, owner));
       return leave(state, { name, owner }, context);
     },
 
-    /** The lease or the time of an owner has ended. */
+    /** Runs when the lease of an owner has ended, or the time of `acquireFor` has passed. */
     leave: (state, owner: LockOwner, context) => leave(state, owner, context),
 
-    /** Changes the value for observers. False if the owner does not hold the lock. */
+    /** Changes the value that observers of an election see. Returns false if the owner does not hold the lock. */
     update(state, { name, owner, value }: LockOwner & Pick<Holder, "value">, context): boolean {
       const holder = state.holders.get(name, owner);
       if (holder === undefined) return false;
@@ -196,7 +207,7 @@ export const locks = defineMachine({
     },
   },
   queries: {
-    /** The first holders and the length of the queue. Changes after `revision` follow this state. */
+    /** Returns the first holders of a lock, and the number of waiting owners. Watch from `revision` on for changes. */
     inspect(state, { name }: Pick<LockOwner, "name">, { revision }) {
       return { holders: firstHolders(state, name), waiting: state.waiting.countOf(name), revision };
     },
@@ -208,10 +219,10 @@ export const locks = defineMachine({
         holders: firstHolders(state, name),
       })),
 
-    /** The same for operators: with the first `count` holders and waiting owners, and their processes. */
+    /** Like `list`, for operators. Returns the first `count` holders and waiting owners, each with its process. */
     owners: (state, { name: prefix, count, ...request }: Pick<LockOwner, "name"> & PageRequest & { count: number }) =>
       pageOf(summariesOf(state), prefix, request, (name, summary) => {
-        // The values are left out, except that of a leader: many of them would not fit into an answer.
+        // Only the first holder keeps its value, because the values of many owners would not fit into one answer.
         const owners = [...firstOf(state.holders, name, count), ...firstOf(state.waiting, name, count)].map(
           ({ token, value, process, caller, startedAt }, i): OwnerDescription => ({
             token,
@@ -230,7 +241,8 @@ function isStorable(value: unknown): boolean {
   if (value === null) return true;
   try {
     encodeValue(value, { maxBytes: MAX_VALUE_BYTES });
-    stateCopy([[[[[[value]]]]]]); // The state and the answers nest it this deep.
+    // Checks the depth too: the state and the answers nest the value in up to six more levels.
+    stateCopy([[[[[[value]]]]]]);
     return true;
   } catch {
     return false;
@@ -243,7 +255,7 @@ function firstOf<R extends OwnerRow>(owners: Table<R>, name: string, count: numb
   return first;
 }
 
-/** Users who share a lock may read this, so it does not say who the holders are. */
+/** Returns only tokens and values. Any user of a lock may read this, so it must not reveal who the holders are. */
 const firstHolders = ({ holders }: State, name: string): Holder[] =>
   firstOf(holders, name, MAX_HOLDERS_SHOWN).map(({ token, value }) => ({ token, value }));
 
@@ -265,7 +277,8 @@ const summariesOf = (state: State) => ({
 function acquire(state: State, request: LockRequest, context: Context): number | null {
   const { holders, waiting } = state;
   const { name, owner: id, permits, value, wait, process = null } = request;
-  // Otherwise the requests of all others would be invalid, instead of waiting.
+  // Without this check, one client could hold a lock with two permits. All normal requests for that lock would then
+  // fail as invalid, instead of waiting.
   if (permits > 1 && /:(lock|election)$/.test(name)) throw invalid("Only a semaphore can have several permits.");
   context.useReserve();
   const usedPermits = permitsOf(state, name) || permits;
@@ -284,7 +297,7 @@ function acquire(state: State, request: LockRequest, context: Context): number |
   return null;
 }
 
-/** Removes an owner, and grants its permit to the next owner in the queue. False if it did neither hold it nor wait. */
+/** Removes an owner, and grants its permit to the next waiting owner. Returns false if the owner is unknown. */
 function leave(state: State, { name, owner }: LockOwner, context: Context): boolean {
   const { holders, waiting } = state;
   const held = holders.get(name, owner);
@@ -294,7 +307,7 @@ function leave(state: State, { name, owner }: LockOwner, context: Context): bool
   for (const next of firstOf(waiting, name, 1)) {
     waiting.delete(name, next.id);
     const token = grant(state, name, next, context);
-    // On a topic of its own, so that the other waiting clients do not receive it.
+    // Uses the owner's own topic, so that the other waiting clients are not woken.
     context.emit({ type: "admitted", token }, joinNames(name, next.id));
   }
   return true;
@@ -308,9 +321,12 @@ function grant({ holders }: State, name: string, row: OwnerRow, context: Context
   return token;
 }
 
-/** The holder relies on this time, so no clock that is set may shorten it. */
+/**
+ * Sets the timer that ends a lock from `acquireFor`. The timer is monotonic, because the holder relies on the full time
+ * even if a wall clock jumps.
+ */
 function releaseLater({ name, owner, ttlMs }: TimedLock, context: Context): void {
-  // No revocation ends this lock, and only its owner can release it.
+  // Bounds the time for users, because only the owner can release such a lock. Revoking the secret does not end it.
   if (context.account !== null && ttlMs > MAX_TTL_MS) {
     throw invalid(`A limited secret can take a lock for at most ${MAX_TTL_MS} ms. Extend the lock to hold it longer.`);
   }

@@ -1,6 +1,7 @@
 /**
- * Jobs that run once for each name, in one of all the processes that call them. Each name is a key: while the job runs,
- * a claim that is attached to the lease of its caller, and afterwards a mark with a time to live.
+ * Runs a job once for each name, in one of the processes that ask for it. Each name is a key. While the job runs, the
+ * key holds a *claim*, which is attached to the running process's lease. When the job is done, the key holds a *mark*,
+ * which expires after `rememberMs`.
  */
 
 import { abortedError } from "../../client/errors.ts";
@@ -34,10 +35,16 @@ export const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
   signal: "AbortSignal?",
 };
 
-/** Longer than a day: a process whose clock is late may still call a daily job by the name of the day before. */
+/**
+ * The default is longer than a day, because a process whose clock is behind may still use yesterday's name of a daily
+ * job.
+ */
 const REMEMBER_MS = 48 * 60 * 60 * 1_000;
 
-/** The start of the values of a key, before the id of the run. A mark is shorter, so it fits into a full cluster. */
+/**
+ * The value of a key is one of these prefixes, followed by the id of the run. A mark is shorter than a claim, so it can
+ * replace the claim even in a full cluster.
+ */
 export const CLAIM = "running ";
 export const MARK = "done ";
 
@@ -73,7 +80,8 @@ export async function runOnce(
         throw error;
       }
       signal.throwIfAborted();
-      // The run counts only if its claim is still there. A repeated transaction finds its own mark.
+      // Replaces the claim with a mark, but only if the claim still exists. If the transaction is retried after it has
+      // succeeded, `else` finds the mark with this run's id.
       const finish = {
         if: [{ key, revision: token }],
         then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
@@ -85,14 +93,14 @@ export async function runOnce(
     } catch (error) {
       if (callerSignal?.aborted === true) throw abortedError(callerSignal);
       if (lease.isHeld) throw error;
-      // Another process may run the job now: waits for it.
+      // The lease is lost, so another process may be running the job. The next round of the loop waits for it.
     } finally {
       await lease.release();
     }
   }
 }
 
-/** Waits until this caller may run the job. Returns null if it is done. */
+/** Waits until this caller has claimed the job. Returns null if the job is already done. */
 async function claim(
   client: SpaceClientOptions,
   key: string,
@@ -111,7 +119,7 @@ async function claim(
   }
 }
 
-/** Waits while another caller runs the job. Returns false if that has ended without a mark. */
+/** Waits while another caller runs the job. Returns true if the job is done, and false if that run has failed. */
 async function isDone(
   { environment, store }: SpaceClientOptions,
   key: string,

@@ -33,19 +33,22 @@ import {
   type SimilarJob,
 } from "./records.ts";
 
-/** The longest text that says why an attempt has failed, in UTF-16 units. */
+/** The maximum length of the stored message of a failed attempt, in UTF-16 code units. */
 export const MAX_REASON_LENGTH = 1_000;
 /** The most jobs in one command. */
 export const MAX_BULK_SIZE = 500;
 /** The most jobs that one command takes, or completes. */
 export const MAX_TAKE_COUNT = 100;
-/** A mover deletes the receipts of one batch before it sends the next, so only many failed movers could reach this. */
+/**
+ * The most receipts that the cluster stores, see `receipts.ts`. A mover deletes the receipts of one batch before it
+ * sends the next batch, so this limit is reached only if many movers fail in between.
+ */
 export const MAX_RECEIPTS = 5_000;
-/** A year. */
+/** The period of a rate limit is at most a year. */
 const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;
 const MAX_ITEMS = 10_000_000;
 const MAX_BYTES = 4 * 1024 * 1024 * 1024;
-/** The id of a job that a schedule has added is longer than that of the schedule. */
+/** The id of a scheduled job is the schedule's id with a prefix and a time, so it can be longer than other names. */
 const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
 
 export const isJobId = (id: unknown): id is string => isName(id, MAX_JOB_ID_LENGTH);
@@ -69,7 +72,10 @@ const POSITIVE = integer(1, Number.MAX_SAFE_INTEGER);
 const PRIORITY = integer(0, MAX_PRIORITY);
 const DATA = matching<JobData>(isData, `a Uint8Array, or a string with at most ${MAX_TEXT_LENGTH} characters`);
 const REASON = v.optional(text(MAX_REASON_LENGTH));
-/** For fields that are all optional. An object without properties, such as a Date, would pass as one without limits. */
+/**
+ * Requires a plain object. If all fields of a schema are optional, any object would pass it otherwise, and a Date would
+ * be read as "no limits".
+ */
 const plain = <T>(schema: v.GenericSchema<T>): v.GenericSchema<T> =>
   v.pipe(
     matching<T>((value) => isObject(value) && isPlainObject(value), "an object"),

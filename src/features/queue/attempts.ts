@@ -1,4 +1,8 @@
-/** The attempts of a job: a taker gets it, keeps it, and completes it, fails it, returns it or stays silent. */
+/**
+ * The commands for an attempt of a job. The taker of a job is the client request that has taken it, see `OfTaker`. An
+ * attempt ends when the taker completes the job, reports a failure, or gives the job back. An attempt *stalls* if the
+ * taker stays silent for the visibility timeout.
+ */
 
 import { joinNames } from "../shared/checks.ts";
 import { countStart } from "./groups.ts";
@@ -25,12 +29,12 @@ import { checkBytes, emitChange, enqueue, finish, jobTimer, moveJob, storeJob } 
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };
 
-/** A result of this size takes less memory in the parent than its job has freed. */
+/** A parent stores the result of its child. Up to this size, that takes less memory than the child's end frees. */
 const SMALL_RESULT_BYTES = 64;
 const STALLED = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
 
 export const takerCommands = {
-  /** Restarts the deadline of a job, and confirms its attempt. False if another taker has it. */
+  /** Restarts the visibility timeout of a job, and confirms its start. Returns false if the taker has lost the job. */
   extend(state: State, request: OfTakenJob, context: Context): boolean {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job?.taken.isUnconfirmed) storeJob(queue, { ...job, taken: { ...job.taken, isUnconfirmed: false } });
@@ -38,39 +42,42 @@ export const takerCommands = {
     return job !== undefined;
   },
 
-  /** Stops waiting, or returns a job as if it had never been taken. False if the taker had neither. */
+  /**
+   * Removes a taker that waits for jobs, or gives its job back without counting the attempt. Returns false if the taker
+   * neither waited nor had a job.
+   */
   leave(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
     context.useReserve();
     return removeTaker(openQueue(state, name, context), taker, context);
   },
 
-  /** Stores the progress of a job. False if another taker has it. */
+  /** Stores the progress of a job. Returns false if the taker has lost the job. */
   progress(state: State, request: Report, context: Context): boolean {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job !== undefined) emitChange(queue, storeJob(queue, job), context);
     return job !== undefined;
   },
 
-  /** Completes a job. False if another taker has it or has completed it. */
+  /** Completes a job. Returns false if the taker has lost the job. */
   ack: (state: State, { queue, ...ack }: Ack, context: Context): boolean =>
     ackAll(state, { queue, acks: [ack] }, context)[0] === true,
 
   ackBulk: ackAll,
 
-  /** Reports a failed attempt. Returns the new state of the job; null if another taker has it. */
+  /** Reports a failed attempt. Returns the new state of the job, or null if the taker has lost the job. */
   nack(state: State, request: Report & Omit<Failure, "isStalled">, context: Context): JobState | null {
     const [queue, job] = findReported(state, request.queue, request, context);
     return job === undefined ? null : failAttempt(queue, job, request, context);
   },
 
-  /** Returns a job for a time. The attempt does not count. False if another taker has the job. */
+  /** Gives a job back with a delay. The attempt does not count. Returns false if the taker has lost the job. */
   moveToDelayed(state: State, request: Report & { readonly delayMs: number }, context: Context): boolean {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job !== undefined) enqueue(queue, withoutAttempt(job), request.delayMs, context);
     return job !== undefined;
   },
 
-  /** A job was not acknowledged in time. Committed by the timer that `restartDeadline` starts. */
+  /** Runs when the visibility timeout of a job has passed. `restartDeadline` sets the timer for this command. */
   jobExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
     const queue = openQueue(state, name, context);
     const job = queue.job(id);
@@ -92,7 +99,7 @@ function ackAll(
     checkBytes("result", result);
     const [queue, job] = findReported(state, name, ack, context);
     if (job === undefined) {
-      // A retry of an acknowledgement whose answer was lost succeeds again.
+      // If the answer to an acknowledgement was lost, the client repeats it. The repetition must succeed too.
       const finished = state.history.find({ queue: name, id, serial });
       return finished?.state === "completed" && finished.token === token;
     }
@@ -100,12 +107,16 @@ function ackAll(
     finish(queue, job, { state: "completed", token, result, resultError }, context);
     return true;
   });
-  // If active jobs have used up the reserve, only their end makes room. The history bounds itself, but a parent does not.
+  // Completing jobs must work in a full cluster, because it is what frees memory. Skipping the quota is safe for the
+  // history, which trims itself. It is not safe for a large result that a parent has to store.
   if (isBounded) context.skipQuota();
   return answers;
 }
 
-/** Returns the queue, and the job if this taker still has it. The job has the new progress, which is not stored yet. */
+/**
+ * Returns the queue, and the job if the taker still has it. The returned job is a copy with the reported progress,
+ * which the caller has to store.
+ */
 function findReported(
   state: State,
   name: string,
@@ -122,12 +133,12 @@ function findReported(
 
 const isLimited = ({ options }: OpenJob): boolean => options.account !== undefined;
 
-/** Returns true if a job has no attempt left after the one with this number. */
+/** Returns true if a job fails for good when the attempt with this number fails. */
 function isLastAttempt(job: OpenJob, attempt: number, { maxAttempts }: TakeOptions, isStalled: boolean): boolean {
   const own = job.options.attempts;
   const isLastOfTaker = attempt >= maxAttempts;
   if (own === undefined || (isLastOfTaker && isLimited(job))) return isLastOfTaker;
-  // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
+  // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
   return attempt >= own + (isStalled ? 1 : 0);
 }
 
@@ -138,7 +149,7 @@ const stallRiskOf = (job: OpenJob, attempt: number, options: TakeOptions): Stall
 
 const withoutAttempt = (job: OpenJob): OpenJob => ({ ...job, attempts: (job.attempts ?? 1) - 1 });
 
-/** Assigns a waiting job to a taker without a job. Returns the active job. */
+/** Gives a waiting job to a taker, which must not have a job yet. Returns the job in its active state. */
 export function assign(
   queue: QueueState,
   job: OpenJob,
@@ -156,10 +167,12 @@ export function assign(
   return active;
 }
 
-/** The signal of the job has to fire first, whatever the wall clocks show. */
+/**
+ * The timer is monotonic, so that a jump of a wall clock can't make it fire before the worker aborts the job's signal.
+ */
 const DEADLINE = { monotonic: true, endsWithProcess: true };
 
-/** Restarts the deadline of an active job, and returns the job as its taker gets it. */
+/** Restarts the visibility timeout of an active job. Returns the job in the form that is sent to its taker. */
 export function restartDeadline(queue: QueueState, job: OpenJob, context: Context): AssignedJob {
   const { id, serial, data, attempts: attempt = 1, options, traceparent, taken } = job as ActiveJob;
   const { name } = queue;
@@ -182,7 +195,10 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
   };
 }
 
-/** Returns the schedule that can't continue until a client has taken this job; null if there is none. */
+/**
+ * Returns the schedule of a job, if that schedule still waits for the job's taker to compute its next time. Otherwise
+ * returns null. See `schedules.ts`.
+ */
 export function pendingSchedule({ state, name }: QueueState, job: OpenJob, context: Context): PendingSchedule | null {
   const schedule = job.options.schedule === undefined ? undefined : state.schedules.get(name, job.options.schedule);
   if (schedule === undefined) return null;
@@ -191,11 +207,14 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
   return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.loggedAt) };
 }
 
-/** A taker continues the schedule before it starts the job. Until then no attempt counts, or the schedule could end. */
+/**
+ * Returns true while the job's schedule waits for its next time, which a taker sends before it starts the job. Attempts
+ * do not count during that wait: if the job failed for good, no client would ever continue the schedule.
+ */
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/** Removes a taker. If it has a job, that returns to the front of its group. False if there is no such taker. */
+/** Removes a taker. Its job, if it has one, returns to the front of its group. Returns false for an unknown taker. */
 function removeTaker(queue: QueueState, taker: string, context: Context): boolean {
   cancelStalledAttempt(queue, taker);
   const job = queue.job(queue.takers.get(taker) ?? "");
@@ -207,7 +226,7 @@ function removeTaker(queue: QueueState, taker: string, context: Context): boolea
   return true;
 }
 
-/** Gives a job its attempt back, if it has stalled with a taker that turns out not to have started it. */
+/** Refunds an attempt that was counted as stalled, when its taker reports late that it never started the job. */
 export function cancelStalledAttempt(queue: QueueState, taker: string): void {
   const job = queue.job(queue.stalled.get(taker) ?? "");
   if (job === undefined) return;
@@ -221,10 +240,11 @@ function failAttempt(queue: QueueState, active: ActiveJob, failure: Failure, con
   const job = { ...active, reason, stack };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, isStalled === true);
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  // A user may have sent a cron expression that no taker can compute.
+  // Attempts always count for the schedule of a limited secret. A user may have sent a cron expression that no taker
+  // can compute, and the job would then be retried forever.
   const isUnstarted = !isLimited(job) && isScheduleWaiting(queue, job, context);
   if (!hasAttempt && !isUnstarted) {
-    context.skipQuota(); // As for `ack`.
+    context.skipQuota(); // Finishing a job must work in a full cluster, see `ackAll`.
     finish(queue, job, { state: "failed", token: job.taken.token }, context);
     return "failed";
   }

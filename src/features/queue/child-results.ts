@@ -1,4 +1,4 @@
-/** Gives a job that runs the results of its children. */
+/** Reads the results of a job's children, for `job.getChildren` and `job.getChildrenValues`. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -8,17 +8,17 @@ import { decodeData, readData } from "./data.ts";
 import type { queues } from "./machine.ts";
 import type { ChildLink, ChildOutcome, OfJob } from "./records.ts";
 
-/** A child of a job that runs. */
+/** A finished child of a running job, as `job.getChildren` returns it. */
 export interface ChildResult<R> {
   readonly queue: string;
   readonly id: string;
-  /** "" if it has none. */
+  /** The option `name` of the child, or "". */
   readonly name: string;
-  /** Only an optional child can have failed. That includes one that was removed. */
+  /** "failed" occurs only for an optional child, and also stands for a child that was removed. */
   readonly state: "completed" | "failed";
-  /** The value that its function has returned. */
+  /** The value that the child's function has returned. */
   readonly result: R | undefined;
-  /** Why a completed child has no result although its function has returned one; otherwise null. */
+  /** The reason why the result of a completed child could not be stored or read. Otherwise null. */
   readonly resultError: string | null;
   readonly failedReason: string | null;
 }
@@ -26,7 +26,7 @@ export interface ChildResult<R> {
 /** A child as the cluster sends it. */
 export type SentChild = ChildLink & ChildOutcome;
 
-/** Reads all pages of the children of a job. Returns null if the job has finished. @throws the reason of the signal */
+/** Reads the children of a job, page by page. Returns null if the job has finished. @throws the reason of the signal */
 export async function fetchChildren(
   environment: ClientEnvironment,
   machine: ClientOf<typeof queues>,

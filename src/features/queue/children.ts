@@ -1,4 +1,7 @@
-/** The outcomes that parents keep of their children. They last until the parent is completed, or is no longer kept. */
+/**
+ * The results and errors that a parent job stores of its finished children, called their outcomes. They are deleted
+ * when the parent completes or is deleted.
+ */
 
 import { sizeOf } from "../../machine/size.ts";
 import type { Row, Table } from "../../machine/typed/tables.ts";
@@ -6,7 +9,7 @@ import type { ChildLink, ChildOutcome, Children } from "./records.ts";
 
 type Outcomes = Table<ChildOutcome & Row>;
 
-/** `Children` without its parts, and the entry of an outcome in its table. */
+/** Memory estimates: a `Children` object without its list of jobs, and the table entry of one outcome. */
 const CHILDREN_BYTES = 100;
 const ENTRY_BYTES = 56;
 
@@ -17,7 +20,7 @@ export function newChildren(key: number, jobs: readonly ChildLink[], delayMs: nu
   return { key, jobs, pending: jobs.length, failed: 0, delayMs, bytes: CHILDREN_BYTES + sizeOf(jobs) };
 }
 
-/** @param queue that of the parent */
+/** Returns how the child at an index has ended, or undefined if it has not. @param queue the queue of the parent */
 export const outcomeOf = (
   table: Outcomes,
   queue: string,
@@ -47,7 +50,7 @@ export function setOutcome(
   };
 }
 
-/** Deletes all outcomes of a parent. Returns its new `children`, which only name the jobs. */
+/** Deletes all outcomes that a parent has stored. Returns the parent's new `children`, which only list the jobs. */
 export function dropOutcomes(table: Outcomes, queue: string, children: Children): Children {
   for (const index of children.jobs.keys()) table.delete(queue, idOf(children, index));
   return { ...newChildren(children.key, children.jobs, 0), pending: 0 };

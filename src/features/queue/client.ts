@@ -60,7 +60,7 @@ import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts"
 
 const RETURNED_MS = 1_000;
 const JOB_GOES_ON = "The job goes on. `waitingFor` of `getJob` says why it is not running.";
-/** Parents come first, so that they are removed, and do not fail because a child is. */
+/** The order in which `drain` removes jobs. Parents come first, because removing a child would make its parent fail. */
 const DRAINED_STATES = ["waiting-children", "delayed", "waiting", "failed", "completed"] as const;
 
 /** The queue that `client.queue` returns. */
@@ -109,7 +109,7 @@ export class WorkQueue<T> implements Queue<T> {
       }
       if (problem === null) return job.startTrace();
       warnOfQueue(this.#client.environment, "job-invalid", this.name, `Job "${job.id}" can't start. ${problem}`);
-      // Another client may be able to run it.
+      // Gives the job back, because another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
     }
   }
@@ -168,7 +168,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
     checkOptions("queue.subscribe", options, SUBSCRIBE_OPTIONS);
-    let isClosed = false; // The listener may end the subscription between the events of one message.
+    let isClosed = false; // The listener may close the subscription while one message still has further events.
     const onMessage = (message: unknown): void => {
       for (const one of Array.isArray(message) ? message : [message]) {
         const event = toQueueEvent(one);
@@ -237,7 +237,7 @@ export class WorkQueue<T> implements Queue<T> {
     }
     const selection = { queue: this.name, group: toSelectedGroup(group) };
     let [total, lastSerial]: [number, number | null] = [0, null];
-    // A job can move to a place that a pass has left behind.
+    // Repeats until a pass removes nothing, because a job can move into a list that the pass has already visited.
     for (let totalBefore = -1; total > totalBefore; ) {
       totalBefore = total;
       for (const state of DRAINED_STATES.filter((one) => states.includes(one))) {
@@ -284,8 +284,8 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   /**
-   * Computes the next time of the schedule that has added a job, and releases the job if the schedule skips it. Returns
-   * why that has failed, or null.
+   * If a schedule has added this job, computes the schedule's next time and sends it to the cluster. Releases the job
+   * if the cluster answers that the job is skipped. Returns an error message if this has failed, and otherwise null.
    */
   async #continueSchedule(job: TakenJob<T>): Promise<string | null> {
     if (job.schedule === undefined) return null;
@@ -311,7 +311,7 @@ function toRepetition({ cron, timeZone, everyMs }: ScheduleOptions): Repetition 
   throw invalidArgument("queue.schedule needs either `cron`, optionally with `timeZone`, or `everyMs`.");
 }
 
-/** Returns a function that finds the first time after another one. */
+/** Returns a function that computes the first scheduled time after a given time. */
 async function parseRepetition({ cron, timeZone, everyMs }: Repetition): Promise<(afterMs: number) => number> {
   return everyMs === undefined ? parseCron(cron, timeZone) : (afterMs) => (Math.floor(afterMs / everyMs) + 1) * everyMs;
 }

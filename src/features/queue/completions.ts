@@ -1,4 +1,7 @@
-/** The jobs of a worker that end in the same turn share one command for their acknowledgements, and one event message. */
+/**
+ * Batches the completions of a worker. Jobs that end in the same tick share one command for their acknowledgements, and
+ * one message for their events.
+ */
 
 import { hasCode } from "../../platform/errors.ts";
 import { runSoon } from "../../platform/runtime/clock.ts";
@@ -7,7 +10,7 @@ import { type EventMessage, eventTopic } from "./events.ts";
 import type { Job, QueueClientOptions } from "./job.ts";
 import type { Ack } from "./records.ts";
 
-/** A job with a larger result and progress is sent alone. */
+/** A completion whose result and progress are larger than this is sent by itself, to keep batches small. */
 const MAX_SHARED_BYTES = 2 * 1024;
 
 interface OpenAck {
@@ -16,7 +19,7 @@ interface OpenAck {
   resolve(isDone: boolean | Promise<boolean>): void;
 }
 
-/** Returns a function that collects items until the end of the turn. */
+/** Returns a function that collects small items, and sends them together at the end of the current tick. */
 function collect<T>(send: (items: readonly T[]) => void): (item: T, bytes: number) => void {
   const items: T[] = [];
   const flush = (): void => {
@@ -39,20 +42,20 @@ export class Completions {
     this.#queue = queue;
   }
 
-  /** Like the command `ack`, with the signal of the job. */
+  /** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
   ack(ack: Ack, job: Job<unknown>): Promise<boolean> {
     const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     return new Promise((resolve) => this.#addAck({ ack, job, resolve }, bytes));
   }
 
-  /** Like `TakenJob.publish`. */
+  /** Publishes the event of a completed job, in a batch if possible. Does not wait for the cluster. */
   publish(event: EventMessage & { readonly type: "completed" }): void {
     this.#addEvent(event, event.result?.byteLength ?? 0);
   }
 
   #publishAll(events: readonly EventMessage[]): void {
     this.#client.publish(eventTopic(this.#queue), events, {}).catch((error: unknown) => {
-      // `maxValueBytes` can be low.
+      // The batch can exceed a `maxValueBytes` that was set low, although each event fits.
       if (events.length > 1 && hasCode(error, "TOO_LARGE")) for (const event of events) this.#publishAll([event]);
     });
   }
@@ -67,7 +70,8 @@ export class Completions {
       for (const [i, { resolve }] of all.entries()) resolve(answers[i] === true);
     };
     const acked = this.#client.machine().ackBulk({ queue: this.#queue, acks });
-    // An acknowledgement can be repeated. So after an error, each gets its own outcome.
+    // If the batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
+    // Repeating an acknowledgement is safe.
     acked.then(resolveAll, () => this.#ackEach(all));
   }
 }

@@ -1,12 +1,13 @@
 /**
- * Encodes the data, results and progress of jobs. They mean what they mean in JSON, as in BullMQ; but Maps, Sets, dates,
- * bigints and binary data keep their types.
+ * Encodes the data, results and progress of jobs. Values behave as in JSON, as they do in BullMQ, except that Maps,
+ * Sets, dates, bigints and binary data keep their types.
  *
- * The bytes are a plain value: the JSON text, or an array of the text and the values that JSON lacks. In the text, a
- * string with the prefix `MARK` stands for the value with that index, or begins the array of a Map or Set.
+ * The bytes are the output of `encodeValue`. They hold either the JSON text alone, or an array of the JSON text and the
+ * values that JSON can't express. Within the text, a string that starts with `MARK` is a placeholder. It gives the
+ * index of such a value, or marks its array as a Map or Set.
  *
- * Any client may have written the bytes. Decoded data is a tree whose size is proportional to theirs, so that programs
- * can copy and print it.
+ * Decoding does not trust the bytes, because any client may have written them. It never returns cycles or shared
+ * references, so a small input can't become huge when a program copies or prints it.
  */
 
 import { isLeaf, isObject, type PlainObject, setProperty } from "../../platform/codec/plain-value.ts";
@@ -16,13 +17,21 @@ import { type JobData, MAX_DATA_BYTES, MAX_TEXT_LENGTH } from "./records.ts";
 
 const MARK = "\0";
 const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
-/** A sender can choose numbers whose hashes collide, as `value-codec.ts` explains. A bigint takes longer. */
+/**
+ * Bounds the numeric keys of Maps and Sets, because an attacker can choose numbers whose hashes collide, which makes
+ * inserting them slow. See `value-codec.ts`. A bigint key costs as much time as 16 numbers.
+ */
 const MAX_NUMERIC_KEYS = 16_384;
 const KEYS_PER_BIGINT = 16;
 /** `JSON.parse` accepts any depth, but `JSON.stringify` and other recursive functions overflow the stack. */
 const MAX_DEPTH = 500;
 
-/** @param name for errors, such as "data" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
+/**
+ * Encodes a value as bytes.
+ *
+ * @param name names the value in error messages, such as "data"
+ * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`
+ */
 export const encodeData = (name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array =>
   toBytes(name, toJson(name, value), maxBytes);
 
@@ -32,7 +41,7 @@ export function encodeJobData(value: unknown): JobData {
   return typeof json === "string" && json.length <= MAX_TEXT_LENGTH ? json : toBytes("data", json, MAX_DATA_BYTES);
 }
 
-/** Returns the JSON text of a value; or the bytes, if it needs more than that. */
+/** Returns the JSON text of a value. Returns bytes instead if the value has parts that JSON can't express. */
 const toJson = (name: string, value: unknown): JobData | undefined =>
   convertArgument(`The ${name} can't be stored: `, () => {
     if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`it is a ${typeof value}`);
@@ -41,7 +50,7 @@ const toJson = (name: string, value: unknown): JobData | undefined =>
     checkDepth(text ?? "");
     if (!converter.hasMarks) return text;
     const marked = encodeValue([text, ...converter.values]);
-    decodeData(name, marked); // Fails if it has too many objects or numeric keys.
+    decodeData(name, marked); // Rejects now what a worker could not decode later, such as too many numeric keys.
     return marked;
   });
 
@@ -65,7 +74,12 @@ export function encodeResult(returned: unknown): EncodedResult {
   }
 }
 
-/** @param name for errors, such as `data of job "7"` @throws ConclaveError `BAD_MESSAGE` */
+/**
+ * Decodes the result of `encodeData` or `encodeJobData`.
+ *
+ * @param name names the value in error messages, such as `data of job "7"`
+ * @throws ConclaveError `BAD_MESSAGE`
+ */
 export function decodeData<T>(name: string, data: JobData | undefined): T {
   try {
     const decoded = typeof data === "object" ? decodeUntrusted(data) : data;
@@ -79,7 +93,7 @@ export function decodeData<T>(name: string, data: JobData | undefined): T {
   }
 }
 
-/** Returns the data, and null; or undefined, and why it can't be read. */
+/** Like `decodeData`, but does not throw. Returns `[data, null]`, or `[undefined, message]` if the data is invalid. */
 export function readData<T>(name: string, data: JobData | undefined): readonly [data: T, problem: string | null] {
   try {
     return [decodeData<T>(name, data), null];
@@ -88,7 +102,10 @@ export function readData<T>(name: string, data: JobData | undefined): readonly [
   }
 }
 
-/** Copies a value for `JSON.stringify`. A replacer would get a `Buffer` only after its `toJSON` has made it an array. */
+/**
+ * Copies a value for `JSON.stringify`, with placeholders for the parts that JSON can't express. A replacer function
+ * can't do this, because it sees a `Buffer` only after `toJSON` has converted it.
+ */
 class Converter {
   readonly values: unknown[] = [];
   hasMarks = false;
@@ -142,7 +159,7 @@ function checkDepth(json: string): void {
 }
 
 function parseMarked(text: string, values: unknown[]): unknown {
-  /** The marks of Maps and Sets that have not been found at the start of an array. */
+  /** Counts the Map and Set markers that were read, but not yet found at the start of an array. Must end at 0. */
   let openMarks = 0;
   let numericKeys = 0;
   const count = (key: unknown): void => {

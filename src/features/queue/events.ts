@@ -9,7 +9,7 @@ export type QueueEvent = {
   readonly attempt: number;
 } /** `hasResult` is false if the result has more than 64 KiB, or can't be stored: then ask `Queue.result`. */ & (
   | { readonly type: "completed"; readonly result: unknown; readonly hasResult: boolean }
-  /** An attempt has failed. If `willRetry` is false, so has the job. */
+  /** An attempt has failed. If `willRetry` is false, it was the last attempt, and the job has failed. */
   | { readonly type: "failed"; readonly failedReason: string; readonly willRetry: boolean }
   /** Published by `job.progress`. */
   | { readonly type: "progress"; readonly progress: unknown }
@@ -25,13 +25,13 @@ const MESSAGE = v.variant("type", [
   v.object({ ...OF_ATTEMPT, type: v.literal("progress"), progress: DATA }),
 ]);
 
-/** An event as it is published, with its data encoded. A message has one, or an array of them. */
+/** An event as it is sent, with its data still encoded. A message of the topic has one event, or an array of events. */
 export type EventMessage = v.InferOutput<typeof MESSAGE>;
 
-/** The topic of a queue's events. Secrets with limited access need `topics:` with the name of the queue. */
+/** Returns the topic on which a queue's events are published. A limited secret needs the right to that topic. */
 export const eventTopic = (queue: string): string => `${queue}:events`;
 
-/** Returns null for other messages: clients can publish anything on the topic. */
+/** Decodes an event. Returns null for anything else, because clients can publish any message on the topic. */
 export function toQueueEvent(message: unknown): QueueEvent | null {
   if (!v.is(MESSAGE, message)) return null;
   if (message.type === "completed") return { ...message, result: readData("result", message.result)[0] };

@@ -1,18 +1,22 @@
 /**
- * Decides which job starts next. Groups take turns: one that has started a job goes to the end. A group that has no job
- * that may start has no turn, so neither limited groups nor their jobs are ever scanned.
+ * Decides which job starts next. Groups take turns: after a group has started a job, it moves to the end of the order.
+ * Only groups with a job that may start are in that order. Finding the next job therefore never scans groups that a
+ * limit holds back.
  */
 
 import { addStart, lastExpiryMs, NO_STARTS, nextRoomMs, reachedLimit, recentStarts, roomOf } from "./limits.ts";
 import { groupOf, type JobLimits, type OpenJob, stateOf, type WaitingFor } from "./records.ts";
 import type { Context, GroupRow, QueueState } from "./state.ts";
 
-/** A command stops a long task when it has written this many rows. A later command continues it. */
+/**
+ * A command interrupts long work after this many row writes, so that it does not block the node. A later command
+ * continues the work.
+ */
 export const MAX_WRITES = 2_000;
 
 const NO_LIMITS: JobLimits = {};
 
-/** Returns the row of a group, or the one that it would begin with. */
+/** Returns the row of a group. For an unknown group, returns an empty row without storing it. */
 export const groupRow = ({ state, name }: QueueState, id: string): GroupRow =>
   state.groups.get(name, id) ?? {
     id,
@@ -31,7 +35,11 @@ export function limitsOf({ row }: QueueState, { id, limits: own }: GroupRow): Jo
   return { concurrency, rateLimit };
 }
 
-/** Stores a group after its jobs or its limits have changed, or time has passed. Deletes it if it has nothing to keep. */
+/**
+ * Recomputes how many jobs of a group may start, and stores its row. Call this after the group's jobs or limits have
+ * changed, or its rate limit may have room again. Deletes the row if the group has no jobs, recent starts or limits of
+ * its own.
+ */
 export function updateGroup(queue: QueueState, group: GroupRow, context: Context): void {
   const { id } = group;
   const limits = limitsOf(queue, group);
@@ -69,7 +77,7 @@ export function nextJob(queue: QueueState, context: Context): OpenJob | undefine
   return undefined;
 }
 
-/** Counts the start of a job that has become active, and ends the turn of its group. */
+/** Records the start of a job for the rate limits, and moves the job's group to the end of the order. */
 export function countStart(queue: QueueState, job: OpenJob, context: Context): void {
   const { limits, starts } = queue.row;
   if (limits.rateLimit) queue.update({ starts: addStart(starts, limits, context.elapsedMs) });
@@ -78,7 +86,7 @@ export function countStart(queue: QueueState, job: OpenJob, context: Context): v
   updateGroup(queue, { ...group, starts: groupStarts, turn: null }, context);
 }
 
-/** Applies changed limits to the groups, as far as one command may. */
+/** Applies changed default limits to the groups, until the command has written `MAX_WRITES` rows. */
 export function updateStaleGroups(queue: QueueState, context: Context): void {
   let { staleAfter } = queue.row;
   while (staleAfter !== null && queue.state.writes < MAX_WRITES) {
@@ -88,12 +96,12 @@ export function updateStaleGroups(queue: QueueState, context: Context): void {
   if (staleAfter !== queue.row.staleAfter) queue.update({ staleAfter });
 }
 
-/** Returns the limit because of which no job of a group may start; null if there is none. */
+/** Returns the limit that keeps the jobs of a group from starting, or null if none does. */
 export function limitOfGroup(queue: QueueState, group: GroupRow): ReturnType<typeof reachedLimit> {
   return reachedLimit(limitsOf(queue, group), queue.countsOf(group.id).active, group.starts);
 }
 
-/** Returns why a job is not running; null if it is. */
+/** Returns the reason why a job is not running, or null if the job is active. */
 export function waitingFor(queue: QueueState, job: OpenJob): WaitingFor | null {
   const state = stateOf(job);
   if (state !== "waiting") return state === "active" ? null : state === "delayed" ? "delay" : "children";

@@ -1,13 +1,13 @@
 /**
- * The jobs that have finished. They are outside of their queues, so they count neither for a queue's limits, nor for its
- * share of the quota, nor for an account. Each queue has three lists:
+ * Keeps the jobs that have finished. They are stored apart from their queues, so they count neither toward a queue's
+ * limits, nor toward the memory share of a queue or a user. Each queue has three lists here:
  *
- * - `completed` and `failed`, with the limits that their jobs have asked for.
- * - `removed`: the outcomes of jobs that have left those soon after they finished. They answer clients that wait for the
- *   result, and acknowledgements that are repeated.
+ * - `completed` and `failed` keep jobs as long as `removeOnComplete` and `removeOnFail` allow.
+ * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client may still
+ * wait for such a result, or repeat its acknowledgement.
  *
- * All lists together take at most `historyBytes`. Beyond that, the largest list loses jobs, so a busy queue does not
- * empty the history of another.
+ * All lists together take at most `historyBytes`. Beyond that, the largest list loses its oldest jobs, so that a busy
+ * queue does not empty the history of a quiet queue.
  */
 
 import { sizeOfText } from "../../machine/size.ts";
@@ -28,12 +28,12 @@ interface Retention {
   readonly ageMs: number;
 }
 
-/** Exists while a list has jobs. Its retention is that of the job that has finished last, of those that may set it. */
+/** The settings of a list. The row exists while the list has jobs. `retentionAfter` decides its count and age. */
 interface ListRow extends Retention {
   readonly id: ListKind;
-  /** The account that has added all of its jobs, if there is one. */
+  /** The account that has added all jobs of the list. Null if they come from several accounts, or from the program. */
   readonly account: string | null;
-  /** The elapsed time at which its timer fires; infinite if none is set. */
+  /** The elapsed time at which the list's expiry timer fires. Infinity if no timer is set. */
   readonly dueMs: number;
 }
 
@@ -52,11 +52,11 @@ const DEFAULTS: Readonly<Record<ListKind, Retention>> = {
   failed: { count: 10_000, ageMs: 14 * DAY_MS },
   removed: { count: 10_000, ageMs: 60_000 },
 };
-/** Bounds the rows that one step of a command deletes. A timer continues it. */
+/** The most rows that one call deletes, so that it does not block the node. A timer continues the work. */
 const MAX_STEPS = 200;
-/** The jobs of a list expire together, at most this often. */
+/** The expiry timer of a list fires at most this often, so that many jobs expire with one log entry. */
 const EXPIRY_INTERVAL_MS = 1_000;
-/** The least memory of a job; that of the row and the index of a list; and that of its timer and its parts of tables. */
+/** Memory estimates: the smallest job, the row of a list with its index, and the timer and table entries of a list. */
 const MIN_JOB_BYTES = 500;
 const LIST_BYTES = 600;
 const LIST_EXTRA_BYTES = 1_100;
@@ -65,7 +65,7 @@ export class JobHistory {
   readonly #jobs: Table<FinishedJob>;
   readonly #rows: Table<ListRow>;
   readonly #childOutcomes: Table<ChildOutcome & Row>;
-  /** By queue and kind. */
+  /** The indexes of the lists, by the joined names of queue and `ListKind`. */
   readonly #lists = new Map<string, ListIndex>();
   readonly #bySize = emptyTree<ListIndex, undefined>(
     (a, b) => a.bytes - b.bytes || (a.key < b.key ? -1 : +(a.key > b.key)),
@@ -94,14 +94,14 @@ export class JobHistory {
     }
   }
 
-  /** Returns a finished job, also one that was removed. */
+  /** Returns a finished job. Also finds a job in the list `removed`, whose `data` is undefined. */
   find({ queue, id, serial }: OfSerial): FinishedJob | undefined {
     const latest = this.#jobs.get(queue, id);
     if (serial === undefined || latest?.serial === serial) return latest;
     return this.#jobs.get(queue, joinNames(id, `${serial}`));
   }
 
-  /** Adds a job that has just finished, and applies its retention to its list. */
+  /** Adds a job that has just finished, and trims its list as its `removeOnComplete` or `removeOnFail` says. */
   add(queue: string, job: FinishedJob, context: Context): void {
     const { removeOnComplete, removeOnFail } = job.options;
     const own = job.state === "completed" ? removeOnComplete : removeOnFail;
@@ -117,22 +117,26 @@ export class JobHistory {
     this.makeRoomFor(job, context);
   }
 
-  /** Replaces a job that is kept, in its place. If it has grown, call `makeRoomFor`. */
+  /** Replaces a kept job, without changing its position. If the job has grown, the caller must call `makeRoomFor`. */
   replace(queue: string, job: FinishedJob): void {
     this.#jobs.put(queue, job);
   }
 
-  /** Removes the finished job with an id, because another job takes that. @param key of the children of the other job */
+  /**
+   * Removes the finished job with an id, because a new job reuses the id.
+   *
+   * @param key the `Children.key` of the new job, if it has children
+   */
   freeId(queue: string, id: string, key: number | undefined, context: Context): void {
     const found = this.#jobs.get(queue, id);
     if (found === undefined) return;
-    // A parent that is retried takes the outcomes of its children along.
+    // If the new job is a retry of this parent, it still needs the outcomes of the children. They must not be deleted.
     const job = found.children?.key === key ? { ...found, children: undefined } : found;
     this.delete(queue, job, context);
     if (isRecent(job, context)) this.#keepOutcome(queue, { ...job, id: joinNames(id, `${job.serial}`) }, context);
   }
 
-  /** Deletes a finished job with its outcome. */
+  /** Deletes a finished job entirely, without keeping its result in the list `removed`. */
   delete(queue: string, job: FinishedJob, context: Context): void {
     const kind = kindOf(job);
     this.#jobs.delete(queue, job.id);
@@ -142,7 +146,7 @@ export class JobHistory {
     context.clearTimer(timerOf(queue, kind));
   }
 
-  /** The timer of a list has fired. */
+  /** Removes the expired jobs of a list. Called when the list's timer has fired. */
   expire(queue: string, kind: ListKind, context: Context): void {
     const row = this.#rows.get(queue, kind);
     if (row !== undefined) this.#trim(queue, { ...row, dueMs: NO_LIMIT }, context);
@@ -162,12 +166,14 @@ export class JobHistory {
     }
   }
 
-  /** Takes enough steps to remove as many bytes as a job has added, also from small jobs. */
+  /** Calls `makeRoom` with enough steps to free as many bytes as this job has added, even if all old jobs are small. */
   makeRoomFor(job: FinishedJob, context: Context): void {
     this.makeRoom(context, MAX_STEPS + (2 * sizeOfFinished(job)) / MIN_JOB_BYTES);
   }
 
-  /** Stores the row of a list, removes the jobs that exceed its retention, and sets its timer for the next one. */
+  /**
+   * Stores the row of a list, removes the jobs that exceed its count or age, and sets the timer for the next expiry.
+   */
   #trim(queue: string, row: ListRow, context: Context): void {
     const { id: kind, count, ageMs } = row;
     const jobs = this.listOf(queue, kind) as JobList<FinishedJob>;
@@ -187,7 +193,7 @@ export class JobHistory {
     }
   }
 
-  /** Returns the number of rows that it may have deleted. */
+  /** Removes a job, but keeps its result if it is recent. Returns an upper bound of the number of deleted rows. */
   #remove(queue: string, job: FinishedJob, context: Context): number {
     this.delete(queue, job, context);
     if (job.data !== undefined && isRecent(job, context)) this.#keepOutcome(queue, job, context);
@@ -227,8 +233,9 @@ export class JobHistory {
 }
 
 /**
- * Returns the row of a list after a job was added to it. A limited secret can only lower the defaults, and only while
- * the list has no jobs of others.
+ * Returns the row of a list, with the count and age that apply after a job was added. Usually the options of that job
+ * decide. The job of a limited secret can only lower the defaults, and only while all jobs in the list are from its
+ * account.
  */
 function retentionAfter(
   before: ListRow,
@@ -241,7 +248,7 @@ function retentionAfter(
   if (jobs?.size === 1) row = { ...row, account };
   else if (row.account !== null && row.account !== account) row = { ...row, ...defaults, account: null };
   if (row.account !== account) return row;
-  // A job without a retention of its own does not shorten a history that others have asked for.
+  // A job without such an option gets the defaults, unless earlier jobs have asked for a longer history.
   const wanted = own ?? { count: Math.max(row.count, defaults.count), ageMs: Math.max(row.ageMs, defaults.ageMs) };
   const count = Math.min(wanted.count ?? NO_LIMIT, account === null ? NO_LIMIT : defaults.count);
   const ageMs = Math.min(wanted.ageMs ?? NO_LIMIT, account === null ? NO_LIMIT : defaults.ageMs);

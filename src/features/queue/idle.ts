@@ -1,8 +1,11 @@
 /**
- * The takers that wait for jobs. No job is reserved for them: they are only notified, and the first request gets the
- * job. So a taker that has died holds nothing, and others can be notified at any time without a loss of safety.
+ * Tracks the takers that wait for jobs, and notifies them when jobs are available. See `OfTaker` for what a taker is.
  *
- * Clients take turns. One that does not answer in time is passed over, with all its takers, until it is heard again.
+ * A notification reserves no job: the first request to arrive gets the job. A dead taker therefore blocks nothing, and
+ * it is always safe to notify more takers.
+ *
+ * Clients are notified in turn. If a client does not answer in time, all its takers are skipped until it sends a
+ * command again.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
@@ -10,16 +13,22 @@ import type { Row, Table } from "../../machine/typed/tables.ts";
 import { emptyTree } from "../../platform/runtime/tree.ts";
 import { joinNames } from "../shared/checks.ts";
 
-/** An answer that is only late still counts. It costs the requests of the takers that were notified in its place. */
+/**
+ * The time in which a notified taker should ask for its job, before other takers are notified. A late request is still
+ * served, so a timeout that is too short only causes unneeded requests.
+ */
 export const MAX_ANSWER_MS = 200;
-/** The takers that are notified in place of a late one. So n dead clients delay a job by log n timeouts. */
+/**
+ * The number of takers that are notified in place of a late taker. With two, the number doubles in each round, so n
+ * dead clients delay a job by only log n timeouts.
+ */
 const REPLACEMENTS = 2;
 
 export interface IdleTaker extends Row {
   readonly client: string;
   /** The number of jobs for which it waits. */
   readonly count: number;
-  /** Orders the takers of its client. */
+  /** Orders the takers of one client: the taker with the lowest position is notified first. */
   readonly position: number;
   readonly state: "waiting" | "notified" | "late";
 }
@@ -27,7 +36,9 @@ export interface IdleTaker extends Row {
 export interface IdleClient extends Row {
   /** The number of its takers. */
   readonly size: number;
-  /** The client with the lowest turn is notified next. Null while none of its takers is waiting, or it is passed over. */
+  /**
+   * The client with the lowest turn is notified next. Null if it has no waiting taker, or is skipped for being late.
+   */
   readonly turn: number | null;
 }
 
@@ -61,7 +72,7 @@ export class IdleTakers {
     return this.#takers.countOf(this.#queue);
   }
 
-  /** Adds a taker that is not idle. */
+  /** Adds a waiting taker. The caller must ensure that the taker is not in the table yet. */
   add(id: string, client: string, count: number, context: Context): void {
     const position = context.fencingToken();
     const { size = 0, turn } = this.#clients.get(this.#queue, client) ?? {};
@@ -69,7 +80,7 @@ export class IdleTakers {
     this.#clients.put(this.#queue, { id: client, size: size + 1, turn: turn ?? position });
   }
 
-  /** Removes a taker whose client was heard. Returns false if it is not idle. */
+  /** Removes a taker. Its client has sent a command, so it is no longer skipped. Returns false for an unknown taker. */
   remove(id: string, context: Context): boolean {
     const taker = this.#takers.get(this.#queue, id);
     if (taker === undefined) return false;
@@ -82,13 +93,19 @@ export class IdleTakers {
     return true;
   }
 
-  /** Returns the most jobs that a taker gets. If it was notified, it leaves the other notified ones their shares. */
+  /**
+   * Returns the most jobs that a taker may take now. If several takers were notified, each gets an equal share, so that
+   * a burst of jobs is spread over the workers.
+   */
   shareOf(id: string, available: number): number {
     const isNotified = this.#takers.get(this.#queue, id)?.state === "notified";
     return isNotified && this.#notified > 1 ? Math.ceil(available / this.#notified) : Number.POSITIVE_INFINITY;
   }
 
-  /** Notifies takers until there is one for each available job, and at least `minCount`. */
+  /**
+   * Notifies takers until as many are notified as jobs are available. Notifies at least `minCount` more, if that many
+   * wait.
+   */
   notify(available: number, context: Context, minCount = 0): void {
     const queue = this.#queue;
     for (let left = Math.max(minCount, available - this.#notified); left > 0 && this.#turns.size > 0; left--) {
@@ -101,7 +118,7 @@ export class IdleTakers {
     }
   }
 
-  /** Passes over the client of a late taker, until that taker asks for a job or leaves. */
+  /** Handles a notified taker that has not answered in time: skips its client, and notifies other takers instead. */
   passOver(id: string, available: number, context: Context): void {
     const taker = this.#takers.get(this.#queue, id);
     if (taker?.state !== "notified") return;
@@ -110,7 +127,7 @@ export class IdleTakers {
     if (available > 0) this.notify(available, context, REPLACEMENTS);
   }
 
-  /** For the table of takers. */
+  /** Updates the indexes after a row of the table of takers has changed. */
   indexTaker(before: IdleTaker | undefined, after: IdleTaker | undefined): void {
     if (before?.state === "waiting") this.#waiting.delete(before);
     if (after?.state === "waiting") this.#waiting.set(after, undefined);
@@ -118,7 +135,7 @@ export class IdleTakers {
     if (after?.state === "notified") this.#countNotified(after, 1);
   }
 
-  /** For the table of clients. */
+  /** Updates the order of turns after a row of the table of clients has changed. */
   indexClient(before: IdleClient | undefined, after: IdleClient | undefined): void {
     if (typeof before?.turn === "number") this.#turns.delete(before.turn);
     if (typeof after?.turn === "number") this.#turns.set(after.turn, after);

@@ -1,4 +1,6 @@
-/** The sorted lists of the jobs of a queue. They are indexes: their order follows from the jobs alone. */
+/**
+ * The sorted lists of a queue's jobs. They are only indexes, and are rebuilt from the jobs when a snapshot is loaded.
+ */
 
 import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
 import { groupOf, MAX_PRIORITY, type OpenJob, type SentOptions } from "./records.ts";
@@ -8,10 +10,10 @@ export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" |
   readonly options: Pick<SentOptions, "group" | "priority">;
 }
 
-/** A `SortKey` as clients get it, to continue a list. */
+/** A position in a list. A client gets it with each page, and sends it back to get the next page. */
 export interface Cursor {
   readonly group: string;
-  /** `dueMs` of a delayed job, and otherwise `rankOf`. */
+  /** `dueMs` for a delayed job, and the result of `rankOf` for any other job. */
   readonly rank: number;
   readonly position: number;
 }
@@ -21,7 +23,7 @@ const compareGroups = (a: SortKey, b: SortKey): number =>
   a.options === b.options ? 0 : compareTexts(groupOf(a), groupOf(b));
 const positionOf = ({ position, serial }: SortKey): number => position ?? serial;
 
-/** Jobs that can't start yet come after all priorities. */
+/** Returns the priority by which a waiting job is sorted. An ordered job that waits for an earlier job sorts last. */
 const rankOf = ({ isBehind, options }: SortKey): number => (isBehind ? MAX_PRIORITY + 1 : (options.priority ?? 0));
 
 export const cursorOf = (job: SortKey): Cursor => ({
@@ -36,17 +38,17 @@ export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
   serial: position,
 });
 
-/** Returns the place before the jobs of a group, or before those of them with a priority or a later one. */
+/** Returns a key that sorts just before the jobs of a group whose priority number is at least `rank`. */
 export const startOf = (group: string, rank = 0): SortKey =>
   sortKeyOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
 
 export const ORDERS = {
-  /** The first job of a group is the one that it starts next. */
+  /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */
   waiting: (a, b) => compareGroups(a, b) || rankOf(a) - rankOf(b) || positionOf(a) - positionOf(b),
   delayed: (a, b) => (a.dueMs ?? 0) - (b.dueMs ?? 0) || positionOf(a) - positionOf(b),
   oldestFirst: (a, b) => positionOf(a) - positionOf(b),
   newestFirst: (a, b) => positionOf(b) - positionOf(a),
-  /** The order in which the jobs of each group were added. */
+  /** By group, and then in the order in which the jobs were added. */
   added: (a, b) => compareGroups(a, b) || a.serial - b.serial,
 } satisfies Record<string, (a: SortKey, b: SortKey) => number>;
 
@@ -75,12 +77,12 @@ export class JobList<Job extends SortKey> {
     else this.#tree.delete(job);
   }
 
-  /** Returns the job that follows a place. */
+  /** Returns the first job that sorts after a key. */
   after(place: SortKey): Job | undefined {
     return this.#tree.nextHigherKey(place) as Job | undefined;
   }
 
-  /** For lists that are sorted by group: returns the first job of a group, from a priority on. */
+  /** Returns the first job of a group whose priority number is at least `priority`. Only for lists sorted by group. */
   firstOf(group: string, priority = 0): Job | undefined {
     const job = this.after(startOf(group, priority));
     return job !== undefined && groupOf(job) === group ? job : undefined;

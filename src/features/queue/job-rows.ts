@@ -1,4 +1,7 @@
-/** Jobs as rows of a table: how they are created, their sizes, and their format in snapshots. A queue may have millions. */
+/**
+ * Creates the rows of jobs, estimates their memory, and writes them to snapshots. The code saves bytes wherever it can,
+ * because a queue may have millions of jobs.
+ */
 
 import { shallowSizeOf, sizeOf, sizeOfText } from "../../machine/size.ts";
 import type { RowFormat } from "../../machine/typed/tables.ts";
@@ -8,10 +11,13 @@ import type { FinishedJob, JobData, OpenJob, StoredOptions } from "./records.ts"
 /** The options of a job before they are stored. */
 export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
 
-/** V8 stores an integer below this in the object itself. It is 12 days. */
+/**
+ * A job stores its creation time relative to a multiple of this period, which is 12 days. The offset then stays a small
+ * integer, which V8 stores without allocating a heap number.
+ */
 const EPOCH_MS = 2 ** 30;
 
-/** Returns `StoredOptions.text`. */
+/** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal texts. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
   const { name, group, ordered, attempts, backoff, removeOnComplete, removeOnFail, owner, account, schedule } =
     settings;
@@ -28,8 +34,8 @@ export function toOptionsText(settings: JobSettings, createdAt: number): string 
 export const parseOptions = (text: string): StoredOptions => ({ ...JSON.parse(text), text });
 
 /**
- * Returns a job with no fields but those that it needs. V8 stores the fields of a literal in the object itself, and
- * takes 40 more bytes for the first one that is added later.
+ * Creates a job with only the fields that it needs. The fields are all in one object literal, because V8 stores such
+ * fields inside the object. Adding a field later costs 40 more bytes.
  */
 export function newJob(
   id: string,
@@ -44,13 +50,13 @@ export function newJob(
   return { id, data, options, serial, createdMs, dueMs, dueAfterMs };
 }
 
-/** A job with five fields, and its entries in its table and in a list. */
+/** The memory of a job with the five basic fields, including its entries in its table and in one list. */
 const JOB_BYTES = 108;
-/** The further fields of a job that was delayed, that has any other field, and that a taker has. */
+/** The extra memory of a job that was delayed, of a job with any optional field, and of an active job. */
 const DELAY_BYTES = 16;
 const DETAILS_BYTES = 120;
 const ATTEMPT_BYTES = 200;
-/** An entry in one more list or Map. */
+/** The memory of a job's entry in one more list or Map. */
 const ENTRY_BYTES = 56;
 const OPTIONS_BYTES = 250;
 
@@ -66,7 +72,7 @@ export function sizeOfJob(job: OpenJob): number {
   return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
 }
 
-/** Its options count for each finished job, because they may be its own. */
+/** Estimates the memory of a finished job. Its options count in full, because no other job may share them. */
 export const sizeOfFinished = (job: FinishedJob): number =>
   JOB_BYTES +
   DETAILS_BYTES +
@@ -97,7 +103,10 @@ const OPTIONAL_FIELDS = Object.keys({
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const TRUSTED = { isTrusted: true };
 
-/** Writes each text of options once, and then only its number. A mask of bits says which optional fields follow. */
+/**
+ * Returns the snapshot format of jobs. Each distinct text of options is written once, and later jobs refer to it by
+ * number. A bit mask says which optional fields a job has.
+ */
 export function newJobFormat<Job extends OpenJob | FinishedJob>(): RowFormat<Job> {
   const numbers = new Map<string, number>();
   const known: StoredOptions[] = [];

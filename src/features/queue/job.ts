@@ -41,11 +41,11 @@ import {
 
 /** Options of `nack`. */
 export interface NackOptions extends CallOptions {
-  /** The job can be taken again after this time. Default: that of its `backoff`, or 0. */
+  /** The delay before the next attempt. Default: the delay that the job's `backoff` option gives, or 0 without it. */
   readonly delayMs?: number;
   /** Why the attempt has failed, for `failedReason`. At most 1,000 characters are kept. */
   readonly reason?: string;
-  /** The job has failed, whether or not it has attempts left. */
+  /** If true, the job fails now, even if it has attempts left. */
   readonly isUnrecoverable?: boolean;
 }
 
@@ -58,7 +58,7 @@ const NACK_OPTIONS: OptionTypes<NackOptions> = {
 
 /** Options of `ack`. */
 export interface AckOptions extends CallOptions {
-  /** Data of up to 1 MiB, for `Queue.result`. */
+  /** The result of the job, of up to 1 MiB. `Queue.result` returns it. */
   readonly result?: unknown;
 }
 
@@ -75,35 +75,39 @@ const MOVE_TO_DELAYED_OPTIONS: OptionTypes<MoveToDelayedOptions> = { ...CALL_OPT
 /** A job that this client has taken. */
 export interface Job<T> {
   readonly id: string;
-  /** "" if it has none. */
+  /** The option `name` with which the job was added, or "". */
   readonly name: string;
-  /** Null if it has none. */
+  /** The option `group` with which the job was added, or null. */
   readonly group: string | null;
   readonly data: T;
   /** 1 for the first attempt. */
   readonly attempt: number;
-  /** A fencing token: larger than that of every earlier attempt. */
+  /**
+   * A number that is larger than in every earlier attempt. Send it along with your writes, so that a database can
+   * reject late writes of an earlier attempt.
+   */
   readonly fencingToken: number;
-  /** Aborted before another client can take the job, and when it is acknowledged or returned. See `Lock.signal`. */
+  /** Aborted before another client can get the job, and when this attempt has ended. See `Lock.signal`. */
   readonly signal: AbortSignal;
-  /** Acknowledges the job: it is completed. @throws ConclaveError `LOST` if it was not acknowledged in time */
+  /** Completes the job. @throws ConclaveError `LOST` if `visibilityTimeoutMs` has passed, and the job was taken away */
   ack(options?: AckOptions): Promise<void>;
   /**
-   * Reports how much of the job is done, as data of up to 64 KiB, to `getJob`, `watchJob` and subscribers. The latest value is sent up
-   * to four times a second, and when the attempt ends. Waits for the cluster for at most 50 ms.
+   * Reports the progress of the job to `getJob`, `watchJob` and subscribers. The value can be any data of up to 64 KiB.
+   * Call this as often as you like: only the latest value is sent, up to four times a second and when the attempt ends.
+   * The call waits for the cluster for at most 50 ms.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT` or `TOO_LARGE`, and nothing because of the cluster
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`. It never fails because the cluster is unavailable
    */
   progress(value: unknown): Promise<void>;
-  /** Returns the job after a failed attempt. It can be taken again after a delay, unless that was its last attempt. */
+  /** Reports that this attempt has failed. The job is tried again after a delay, unless this was its last attempt. */
   nack(options?: NackOptions): Promise<void>;
-  /** Returns the job for a time. The attempt does not count. @throws ConclaveError `LOST` */
+  /** Gives the job back, to run again after a delay. This attempt does not count. @throws ConclaveError `LOST` */
   moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
-  /** Restarts the time for this job. @throws ConclaveError `LOST` */
+  /** Restarts `visibilityTimeoutMs`, so that this client keeps the job for longer. @throws ConclaveError `LOST` */
   extend(options?: CallOptions): Promise<void>;
   /**
-   * Returns the results of the children of this job, in the order in which the flow has listed them. That of an optional
-   * child that has failed is undefined. Empty if the job has no children.
+   * Returns the results of this job's children, in the order of the option `children`. The result of an optional child
+   * that has failed is undefined. A job without children gets an empty array.
    *
    * @throws ConclaveError `LOST`; `RESULT_NOT_STORED` if the result of a child could not be stored
    */
@@ -114,16 +118,24 @@ export interface Job<T> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** A table in the database of the program, from which jobs are moved into their queues. */
+/**
+ * A table in the program's PostgreSQL database. `push` with `transaction` inserts jobs there, and after the commit they
+ * are moved into their queues.
+ */
 export interface Outbox {
   /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
   add(transaction: object, target: PushTarget, jobs: readonly NewJob[]): Promise<void>;
-  /** Resolves when the table has no committed job with this id to move. @throws ConclaveError `ABORTED`, `CLOSED` */
+  /**
+   * Waits until a committed job with this id has left the table for its queue. Resolves at once if there is no such
+   * job.
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`
+   */
   waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, signal?: AbortSignal): Promise<void>;
 }
 
 export interface QueueClientOptions {
-  /** Only the storage in PostgreSQL has one. */
+  /** Set only if the cluster keeps its state in PostgreSQL. */
   outbox?: Outbox;
   readonly environment: ClientEnvironment;
   readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
@@ -134,9 +146,12 @@ export interface QueueClientOptions {
 }
 
 const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
-/** With a reason of this length, a job that has failed an attempt takes less memory than an active one. */
+/**
+ * The length to which an error message is cut in a full cluster. The job then takes less memory than it did while it
+ * was active, so the failure can always be stored.
+ */
 const BRIEF_REASON_LENGTH = 80;
-/** `keep` extends a job when this part of `visibilityTimeoutMs` is left. */
+/** `keep` extends a job when this fraction of its `visibilityTimeoutMs` is left. */
 const EXTENSION_AT_REMAINING = 2 / 3;
 
 export class TakenJob<T> implements Job<T> {
@@ -144,13 +159,13 @@ export class TakenJob<T> implements Job<T> {
   readonly name: string;
   readonly group: string | null;
   readonly data: T;
-  /** Why the data can't be read; null if it can. */
+  /** The error message if the job's data can't be decoded. Otherwise null. */
   readonly dataProblem: string | null;
   readonly attempt: number;
   readonly fencingToken: number;
   /** The schedule that waits for this client to compute its next time. */
   readonly schedule: PendingSchedule | undefined;
-  /** False with `maxAttempts: 1`, with which programs ask that a crash does not repeat a job. */
+  /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
   readonly canRepeat: boolean;
   readonly #trace: TraceContexts["conclave.job"];
   readonly #client: QueueClientOptions;
@@ -202,13 +217,16 @@ export class TakenJob<T> implements Job<T> {
     this.#trace = { queue: taker.queue, id, attempt, ...(traceparent !== undefined && { traceparent }) };
   }
 
-  /** Call it in the context of the caller of `take`. One request to the cluster serves many callers. */
+  /**
+   * Starts the tracing span of the job. It must be called in the async context of the caller of `take`. The constructor
+   * can't start it, because one request to the cluster fetches the jobs of many callers.
+   */
   startTrace(): this {
     traceUntilAborted(tracing.job, this.#trace, this);
     return this;
   }
 
-  /** Calls the function of a worker, within the span of this job if it has one. */
+  /** Calls the worker's function, within the job's tracing span if there is one. */
   runTraced(run: (job: this) => unknown): unknown {
     const { around } = this.#trace;
     return around === undefined ? run(this) : around(() => run(this));
@@ -218,7 +236,7 @@ export class TakenJob<T> implements Job<T> {
     return this.#expiringSignal.signal;
   }
 
-  /** Like `signal.aborted`, and does not create the signal. */
+  /** Like `signal.aborted`, but avoids the cost of creating the signal. */
   get hasEnded(): boolean {
     return this.#expiringSignal.hasExpired;
   }
@@ -235,7 +253,7 @@ export class TakenJob<T> implements Job<T> {
     await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options));
   }
 
-  /** Like `ack`, with the result encoded. */
+  /** Completes the job with an encoded result. `send` sends the acknowledgement, either alone or in a batch. */
   async complete(
     outcome: Pick<JobResult, "result" | "resultError">,
     send: (ack: Ack) => Promise<boolean>,
@@ -285,7 +303,7 @@ export class TakenJob<T> implements Job<T> {
     await this.fail({ delayMs, reason, isUnrecoverable }, options);
   }
 
-  /** Like `nack`. Returns the new state of the job; null if this client no longer had it. */
+  /** Like `nack`. Returns the new state of the job, or null if this client had already lost the job. */
   async fail({ delayMs, reason, stack, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
     this.#expiringSignal.abort(this.#releasedError);
     const failure = { delayMs: toDuration(delayMs), reason: reason && toReason(reason), isUnrecoverable };
@@ -295,7 +313,11 @@ export class TakenJob<T> implements Job<T> {
     });
   }
 
-  /** Returns the delay after this attempt. @param firstMs the first of the doubling delays of a job without `backoff` */
+  /**
+   * Returns the delay before the next attempt.
+   *
+   * @param firstMs for a job without the option `backoff`: the delay after the first attempt, which then doubles
+   */
   backoffMs(firstMs: number): number {
     const defaultMs = this.#delayOf({ type: "exponential", delayMs: firstMs });
     if (this.#backoff === undefined) return defaultMs;
@@ -329,12 +351,12 @@ export class TakenJob<T> implements Job<T> {
     if (this.hasEnded) throw this.#lostError();
   }
 
-  /** Extends the job until it is acknowledged, returned or lost. */
+  /** Keeps extending the job in the background, until it is acknowledged, given back or lost. */
   keep(): void {
     if (this.hasEnded) return;
     const { environment } = this.#client;
     const timeoutMs = this.#visibilityTimeoutMs;
-    // The time of a job counts from the last request, so a late answer shortens this delay.
+    // The visibility timeout counts from when the last request was sent. After a slow answer, less of it is left.
     const delayMs = Math.max(0, this.remainingMs - timeoutMs * EXTENSION_AT_REMAINING);
     this.#extensionTimer = environment.clock.setTimer(delayMs, () => {
       const { signal } = this;
@@ -345,12 +367,12 @@ export class TakenJob<T> implements Job<T> {
     });
   }
 
-  /** Returns the job, unless it has ended. The attempt does not count. */
+  /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
   async release(): Promise<void> {
     if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted();
   }
 
-  /** Returns a job that the program has not seen. The attempt does not count, even if its time has passed. */
+  /** Gives back a job that the program has never seen. The attempt does not count, even if it has timed out. */
   releaseUnstarted(): Promise<void> {
     this.#expiringSignal.abort(this.#releasedError);
     return this.#client.openJobs.leave(this.#taker);
@@ -365,7 +387,10 @@ export class TakenJob<T> implements Job<T> {
     return { queue, taker, id: this.id, serial: this.#serial, token: this.fencingToken };
   }
 
-  /** Sends the command that ends the attempt, with the last progress. If the quota has no room, sends a brief one. */
+  /**
+   * Sends the command that ends the attempt, together with the latest progress. If the cluster has no memory for it,
+   * sends the command again without the progress, and with `isBrief` set.
+   */
   async #end<R>(send: (report: Report, isBrief: boolean) => Promise<R>): Promise<R> {
     const progress = this.#progress?.flush();
     try {
@@ -382,7 +407,10 @@ export class TakenJob<T> implements Job<T> {
     new ConclaveError("LOST", `Job "${this.id}" was not acknowledged in time. Another client may have it.`);
 }
 
-/** Each queue has its own limit for each kind, so that the producers of one queue can't hide the failures of another. */
+/**
+ * Emits a process warning about a queue. Warnings are rate-limited for each kind and queue, so that many warnings of
+ * one queue can't suppress the warnings of another queue.
+ */
 export function warnOfQueue(
   environment: ClientEnvironment,
   kind: string,
@@ -393,5 +421,5 @@ export function warnOfQueue(
   (environment.warn ?? warn)(`${kind} ${queue}`, `Queue "${queue}": ${text}`, detail);
 }
 
-/** Cuts off the text of an error, so that it can be stored. */
+/** Shortens an error message to the length that the cluster stores. */
 export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();

@@ -3,25 +3,26 @@
 import type { JobLimits, JobRateLimit } from "./records.ts";
 
 /**
- * The recent starts of jobs, the oldest first: the elapsed time, and the number of jobs. Starts that are close together
- * share the time of the last of them. So the list stays short, and no start expires early.
+ * The recent starts of jobs, for a rate limit. Each entry has the cluster's elapsed time and a number of starts, and
+ * the oldest entry comes first. Starts that are close together are merged into one entry to keep the list short. The
+ * entry has the time of its latest start, so that no start is forgotten too early.
  */
 export type Starts = readonly (readonly [atMs: number, count: number])[];
 
 export const NO_STARTS: Starts = [];
-/** The entries for one `durationMs`. In the worst case, sharing times costs this part of the rate. */
+/** The number of entries into which one `durationMs` is divided. Merging starts lowers the rate by at most 1/20. */
 const STEPS = 20;
 
 const expiryOf = ([atMs]: Starts[number], { durationMs }: JobRateLimit): number => atMs + durationMs + 1;
 
-/** Returns the starts that still count. */
+/** Returns the starts that are within the period of the rate limit, and drops older starts. */
 export function recentStarts(starts: Starts, { rateLimit }: JobLimits, nowMs: number): Starts {
   if (!rateLimit || starts[0] === undefined) return NO_STARTS;
   if (expiryOf(starts[0], rateLimit) > nowMs) return starts;
   return starts.filter((start) => expiryOf(start, rateLimit) > nowMs);
 }
 
-/** Returns the starts that still count, with one more. */
+/** Records a start at `nowMs`, and drops the starts that have left the period of the rate limit. */
 export function addStart(starts: Starts, limits: JobLimits, nowMs: number): Starts {
   if (!limits.rateLimit) return NO_STARTS;
   const recent = recentStarts(starts, limits, nowMs);
@@ -37,23 +38,23 @@ const concurrencyRoom = ({ concurrency }: JobLimits, active: number): number =>
 const rateRoom = ({ rateLimit }: JobLimits, starts: Starts): number =>
   rateLimit ? starts.reduce((room, [, count]) => room - count, rateLimit.max) : Number.POSITIVE_INFINITY;
 
-/** Returns the number of jobs that may start. @param starts the recent ones */
+/** Returns the number of jobs that may start now. @param starts the result of `recentStarts` */
 export const roomOf = (limits: JobLimits, active: number, starts: Starts): number =>
   Math.max(0, Math.min(concurrencyRoom(limits, active), rateRoom(limits, starts)));
 
-/** Returns the limit because of which no job may start; null if one may. */
+/** Returns the limit that keeps the next job from starting. Returns null if a job may start. */
 export function reachedLimit(limits: JobLimits, active: number, starts: Starts): "concurrency" | "rate-limit" | null {
   if (concurrencyRoom(limits, active) <= 0) return "concurrency";
   return rateRoom(limits, starts) <= 0 ? "rate-limit" : null;
 }
 
-/** Returns the elapsed time at which a rate limit that is reached may have room again; infinite if it has room now. */
+/** If the rate limit is reached, returns the elapsed time at which its oldest start expires. Otherwise Infinity. */
 export const nextRoomMs = (limits: JobLimits, starts: Starts): number =>
   limits.rateLimit && starts[0] !== undefined && rateRoom(limits, starts) <= 0
     ? expiryOf(starts[0], limits.rateLimit)
     : Number.POSITIVE_INFINITY;
 
-/** Returns the elapsed time at which no start counts any longer; infinite if there is none. */
+/** Returns the elapsed time at which the newest start expires. Returns Infinity if there are no starts. */
 export function lastExpiryMs({ rateLimit }: JobLimits, starts: Starts): number {
   const last = starts.at(-1);
   return rateLimit && last !== undefined ? expiryOf(last, rateLimit) : Number.POSITIVE_INFINITY;

@@ -1,10 +1,10 @@
 /**
- * Work queues as a replicated state machine. An active job is invisible to others for a time, and waits again if it is not
- * acknowledged by then. After its last attempt it is completed or has failed, and moves to the history. Clients that
- * find no job wait among the idle takers, as long as their leases live.
+ * Work queues as a replicated state machine. A client takes a job for a limited time, its visibility timeout. If the
+ * client does not acknowledge the job in time, the job waits for another client. A job that has completed or failed
+ * moves to the history. Clients that find no job are recorded as idle, until their leases end.
  *
  * `state.ts` has the tables, `steps.ts` moves jobs between states, `groups.ts` decides which job starts next, and
- * `settle.ts` ends each command.
+ * `settle.ts` runs at the end of each command. The guide "How a queue works" explains the design.
  */
 
 import { defineChanges, defineMachine } from "../../machine/typed/definition.ts";
@@ -28,7 +28,11 @@ import { take } from "./take.ts";
 
 const ANY_VERB = ["read", "write", "take", "manage"];
 
-/** A user who could choose any group would get any number of turns, and could hold up the ordered jobs of others. */
+/**
+ * Returns the right that is needed for a key of `push`, which is a queue, or a queue with a group. Groups need a right
+ * of their own, because a user could otherwise invent groups to get more turns, or block the ordered jobs of other
+ * users.
+ */
 const toPushAccess = (key: string): Access =>
   key.includes(SEPARATOR) ? { verb: "group", name: key.replace(SEPARATOR, "/") } : { verb: "write" };
 
@@ -86,7 +90,7 @@ export const queues = defineMachine({
     children: { verb: ["take", "manage"] },
     limits: { verb: ["read", "manage"] },
     schedules: "manage",
-    // They only say that a job is available or has changed.
+    // Any verb is enough, because a change has no data. It only says that a job is available or has changed.
     changes: (topic) => ({ verb: ANY_VERB, name: nameOf(topic) }),
   },
   args: QUEUE_ARGS,
@@ -99,7 +103,7 @@ export const queues = defineMachine({
     ...scheduleCommands,
     wake,
 
-    /** Like the query `job`. From now on, `jobTopic` reports the changes of the job. */
+    /** Returns a job like the query `job`, and marks it as watched, so that its changes are emitted on `jobTopic`. */
     watchJob(state: State, request: JobRequest, context: Context): JobAnswer {
       context.useReserve();
       const job = state.jobs.get(request.queue, request.id);
@@ -107,7 +111,7 @@ export const queues = defineMachine({
       return ownJob(state, request, context);
     },
 
-    /** Committed by the timer that `IdleTakers.notify` starts. */
+    /** Runs when a notified taker has not asked for a job in time. `IdleTakers.notify` sets the timer for this. */
     takerLate(state: State, { queue: name, taker }: OfTaker, context: Context): void {
       const queue = openQueue(state, name, context);
       queue.idle.passOver(taker, availableJobs(queue, context), context);
@@ -124,11 +128,14 @@ export const queues = defineMachine({
   queries: queueQueries,
 });
 
-/** The timer of a queue has fired, see `settle.ts`. If one command is not enough, the timer is set again at once. */
+/**
+ * Runs when the timer of a queue fires: ends the delays that are over, and updates the groups whose rate limits have
+ * room again. If one command can't do it all, `settle.ts` sets the timer again with no delay.
+ */
 function wake(state: State, { queue: name }: { readonly queue: string }, context: Context): void {
   const queue = openQueue(state, name, context);
   const { limits, starts, timerMs } = queue.row;
-  // The present millisecond has not ended, and no delay may end early.
+  // Subtracts 1 ms because the current millisecond is not over yet, and a delay must never end early.
   const passedMs = Math.max(timerMs, context.elapsedMs - 1);
   queue.update({ starts: recentStarts(starts, limits, context.elapsedMs), timerMs: Number.POSITIVE_INFINITY });
   while (state.writes < MAX_WRITES) {

@@ -37,7 +37,7 @@ import {
 type OfQueue = Pick<OfJob, "queue">;
 
 export interface DrainRequest extends JobSelection {
-  /** Jobs with a larger serial stay, because they were added after the first command. Null in that command. */
+  /** Jobs with a larger serial were added after the drain began, and stay. Null in the first command of a drain. */
   readonly lastSerial: number | null;
 }
 
@@ -48,11 +48,14 @@ export interface Drained {
   readonly next: Cursor | null;
 }
 
-/** The most jobs that one command to drain a queue looks at. */
+/** The most jobs that one `drain` command visits. The client sends further commands for the rest. */
 const MAX_VISITS = 5_000;
 
 export const manageCommands = {
-  /** Adds a failed job again, or else the children because of which it has failed. False if none with that id is kept. */
+  /**
+   * Adds a failed job again. For a parent that has failed because of descendants, adds those descendants instead.
+   * Returns false if no failed job with this id is kept.
+   */
   retry(state: State, of: OfJob, context: Context): boolean {
     const job = state.history.find(of);
     if (job?.data === undefined || job.state !== "failed") return false;
@@ -61,7 +64,7 @@ export const manageCommands = {
     return true;
   },
 
-  /** Sets the delay of a waiting or delayed job. False if there is none with that id. */
+  /** Sets the delay of a waiting or delayed job. Returns false if no such job has this id. */
   changeDelay(state: State, { queue: name, id, delayMs }: OfJob & { readonly delayMs: number }, context: Context) {
     const queue = openQueue(state, name, context);
     const job = queue.job(id);
@@ -70,13 +73,15 @@ export const manageCommands = {
     return true;
   },
 
-  /** Deletes a job. False if there is none with that id, it is active, or a schedule waits until it is taken. */
+  /**
+   * Deletes a job. Returns false if the job is unknown or active, or if its schedule still waits for it to be taken.
+   */
   remove(state: State, of: OfJob, context: Context): boolean {
     const job = findJob(state, of);
     return job !== undefined && removeJob(state, of.queue, job, context) > 0 && job.data !== undefined;
   },
 
-  /** Deletes jobs in a state, as far as one command may. */
+  /** Deletes the jobs in one state, up to the limits of one command. Returns a cursor from which to continue. */
   drain(state: State, request: DrainRequest, context: Context): Drained {
     const lastSerial = request.lastSerial ?? context.fencingToken();
     let [removed, visits] = [0, 0];
@@ -107,7 +112,7 @@ export const manageCommands = {
     updateStaleGroups(queue, context);
   },
 
-  /** Replaces the limits in which a group differs from the defaults. */
+  /** Replaces the limits with which one group overrides the defaults. */
   setGroupLimits(
     state: State,
     { queue: name, group, limits }: OfQueue & { readonly group: string; readonly limits: JobLimits },
@@ -119,13 +124,17 @@ export const manageCommands = {
   },
 };
 
-/** Returns only the limits that apply; undefined if there are none. */
+/** Drops the limits that are null or undefined. Returns undefined if no limit is left. */
 function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | undefined {
   const limits = { ...(typeof concurrency === "number" && { concurrency }), ...(rateLimit && { rateLimit }) };
   return Object.keys(limits).length > 0 ? limits : undefined;
 }
 
-/** Yields the children that are not optional and have failed, with their outcomes. @param first the position to begin with */
+/**
+ * Yields the failed children that are not optional, each with its outcome.
+ *
+ * @param first the index at which the search starts. It wraps around at the end
+ */
 function* failedChildren(state: State, queue: string, children: Children, first = 0) {
   const { jobs, failed } = children;
   for (let i = 0; i < jobs.length && failed > 0; i++) {
@@ -142,7 +151,12 @@ function findChild(state: State, children: Children, link: OfJob): OpenJob | Fin
   return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
 }
 
-/** @throws Rejection `JOB_NOT_FOUND` if a job that has failed with this one is gone, so that a retry would not resume the flow */
+/**
+ * Checks that the ancestors that have failed together with a job still exist. Otherwise a retry could not resume the
+ * flow.
+ *
+ * @throws Rejection `JOB_NOT_FOUND`
+ */
 function checkAncestors(state: State, { id }: OfJob, parentLink: ParentLink | undefined): void {
   for (let link = parentLink; link !== undefined && !link.isOptional; ) {
     const parent = findParent(state, link);
@@ -157,7 +171,7 @@ function notResumable(id: string, relation: string, gone: OfJob): Rejection {
   return new Rejection("JOB_NOT_FOUND", undefined, `Job "${id}" can't be retried, because ${why}. ${remedy}`);
 }
 
-/** Returns the jobs because of which a job has failed: the job itself, or some of its descendants. */
+/** Returns the jobs whose own attempts have failed, and so made this job fail: the job itself, or descendants of it. */
 function causesOf(state: State, of: OfJob): OfJob[] {
   const children = state.history.find(of)?.children;
   if (children === undefined || children.failed === 0) return [of];
@@ -167,7 +181,7 @@ function causesOf(state: State, of: OfJob): OfJob[] {
   });
 }
 
-/** Adds a failed job again. Its parent waits again as soon as none of its children has failed. */
+/** Adds a failed job again. If its parent has no other failed child, adds the parent again too. */
 function addAgain(state: State, of: OfJob, context: Context): void {
   const { id, data, options, traceparent, parent: link, children } = state.history.find(of) as FinishedJob;
   const queue = openQueue(state, of.queue, context);
@@ -184,13 +198,13 @@ function addAgain(state: State, of: OfJob, context: Context): void {
 
 /** Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs. */
 function removeJob(state: State, name: string, job: OpenJob | FinishedJob, context: Context): number {
-  context.skipQuota(); // Only the history can grow, by parents that fail.
+  context.skipQuota(); // Removing must work in a full cluster. Only the history can grow here, and it trims itself.
   if (isFinished(job)) state.history.delete(name, job, context);
   else {
     const queue = openQueue(state, name, context);
     if (job.taken !== undefined || pendingSchedule(queue, job, context) !== null) return 0;
     const key = job.deduplicationId;
-    // A job that never runs must not prevent others.
+    // Ends the deduplication, because a job that will never run must not keep similar jobs from being added.
     if (key !== undefined && state.deduplications.get(name, key)?.job === job.id) endDeduplication(queue, key, context);
     deleteJob(queue, job, context);
     if (job.children !== undefined) dropOutcomes(state.childOutcomes, name, job.children);

@@ -1,4 +1,7 @@
-/** The jobs that a client has, or may have. No lease holds them, so the client returns them when it is closed. */
+/**
+ * Tracks the jobs that a client has taken or asked for, so that it can give them back when it is closed. Jobs are not
+ * attached to a lease, so they would otherwise stay active until their visibility timeout.
+ */
 
 import { waitAtMost } from "../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../client/leases.ts";
@@ -11,15 +14,15 @@ import type { OfTaker } from "./records.ts";
 const RELEASE_TIMEOUT_MS = 5_000;
 
 export class OpenJobs {
-  /** Tells the cluster which takers belong to this client. */
+  /** A random id that all takers of this client send, so that the cluster can treat them as one client. */
   readonly clientId: string;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
-  /** The jobs, and the takers that ask for some. */
+  /** Everything that `close` has to release: the taken jobs, and the takers that wait for jobs. */
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
-  /** The takers to which further calls can be added, by queue and options. */
+  /** The takers that further calls of `take` can join, by queue and options. See `taker.ts`. */
   readonly takers = new Map<string, { add(signal: AbortSignal | undefined): Promise<unknown> }>();
-  /** The returns that the cluster has not confirmed yet. */
+  /** The `leave` commands that the cluster has not answered yet. */
   readonly #releases = new Set<Promise<unknown>>();
 
   constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
@@ -28,7 +31,10 @@ export class OpenJobs {
     this.#machine = machine;
   }
 
-  /** Returns the job of a taker; the attempt does not count. Never rejects: the job also returns at its deadline. */
+  /**
+   * Gives the job of a taker back, without counting the attempt. Never rejects, because after a failure the job still
+   * returns to its queue at its visibility timeout.
+   */
   async leave(taker: OfTaker): Promise<void> {
     const released = this.#machine()
       .leave(taker, { timeoutMs: RELEASE_TIMEOUT_MS })
@@ -38,7 +44,7 @@ export class OpenJobs {
     this.#releases.delete(released);
   }
 
-  /** Returns all jobs. Returns null if there is nothing to wait for. */
+  /** Gives all jobs back. Returns null if there is nothing to wait for. */
   close(): Promise<void> | null {
     for (const holder of [...this.holders]) holder.release();
     return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));

@@ -8,46 +8,54 @@ import type { DeduplicationOptions } from "./producers.ts";
 import type { Backoff, JobLimits, JobState, KeepJobs, QueueLimits, SentOptions } from "./records.ts";
 
 /**
- * The options of a job that can also be defaults of a queue, and options of a schedule. With a limited secret, they can't
- * ask for more attempts or shorter delays than the worker has, or keep more jobs than by default.
+ * The options of a job. They can also be the defaults of a queue, and the options of a schedule.
+ *
+ * A client with a limited secret, such as a user's access token, can't use them to get more attempts or shorter delays
+ * than the worker allows, or to keep more finished jobs than the default.
  */
 export interface JobOptions {
-  /** Says which kind of job this is, for a worker that does several. */
+  /** The kind of the job, for a worker that handles several kinds. The worker reads it as `job.name`. */
   readonly name?: string;
   /**
-   * The group of the job, such as its tenant. Workers serve the groups of a queue in turn, and jobs without a group
-   * like one more group. A number is converted to text, and null means no group. A limited secret needs the verb
-   * `group` for it.
+   * The group of the job, such as its tenant. Workers serve the groups of a queue in turn. All jobs without a group
+   * take their turns like one more group. A number is converted to text, and null means no group. A limited secret
+   * needs the verb `group` to set this option.
    */
   readonly group?: string | number | null;
   /**
-   * The job starts only when all ordered jobs that were added to its group before it have finished. So it also waits
-   * while one of these is delayed, or waits for its next attempt. It has no `priority`. Default false.
+   * If true, the job starts only when all ordered jobs that were added to its group before it have finished. It also
+   * waits while an earlier job is delayed, or is between two attempts. An ordered job ignores `priority`. Default
+   * false.
    */
   readonly ordered?: boolean;
   /** Within a group, jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
   readonly priority?: number;
   /**
-   * The job has failed after this many attempts. It gets one more if the last is not acknowledged in time, for example
-   * because its worker was killed. Default: `maxAttempts` of the client that takes it, without that addition.
+   * The number of attempts after which the job has failed. If the last attempt is not acknowledged in time, for example
+   * because its worker was killed, the job gets one extra attempt. Default: `maxAttempts` of the worker's queue, with
+   * no extra attempt.
    */
   readonly attempts?: number;
-  /** The delay between attempts. A number is a fixed one, in milliseconds. Default: `backoffMs` of the worker. */
+  /**
+   * The delay between attempts. A number means a fixed delay in milliseconds. Default: a delay that starts at the
+   * worker's `backoffMs`, and doubles.
+   */
   readonly backoff?: Backoff | number;
   /**
-   * `true` removes this job when it is completed. A number, or limits, say how many of the completed jobs of the queue are
-   * kept from then on. With `false`, only the memory limits them. Default: 10,000 jobs, for 24 hours.
+   * Limits the completed jobs that the queue keeps. `true` removes this job when it is completed. A number, or
+   * `{ count, ageMs }`, applies to all completed jobs of the queue from then on. With `false`, the queue keeps them as
+   * long as there is memory. Default: 10,000 jobs, for 24 hours.
    */
   readonly removeOnComplete?: boolean | number | KeepJobs;
-  /** The same for failed jobs. Default: 10,000 jobs, for 14 days. */
+  /** Like `removeOnComplete`, for failed jobs. Default: 10,000 jobs, for 14 days. */
   readonly removeOnFail?: boolean | number | KeepJobs;
-  /** The subject of the user's token that may read this job. */
+  /** The user who may read this job, as the `subject` of that user's access token. */
   readonly owner?: string;
 }
 
 const GROUP = "string or number or null?" as "string or number?";
 
-/** `toSentOptions` checks those with several types. */
+/** `toSentOptions` checks the details of the options that accept several types, such as `backoff`. */
 const JOB_OPTIONS = {
   name: "string?",
   group: GROUP,
@@ -63,18 +71,18 @@ const JOB_OPTIONS = {
 /** Options of `queue`. Clients may use the same queue with different options. */
 export interface QueueOptions {
   /**
-   * A job that this client takes is given to others if it is not acknowledged within this time. From 10 ms to 24 hours;
-   * default 30,000 ms.
+   * If this client takes a job, and neither acknowledges nor extends it within this time, another client gets the job.
+   * A worker of `work` extends its jobs by itself. From 10 ms to 24 hours; default 30,000 ms.
    */
   readonly visibilityTimeoutMs?: number;
   /**
-   * The attempts of the jobs that this client takes, if they were added without `attempts`. Also the most attempts of a
-   * job that a limited secret has added. Default 5.
+   * The number of attempts for jobs that this client takes, and that were added without the option `attempts`. It also
+   * caps the `attempts` of jobs that were added with a limited secret. Default 5.
    */
   readonly maxAttempts?: number;
-  /** The most jobs in the queue that have not finished. More are rejected with `BUSY`. Default 100,000. */
+  /** `push` fails with `BUSY` if the queue would have more unfinished jobs than this. Default 100,000. */
   readonly maxItems?: number;
-  /** The largest size of their data together. Default 64 MiB. */
+  /** `push` fails with `BUSY` if the data of all unfinished jobs would be larger than this. Default 64 MiB. */
   readonly maxBytes?: number;
   /** Defaults for the jobs and schedules that this client adds. */
   readonly defaultJobOptions?: JobOptions;
@@ -91,31 +99,34 @@ export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
 /** The options of one job of `push` or `pushBulk`. */
 export interface NewJobOptions extends JobOptions {
   /**
-   * The id of the job. A number is converted to text. The job is not added while another one with this id has not
-   * finished. Default: a random id.
+   * The id of the job. A number is converted to text. If an unfinished job has the same id, the new job is not added.
+   * Default: a random id.
    */
   readonly id?: string | number;
-  /** The job can be taken after this time. A negative one counts as 0, the default. */
+  /** The job starts after this delay at the earliest. A negative delay counts as 0. Default 0. */
   readonly delayMs?: number;
   readonly deduplication?: DeduplicationOptions;
-  /** Called if the job is not added because of `id` or `deduplication`, with the id of the other job. */
+  /** Called if the job is not added because of `id` or `deduplication`. Gets the id of the existing job. */
   onDuplicate?(id: string): void;
   /**
-   * Makes the job the parent of a flow, which is added as a whole or not at all. The job runs when its children have
-   * completed, and `delayMs` counts from then on. A flow has at most 1,000 jobs in 100 levels, and its children
-   * have at most 1 MB.
+   * Jobs that must complete before this job runs. The whole tree of jobs, called a flow, is added at once or not at
+   * all. The `delayMs` of this job starts when its children have completed. A flow has at most 1,000 jobs in 100
+   * levels, and all descendants together have at most 1 MB.
    */
   readonly children?: readonly ChildJob[];
 }
 
-/** A job of a flow. It is in the group of its parent by default, and inherits no other option. */
+/** A child job in a flow. By default it has the queue and the group of its parent. It inherits no other option. */
 export interface ChildJob extends JobOptions, Pick<NewJobOptions, "delayMs" | "children"> {
   readonly data: unknown;
-  /** A queue of `client.queue`, whose options then apply; or only the name of a queue. Default: the queue of the parent. */
+  /**
+   * The queue of the child. If this is the result of `client.queue`, the options of that call apply to the child. If it
+   * is a name, the default options apply. Default: the queue of the parent.
+   */
   readonly queue?: { readonly name: string } | string;
-  /** If another job with this id has not finished, the flow is rejected. Default: a random id. */
+  /** The id of the child. If an unfinished job has the same id, the whole flow is rejected. Default: a random id. */
   readonly id?: string | number;
-  /** The parent also runs if this job fails or is removed. Default false: the parent then fails. */
+  /** If true, the parent runs even if this child fails or is removed. By default, the parent then fails too. */
   readonly optional?: boolean;
 }
 
@@ -142,11 +153,11 @@ const NEW_JOB_OPTIONS = {
   children: "object[]?",
 } as const;
 
-/** The options in a row of the outbox. */
+/** The job options as they are stored in a row of the PostgreSQL outbox table, see `Outbox`. */
 export interface RowOptions
   extends Omit<NewJobOptions, "id" | "onDuplicate" | "children">,
     Pick<QueueOptions, "maxItems" | "maxBytes"> {
-  /** `NewJob.descendants` as a plain value in Base64, because their data can be binary. */
+  /** `NewJob.descendants`, encoded with `encodeValue` and then as Base64, because JSON can't hold their binary data. */
   readonly descendants?: string;
 }
 
@@ -160,9 +171,10 @@ export const ROW_OPTIONS: OptionTypes<RowOptions> = {
 /** Options of `pushBulk`. */
 export interface PushBulkOptions extends CallOptions {
   /**
-   * Adds the job if and when this transaction commits: a client of `pg`, or a transaction of Drizzle, Kysely, Prisma,
-   * Knex or postgres.js. It needs the storage in PostgreSQL, and the same database. If the queue is full, the job waits
-   * in a table. It can't be combined with `onDuplicate`, `timeoutMs` and `signal`.
+   * Adds the job if and when this database transaction commits. Pass a client of `pg`, or a transaction of Drizzle,
+   * Kysely, Prisma, Knex or postgres.js. The cluster must keep its state in the same PostgreSQL database. While the
+   * queue is full, the committed job waits in a table. This option can't be combined with `onDuplicate`, `timeoutMs` or
+   * `signal`.
    */
   readonly transaction?: object | undefined;
 }
@@ -186,16 +198,18 @@ export const BULK_JOB: OptionTypes<BulkJob<unknown>> = { data: "unknown?", ...NE
 
 /** Options of `schedule`. It needs either `cron` or `everyMs`. */
 export interface ScheduleOptions extends JobOptions, CallOptions {
-  /** Minute, hour, day of the month, month and day of the week, and optionally the second before them. */
+  /** A cron expression: minute, hour, day of month, month, day of week. An optional field for seconds comes first. */
   readonly cron?: string;
   /** The IANA time zone of `cron`, such as "Europe/Berlin". Default: "UTC". */
   readonly timeZone?: string;
-  /** The times are the multiples of this interval since 1970: for 3,600,000 ms, each full hour. */
+  /** Adds a job at each multiple of this interval since 1970. For example, 3,600,000 means at each full hour. */
   readonly everyMs?: number;
   /**
-   * The jobs to run later if no worker was there at their time, or the cluster was down: none (`skip`), one that stands
-   * for all (`last`), or each of them, in order (`all`). With `skip`, a job is deleted if no worker has taken it within
-   * a minute. Default: `last`.
+   * Chooses what happens to the times at which no worker ran, or the cluster was down. Default: `last`.
+   *
+   * - `last`: one late job runs in place of all missed jobs.
+   * - `all`: each missed time gets its job, in order.
+   * - `skip`: a job is deleted if no worker has taken it within a minute of its time.
    */
   readonly missed?: MissedRuns;
 }
@@ -212,15 +226,15 @@ export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
 /** Options of `getJobs`. */
 export interface GetJobsOptions extends ReadOptions {
   readonly state: JobState;
-  /** Only jobs with this name. To find them, the cluster passes all others. */
+  /** Lists only jobs with this name. Names have no index, so the cluster scans all jobs in the state. */
   readonly name?: string;
-  /** Only jobs of this group; with null, only those without a group. */
+  /** Lists only the jobs of this group. Null selects the jobs without a group. */
   readonly group?: string | number | null;
   /** @internal Leaves out large data, progress and results. */
   readonly isBrief?: boolean;
   /** The most jobs to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
-  /** The `cursor` of the last job of the page before. */
+  /** Continues a list: pass the `cursor` of the last job of the previous page. */
   readonly after?: string;
 }
 
@@ -240,7 +254,7 @@ export interface GetGroupsOptions extends ReadOptions {
   readonly prefix?: string;
   /** The most groups to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
-  /** The id of the last group of the page before. */
+  /** Continues a list: pass the id of the last group of the previous page. */
   readonly after?: string;
 }
 
@@ -253,15 +267,21 @@ export const GET_GROUPS_OPTIONS: OptionTypes<GetGroupsOptions> = {
 
 /** Options of `getFlow`. */
 export interface GetFlowOptions extends ReadOptions {
-  /** Returns the tree of the job's highest ancestor that is kept and that the secret may read. Default false. */
+  /**
+   * If true, returns the whole flow instead of only the job's descendants. The tree starts at the highest ancestor that
+   * is still kept and that this client may read. Default false.
+   */
   readonly fromRoot?: boolean;
 }
 
 export const GET_FLOW_OPTIONS: OptionTypes<GetFlowOptions> = { ...READ_OPTIONS, fromRoot: "boolean?" };
 
-/** Options of `drain`. `timeoutMs` applies to each of its commands. */
+/** Options of `drain`. A large queue takes several requests to drain, and `timeoutMs` applies to each request. */
 export interface DrainOptions extends CallOptions {
-  /** Only jobs of this group; with null, only those without a group. Undefined is rejected: it would select all. */
+  /**
+   * Removes only the jobs of this group. Null selects the jobs without a group. An explicit `undefined` is rejected, so
+   * that a missing variable can't empty the whole queue.
+   */
   readonly group?: string | number | null;
   /** Only jobs in these states. Default: waiting, delayed and waiting-children. */
   readonly states?: readonly Exclude<JobState, "active">[];
@@ -276,16 +296,20 @@ export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = {
 export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null?", rateLimit: "object or null?" };
 export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
 
-/** Returns an id as Redis would store it. */
+/** Converts an id to well-formed text, so that 7 and "7" are the same id, as they are in BullMQ. */
 export const toId = (id: string | number): string => String(id).toWellFormed();
 
-/** Returns the group by which a command selects jobs: "" for those without one. @throws ConclaveError `INVALID_ARGUMENT` */
+/**
+ * Converts the `group` filter of a call for the machine, where "" selects the jobs without a group.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
 export function toSelectedGroup(group: JobOptions["group"]): string | undefined {
   if (group === "") throw invalidArgument("`group` must not be empty. Pass null for the jobs without a group.");
   return group === undefined ? undefined : toId(group ?? "");
 }
 
-/** Returns a duration that the machine accepts, unless it is NaN: a time that has passed is now. */
+/** Clamps a duration to the range that the machine accepts, so a negative delay becomes 0. NaN stays NaN. */
 export const toDuration = (ms: number): number => Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER);
 
 /** Returns a copy without the properties that are undefined, which would take memory in each job. */
@@ -295,7 +319,12 @@ export function withoutUndefined<T extends object>(object: T): T {
   return copy;
 }
 
-/** @param owner the name of the function, for errors @throws ConclaveError `INVALID_ARGUMENT` */
+/**
+ * Merges the options of a job with the defaults of its queue, and converts them to the form that the cluster expects.
+ *
+ * @param owner the name of the calling function, for error messages
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
 export function toSentOptions(owner: string, options: JobOptions, defaults: JobOptions): SentOptions {
   const { name = defaults.name, priority = defaults.priority, attempts = defaults.attempts } = options;
   const { group = defaults.group, ordered = defaults.ordered } = options;

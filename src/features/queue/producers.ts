@@ -24,17 +24,17 @@ import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { type AddedJob, addJob, checkBytes, enqueue, isWatched, moveJob } from "./steps.ts";
 
-/** Prevents that similar jobs are added. */
+/** Keeps a job from being added while a similar job exists. Jobs are similar if they have the same `id` here. */
 export interface DeduplicationOptions {
-  /** A job is not added while another one with this id has not finished. */
+  /** The job is not added while an unfinished job has the same deduplication id. */
   readonly id: string;
-  /** It is not added for this time after the other one was, in place of until that has finished. */
+  /** Rejects duplicates for this time after the first job was added, whether or not that job has finished. */
   readonly ttlMs?: number;
-  /** Each further `push` restarts `ttlMs`. */
+  /** If true, each duplicate `push` restarts `ttlMs`. */
   readonly extend?: boolean;
   /**
-   * The data and the options replace those of the other job, whose delay starts again. If a worker has already started
-   * that job, a new one is added, and the other has no further attempt.
+   * If true, the data and the options of the new job replace those of the existing job, whose delay starts again. If a
+   * worker has already started the existing job, the new job is added, and the existing job gets no further attempt.
    */
   readonly replace?: boolean;
 }
@@ -47,13 +47,16 @@ interface SentJob extends SentOptions {
 
 export interface NewJob extends SentJob {
   readonly deduplication?: DeduplicationOptions | undefined;
-  /** The other jobs of its flow. Each comes after its parent. */
+  /** All other jobs of this job's flow, as a flat list in which each job comes after its parent. */
   readonly descendants?: readonly Descendant[] | undefined;
 }
 
 /** A job of `pushBulk`. */
 export interface BulkEntry extends NewJob {
-  /** The jobs that follow it, and have its options. A node applies these three times as fast, also when it restarts. */
+  /**
+   * The following jobs of the batch that have the same options as this job. A node applies jobs in this short form
+   * three times as fast, which also speeds up its restart.
+   */
   readonly similar?: readonly SimilarJob[] | undefined;
 }
 
@@ -64,7 +67,7 @@ export interface Descendant extends SentJob, Bounds {
   readonly isOptional: boolean;
 }
 
-/** The most jobs of a queue that have not finished, and their largest size. */
+/** The limits of a queue: the number of its unfinished jobs, and the total size of their data. */
 export interface Bounds {
   readonly maxItems: number;
   readonly maxBytes: number;
@@ -77,7 +80,7 @@ export interface PushTarget extends Bounds {
 }
 
 export interface Pushed {
-  /** The id of the job that was added or changed, or of the one that has prevented that. */
+  /** The id of the job that was added or replaced. For a duplicate, the id of the existing job. */
   readonly id: string;
   readonly isDuplicate: boolean;
 }
@@ -89,20 +92,23 @@ export const producerCommands = {
   pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly BulkEntry[] }, context: Context) =>
     pushAll(state, request.queue, request, checkKeys(request, request.jobs), context),
 
-  /** The `ttlMs` of a deduplication has passed. */
+  /** Runs when the `ttlMs` of a deduplication has passed. */
   deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
     endDeduplication(openQueue(state, name, context), id, context);
   },
 };
 
-/** The node has checked the rights of the caller only for the keys of the command. Returns the jobs. */
+/**
+ * Checks that `otherKeys` lists every group and queue that the jobs use, and returns the jobs. The node has checked the
+ * caller's rights only for the listed keys, so a client could otherwise bypass that check.
+ */
 function checkKeys({ queue, otherKeys }: PushTarget, jobs: readonly NewJob[]): readonly NewJob[] {
   const needed = otherKeysOf(queue, jobs) ?? [];
   if (needed.every((key, i) => key === otherKeys?.[i])) return jobs;
   throw invalid("`otherKeys` must name the groups of the jobs, and the queues of their children.");
 }
 
-/** Adds all jobs, except for duplicates, or none. */
+/** Adds the jobs that are not duplicates. If this throws, the command is undone, and no job is added. */
 export function pushAll(
   state: State,
   name: string,
@@ -123,7 +129,7 @@ export function pushAll(
   return pushed;
 }
 
-/** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown beyond its bounds by that */
+/** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
 function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, context: Context, add: () => T): T {
   const [items, bytes] = [queue.size, queue.dataBytes];
   const result = add();
@@ -155,7 +161,7 @@ function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushe
 function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context: Context): Pushed {
   const { id, deduplication, descendants = [] } = job;
   const { account } = context;
-  // Each account has its own ids, so that a user can neither prevent nor change the jobs of others.
+  // Each account has its own deduplication ids, so that a user can neither block nor replace the jobs of another user.
   const key = deduplication && (account === null ? deduplication.id : joinNames(deduplication.id, account));
   const added = toAddedJob(job, options, context, key);
   if (descendants.length > 0 && deduplication?.replace) throw invalid("A job with children can't replace another.");
@@ -167,7 +173,10 @@ function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context
   return { id, isDuplicate: false };
 }
 
-/** Adds children before their parent. So in an ordered group, no child waits for a job that waits for it. */
+/**
+ * Adds the jobs of a flow, each child before its parent. In an ordered group, the opposite order would deadlock: the
+ * child would wait for its parent, and the parent for its child.
+ */
 function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly Descendant[], context: Context): void {
   if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
   const byParent = new Map<number, (readonly [Descendant, position: number])[]>();
@@ -193,13 +202,16 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
       );
     }
     const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;
-    // A descendant may have stored equal options since.
+    // Looks the options up again, because a descendant may have just stored equal options that this job should share.
     addJob(queue, { ...job, options: queue.optionsOf(job.options, context.loggedAt), parent, children }, context);
   };
   add(rootQueue, root, -1);
 }
 
-/** Records the deduplication of a job. Returns the other job if this one is not to be added. */
+/**
+ * Applies the deduplication options of a new job. Returns undefined if the caller should add the job. Otherwise returns
+ * the answer for the client, with the id of the existing job.
+ */
 function deduplicate(
   queue: QueueState,
   job: AddedJob,
@@ -215,7 +227,8 @@ function deduplicate(
     context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
   const other = present === undefined ? undefined : queue.job(present.job);
   const isOutdated = replace && other?.deduplicationId === key;
-  // A worker that has the job would not see the new data, and children were added for the old data.
+  // An active job can't be replaced, because its worker would not see the new data. Nor can a parent, because its
+  // children were added for the old data.
   const isReplaced = isOutdated && other.taken === undefined && other.children === undefined;
   if (isReplaced) replaceJob(queue, other, job, context);
   else if (isOutdated) state.jobs.put(name, { ...other, hasSuccessor: true });
@@ -233,14 +246,18 @@ const NOT_STARTED = {
   stalledTaker: undefined,
 };
 
-/** The job stays in its group, and ordered or not: otherwise it could start beside an ordered job that runs. */
+/**
+ * Replaces the data and options of a job, for debouncing. The job keeps its `group` and `ordered` options, because it
+ * could otherwise start while an earlier ordered job still runs.
+ */
 function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
   const { data, delayMs, traceparent } = added;
   const { group, ordered } = old.options;
   const options = queue.optionsOf({ ...added.options, group, ordered }, createdAtOf(old));
   const started = old.attempts !== undefined && NOT_STARTED;
   const job = { ...old, ...started, data, options, traceparent, isWatched: isWatched(old) || undefined };
-  // A job that is due keeps its position: otherwise it would never run in a long queue with frequent changes.
+  // A job whose delay is over keeps its position. If each change sent it to the end of a long queue, it might never
+  // run.
   if (old.dueMs === undefined && old.options.priority === options.priority) moveJob(queue, job, context);
   else enqueue(queue, job, delayMs, context);
 }

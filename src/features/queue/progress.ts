@@ -5,7 +5,7 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
 const INTERVAL_MS = 250;
-/** The longest time for which a job waits for the cluster, once in each interval. */
+/** `set` waits at most this long for the cluster's answer, and at most once in each interval. */
 const MAX_WAIT_MS = 50;
 
 export interface ProgressOptions {
@@ -22,7 +22,7 @@ export class ProgressSender {
   #unstored: Uint8Array | undefined;
   #unpublished: Uint8Array | undefined;
   #isSending = false;
-  /** Aborted when the cluster has answered the command; null if none is open. */
+  /** Aborted when the cluster has answered the current `store` call. Null while no such call is in progress. */
   #answered: AbortController | null = null;
   #waitedMs = Number.NEGATIVE_INFINITY;
 
@@ -30,7 +30,10 @@ export class ProgressSender {
     this.#options = options;
   }
 
-  /** Never rejects. Waits now and then, so that a loop that awaits nothing else lets its client send and renew. */
+  /**
+   * Sets the latest progress. Never rejects. Yields to the event loop once in each interval, so that the client can
+   * send messages and extend the job even if the job awaits nothing else.
+   */
   async set(progress: Uint8Array): Promise<void> {
     const { clock, signal } = this.#options;
     this.#unstored = progress;
@@ -41,7 +44,10 @@ export class ProgressSender {
     await sleep(clock, this.#answered === null ? 0 : MAX_WAIT_MS, this.#answered?.signal);
   }
 
-  /** Publishes the latest value. Returns it if it may not be stored yet, for the command that ends the attempt. */
+  /**
+   * Publishes the latest value to subscribers. Returns the value if the cluster may not have stored it yet, so that the
+   * command that ends the attempt can carry it.
+   */
   flush(): Uint8Array | undefined {
     if (this.#unpublished !== undefined) this.#options.publish(this.#unpublished);
     this.#unpublished = undefined;

@@ -41,14 +41,14 @@ import {
   TOO_DEEP,
 } from "./records.ts";
 
-/** The most bytes of jobs in one command, unless it has only one. Fits the lowest limit that nodes can have. */
+/** The most bytes of jobs in one command. It fits the smallest allowed message limit. A larger job is sent alone. */
 const MAX_BULK_BYTES = 500_000;
-/** The largest size of the descendants of a job. With the data of the job, they fit into one command. */
+/** The most bytes of all descendants of a job. Together with the job's own data, they must fit into one command. */
 const MAX_FLOW_BYTES = 1_000_000;
-/** A random id has 96 bits. Each waiting job stores its id. */
+/** The characters of a random job id, which has 96 bits. Ids are short because each waiting job stores its id. */
 const ID_LENGTH = 16;
 
-/** The pushers of the queues that programs have, for the option `queue` of a child. */
+/** Maps each result of `client.queue` to its pusher, so that the option `queue` of a child can be such an object. */
 const pushers = new WeakMap<object, Pusher>();
 
 export class Pusher {
@@ -62,7 +62,7 @@ export class Pusher {
     this.#defaults = defaults;
   }
 
-  /** Lets children name a queue by the object that the program has. */
+  /** Registers this pusher for a queue object, see `pushers`. */
   standFor(queue: object): this {
     pushers.set(queue, this);
     return this;
@@ -83,14 +83,15 @@ export class Pusher {
     checkOptions("queue.pushBulk", options, PUSH_BULK_OPTIONS);
     if (!Array.isArray(jobs))
       throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
-    const all = [...jobs]; // The caller may empty its array.
+    const all = [...jobs]; // Copies the array, because the caller may change it while this call waits.
     const batches = await this.#toBatches(all);
     if (options.transaction !== undefined) {
       await this.#addToOutbox(options.transaction, options, all, batches);
       return batches.flat().map(({ id }) => id);
     }
     const ids: string[] = [];
-    // One command at a time: other calls of this client get in between, and a failure leaves no gap.
+    // Sends one batch at a time. Other calls of this client can then run in between, and no batch is added after an
+    // earlier batch has failed.
     for (const batch of batches) {
       const pushing = this.#client
         .machine()
@@ -110,7 +111,10 @@ export class Pusher {
     return otherKeys === undefined ? this.#target : { ...this.#target, otherKeys };
   }
 
-  /** Rejects whatever the cluster would reject after the commit, before it inserts the first job. */
+  /**
+   * Inserts jobs into the outbox, within the program's transaction. Checks all jobs first, because after the commit no
+   * caller would learn that the cluster has rejected a job.
+   */
   async #addToOutbox(
     transaction: object,
     { timeoutMs, signal }: CallOptions,
@@ -132,7 +136,7 @@ export class Pusher {
     for (const batch of batches) await outbox.add(transaction, this.#target, batch);
   }
 
-  /** Checks and encodes all jobs before the first is sent. Lets the event loop run in between. */
+  /** Checks and encodes all jobs, and splits them into batches. Yields to the event loop between batches. */
   async #toBatches(jobs: readonly BulkJob<unknown>[]): Promise<NewJob[][]> {
     const batches: NewJob[][] = [];
     let [bytes, count] = [Number.POSITIVE_INFINITY, 0];
@@ -175,7 +179,11 @@ export class Pusher {
     return { ...job, descendants };
   }
 
-  /** Appends the children of a job in this queue, each before its own children. @param path for errors */
+  /**
+   * Flattens a tree: appends each child to `all`, followed by its own descendants.
+   *
+   * @param path the position of `children` in the tree, for error messages
+   */
   #addChildren(
     all: Descendant[],
     children: readonly ChildJob[],
@@ -217,7 +225,7 @@ export class Pusher {
   }
 }
 
-/** Sends the options of consecutive jobs only once, if they are equal. */
+/** Compacts a batch: consecutive jobs with equal options become one entry, see `BulkEntry.similar`. */
 function toEntries(jobs: readonly NewJob[]): BulkEntry[] {
   const entries: (NewJob & { similar?: SimilarJob[] })[] = [];
   let lastOptions: string | null = null;
@@ -232,7 +240,7 @@ function toEntries(jobs: readonly NewJob[]): BulkEntry[] {
   return entries;
 }
 
-/** Runs a function that checks one of several jobs. Its error then says which. */
+/** Runs a function that checks one of several jobs, and adds to its error which job is invalid. */
 function describeInvalid<T>(job: string, check: () => T): T {
   try {
     return check();
@@ -242,7 +250,12 @@ function describeInvalid<T>(job: string, check: () => T): T {
   }
 }
 
-/** @param owner the name of the function, for errors @throws ConclaveError `INVALID_ARGUMENT` */
+/**
+ * Builds a job as it is sent to the cluster.
+ *
+ * @param owner the name of the calling function, for error messages
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
 export function toNewJob(
   owner: string,
   id: string,
@@ -269,7 +282,12 @@ export function toNewJob(
 const validateJob = (target: PushTarget, job: NewJob): unknown =>
   validateArgs({ name: "queues", key: "queue", args: QUEUE_ARGS }, "push", { ...target, ...job });
 
-/** @throws ConclaveError `INVALID_ARGUMENT`; `TOO_LARGE` if the job would wait for room even in an empty queue */
+/**
+ * Checks that the cluster can accept a job from the outbox.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`; `TOO_LARGE` if the job would not fit even into an empty queue, and so would
+ * stay in the outbox forever
+ */
 export function checkForOutbox(target: PushTarget, job: NewJob): void {
   validateJob(target, job);
   const queues = new Map<string, { items: number; bytes: number }>();

@@ -32,15 +32,15 @@ type OfQueue = Pick<OfJob, "queue">;
 
 /** The status of a queue. */
 export interface QueueStatus {
-  /** The clients that wait for jobs. Each counts once, whatever its `concurrency`. */
+  /** The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. */
   readonly idleWorkers: number;
-  /** The size of the jobs that have not finished. */
+  /** The size of the ids and the data of all unfinished jobs. */
   readonly bytes: number;
   /** True from `pause` to `resume`. */
   readonly isPaused: boolean;
 }
 
-/** The number of jobs in each state. Of completed and failed jobs, only those count that are kept. */
+/** The number of jobs in each state. `completed` and `failed` count only the jobs that are still kept. */
 export type JobCounts = Readonly<Record<JobState, number>>;
 
 /** A queue as the prompt and the live page show it. */
@@ -58,16 +58,16 @@ export interface QueueSummary extends QueueStatus {
 export type JobView = ReturnType<typeof viewOf> & { readonly links?: ReturnType<typeof linksOf> };
 
 export interface JobRequest extends OfSerial {
-  /** Without the data and the progress. */
+  /** If true, the answer leaves out the job's data and progress. */
   readonly isBrief?: boolean | undefined;
-  /** With the `links` to its children, and without its result and stack. */
+  /** If true, the answer has `links` to the job's children, and leaves out its result and stack. */
   readonly isForFlow?: boolean | undefined;
 }
 
 export interface JobAnswer {
-  /** Also a job that was removed, while its outcome is kept. */
+  /** Null if the job is unknown, or hidden from the caller. A recently removed job is returned without its data. */
   readonly job: JobView | null;
-  /** The secret of the caller is limited, so `anyJob` may answer with more. */
+  /** True if the job or its errors may have been hidden from a limited secret. The client then tries `anyJob`. */
   readonly mayBeHidden: boolean;
   readonly revision: number;
 }
@@ -75,13 +75,13 @@ export interface JobAnswer {
 /** A group that has jobs, limits of its own, or recent starts that count for its rate limit. */
 export interface GroupInfo {
   readonly id: string;
-  /** The number of its jobs in each state before their end. */
+  /** The number of the group's unfinished jobs in each state. */
   readonly counts: Readonly<Record<OpenState, number>>;
-  /** The limits that apply to it: its own, or else the defaults of the queue. */
+  /** The limits that apply to the group: its own limits, or else the defaults that `setLimits` has set. */
   readonly limits: JobLimits;
   /** The limits that `setGroupLimits` has set. */
   readonly ownLimits: JobLimits;
-  /** The limit because of which none of its jobs may start now; null if there is none. */
+  /** The limit that currently keeps the group's jobs from starting, or null. */
   readonly limitedBy: "concurrency" | "rate-limit" | null;
 }
 
@@ -93,7 +93,7 @@ export interface GroupsRequest extends OfQueue, PageRequest {
 export interface JobSelection extends OfQueue {
   readonly state: JobState;
   readonly cursor: Cursor | null;
-  /** Only the jobs of this group; "" for those without one. */
+  /** Selects only the jobs of this group. "" selects the jobs without a group. */
   readonly group?: string | undefined;
 }
 
@@ -107,7 +107,7 @@ export interface JobsRequest extends JobSelection {
 
 const MAX_BRIEF_BYTES = 2 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
-/** The most jobs that a page looks at, and that a metric looks at in each queue. */
+/** The most jobs that one page visits, and that one metric visits in each queue. This keeps queries short. */
 const MAX_PAGE_VISITS = 5_000;
 const MAX_METRIC_VISITS = 1_000;
 
@@ -155,7 +155,10 @@ export const queueQueries = {
       nextAt: isAdded ? null : timeMs,
     })),
 
-  /** The children of a job, from a position on, with their outcomes. Null unless the job may run. */
+  /**
+   * Returns a page of a job's children with their outcomes, starting at the index `first`. Returns null if the job has
+   * finished, or still waits for children.
+   */
   children(state: State, { queue, id, serial, first }: OfSerial & { readonly first: number }) {
     const job = state.jobs.get(queue, id);
     if (job?.children?.pending !== 0 || job.serial !== serial) return null;
@@ -196,7 +199,10 @@ export const queueQueries = {
   },
 };
 
-/** Returns a job. A limited secret gets only those that it has added or owns, and no texts of errors. */
+/**
+ * Returns a job as its caller may see it. A limited secret gets only jobs that it has added or owns, and gets no error
+ * messages.
+ */
 export function ownJob(
   state: State,
   request: JobRequest,
@@ -216,7 +222,9 @@ export function ownJob(
   return { job: { ...job, reason: undefined, resultError }, mayBeHidden: true, revision };
 }
 
-/** @param id that of a finished job may have a suffix */
+/**
+ * Converts a stored job for clients. @param id the public id. `job.id` of a finished job may have its serial appended
+ */
 function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
   const { serial, data, options, progress, reason, stack, attempts = 0, processedAt, parent, children } = job;
   const { name, group, priority = 0 } = options;
@@ -235,7 +243,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
   };
 }
 
-/** Returns the children of a job, and how they have ended as far as the job still knows that. */
+/** Returns the children of a job, each with its final state if the job still stores the child's outcome. */
 function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJob) {
   return children?.jobs.map((link, i) => ({
     ...link,
@@ -243,7 +251,7 @@ function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJo
   }));
 }
 
-/** A stack shows the code and the hosts of the program, which are outside of the scope of any limited secret. */
+/** Removes the stack for any limited secret, because a stack reveals the code and the hosts of the program. */
 const hideStack = (job: JobView, account: string | null): JobView =>
   account === null ? job : { ...job, stack: undefined };
 
@@ -258,7 +266,10 @@ const withoutLargeData = (job: JobView): JobView => ({
 const sizeOfView = ({ data, progress, result, reason, stack }: JobView): number =>
   [data, progress, result, reason, stack].reduce((sum, part) => sum + byteLengthOf(part ?? ""), 0);
 
-/** Yields the jobs of a list after a cursor, and whether each is selected. The list may change in between. */
+/**
+ * Yields the jobs of a list after a cursor, each with whether it is in the selected group. The caller may change the
+ * list during the iteration.
+ */
 export function* jobsAfter(
   { queues, history }: State,
   { queue, state, cursor, group }: JobSelection,
@@ -311,7 +322,10 @@ function countsOf({ queues, history }: State, name: string): JobCounts {
   return Object.fromEntries(JOB_STATES.map((state) => [state, countOf(state)])) as JobCounts;
 }
 
-/** Looks at the first job of each priority in each group, beginning with the groups that have had jobs the longest. */
+/**
+ * Returns the time since which the oldest waiting job of a queue has been due. Only the first job of each priority in
+ * each group can be the oldest. The search is bounded, so it starts with the groups that have had jobs the longest.
+ */
 function oldestWaitingAt({ counts, lists: { waiting } }: QueueState): number {
   let [oldestAt, visits] = [Number.POSITIVE_INFINITY, 0];
   for (const [group, { waiting: count }] of counts) {
@@ -324,7 +338,10 @@ function oldestWaitingAt({ counts, lists: { waiting } }: QueueState): number {
   return oldestAt;
 }
 
-/** Returns totals, because the number of queues has no limit, and each would be a label. Reads every queue, but not all jobs. */
+/**
+ * Returns the metrics of all queues together. A label for each queue is not possible, because the number of queues is
+ * unbounded.
+ */
 export function metricsOf(state: State): Metric[] {
   const totals = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 };
   for (const name of namesOf(state)) {

@@ -14,42 +14,45 @@ import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSele
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "./queries.ts";
 import { type JobData, type JobState, jobTopic, type WaitingFor } from "./records.ts";
 
-/** A job as the cluster has stored it. Times are those of the leader, in milliseconds since 1970. */
+/** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface JobInfo<T> {
   readonly id: string;
-  /** "" if it has none. */
+  /** The option `name` with which the job was added, or "". */
   readonly name: string;
-  /** Null if it has none. */
+  /** The option `group` with which the job was added, or null. */
   readonly group: string | null;
-  /** Undefined if it can't be read. */
+  /** The data of the job. Undefined if it can't be decoded, and `failedReason` then says why. */
   readonly data: T;
   readonly state: JobState;
-  /** Why it is not running; null if it is active or has finished. `watchJob` does not report a change of this alone. */
+  /**
+   * The reason why the job is not running. Null if it is active or has finished. `watchJob` does not yield the job
+   * again if only this field changes.
+   */
   readonly waitingFor: WaitingFor | null;
-  /** The job whose child it is; null if there is none. */
+  /** The job's parent in a flow, or null. */
   readonly parent: { readonly queue: string; readonly id: string } | null;
-  /** The number of its children, and of those that have not finished; null if it has none. */
+  /** The number of the job's children, and how many of them have not finished. Null if the job has no children. */
   readonly children: { readonly count: number; readonly pending: number } | null;
   readonly priority: number;
   /** The last value of `job.progress`; undefined if there is none. */
   readonly progress: unknown;
   /** The value that the function of the worker has returned. */
   readonly result: unknown;
-  /** Why a completed job has no result although its function has returned one; otherwise null. */
+  /** The reason why the result of a completed job could not be stored or read. Otherwise null. */
   readonly resultError: string | null;
-  /** Why the last attempt that failed did so; null if there is none, or the secret may not read it. */
+  /** The error message of the last failed attempt. Null if no attempt has failed, or this client may not read it. */
   readonly failedReason: string | null;
   /**
-   * One text with the stack and the causes of the error of that attempt, in at most 2,000 characters. Empty if no
-   * function has thrown an error, or if the secret is limited.
+   * The stack of the last failed attempt's error, with its causes: one string of at most 2,000 characters. The array is
+   * empty if the job's function has never thrown, or if this client has a limited secret.
    */
   readonly stacktrace: readonly string[];
-  /** The attempts that have ended. */
+  /** The number of attempts that have ended. */
   readonly attemptsMade: number;
   readonly createdAt: number;
-  /** When a delayed job is due. */
+  /** The time at which the delay ends. Null if the job is not delayed. */
   readonly dueAt: number | null;
-  /** When it was last given to a worker. */
+  /** The time at which a worker last took the job, or null. */
   readonly processedAt: number | null;
   readonly finishedAt: number | null;
 }
@@ -63,7 +66,7 @@ export interface ListedJob<T> extends JobInfo<T> {
 /** A job of a flow with its descendants, as `getFlow` returns it. `getJob` has its data and its result. */
 export interface FlowNode extends Pick<JobInfo<never>, "id" | "name" | "waitingFor" | "failedReason"> {
   readonly queue: string;
-  /** Null if the job is no longer kept or the secret may not read it, and its parent does not know its end either. */
+  /** Null if the state is unknown: the job is no longer kept or may not be read, and its parent has no record of it. */
   readonly state: JobState | null;
   readonly optional: boolean;
   /** Empty if the job is no longer kept. */
@@ -83,7 +86,7 @@ export class JobReader<T> {
   }
 
   async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
-    if (!isJobId(id)) return null; // It may be a part of a URL.
+    if (!isJobId(id)) return null; // The id may come straight from a URL, so an invalid id is not an error.
     const { job } = await this.#read("job", { queue: this.#queue, id }, options);
     return job?.data === undefined ? null : toJobInfo(job);
   }
@@ -112,7 +115,7 @@ export class JobReader<T> {
     }
   }
 
-  /** Reads each job by itself, so that the rights to each queue apply. */
+  /** Reads each job with a request of its own, so that the cluster checks the client's right to each job's queue. */
   async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
     const read = async (queue: string, id: string): Promise<JobView | null> =>
       (await this.#read("job", { queue, id, isBrief: true, isForFlow: true }, options)).job;
@@ -149,7 +152,7 @@ export class JobReader<T> {
     let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
     while (fromRoot && root?.parent !== undefined) {
       const parent = await readIfAllowed(root.parent.queue, root.parent.id);
-      if (parent?.children?.key !== root.parent.key) break; // Another job may have taken the id.
+      if (parent?.children?.key !== root.parent.key) break; // An unrelated job may have reused the parent's id.
       [queue, root] = [root.parent.queue, parent];
     }
     return root && toNode(queue, root, false);
@@ -158,7 +161,7 @@ export class JobReader<T> {
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
     let data: JobData | undefined;
     for await (const job of this.#follow(id, false, signal)) {
-      data = job.data ?? data; // A job that was removed has only its outcome.
+      data = job.data ?? data; // Remembers the data, because the cluster no longer has it once the job is removed.
       yield toJobInfo({ ...job, data });
     }
   }
@@ -173,11 +176,12 @@ export class JobReader<T> {
     throw notFound(id);
   }
 
-  /** Yields a job, and again after its changes, until it has finished. A later job with the same id is another one. */
+  /** Yields a job now and after each change, until it has finished. Ignores later jobs that reuse its id. */
   async *#follow(id: string, isBrief: boolean, signal: AbortSignal | undefined): AsyncGenerator<JobView> {
     if (!isJobId(id)) throw notFound(id);
     const options = signal === undefined ? {} : { signal };
-    // Unlike a query, a command does not overtake the `push` before it. But a secret that can only read may watch its jobs.
+    // `result` starts with the command `watchJob`, because a query could overtake a `push` that this client has just
+    // sent. If the secret may not send commands, `read` below falls back to the query `job`.
     let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
     let { outbox } = this.#client;
     for (let serial: number | undefined; ; ) {
@@ -188,7 +192,7 @@ export class JobReader<T> {
           return this.#read("job", request, options);
         });
       const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
-      // A finished job may be an earlier one with the same id.
+      // The wanted job may still be in the outbox. A finished job may be an earlier job with the same id.
       if (outbox !== undefined && (job === null || job.finishedAt !== undefined)) {
         await outbox.waitUntilMoved(this.#queue, id, this.#client.environment, signal);
         outbox = undefined;

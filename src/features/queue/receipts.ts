@@ -1,9 +1,13 @@
 /**
- * The commands that add the rows of an outbox exactly once, with any number of movers that may fail at any time.
+ * The commands that add each row of the PostgreSQL outbox exactly once. A *mover* is a process that reads rows from the
+ * outbox, and sends them here. There can be several movers, and each can fail at any time.
  *
- * A row leaves a receipt when its job is added, and a row with a receipt is skipped. A mover deletes the row, and only
- * then the receipt. That begins a new round. A mover sends rows with the round that it knew before it read them, so a
- * row that was read before its deletion meets either its receipt or a later round.
+ * When the job of a row is added, the cluster stores a *receipt* for the row, and skips the row from then on. The mover
+ * deletes the row first, and then the receipt.
+ *
+ * A slow mover could still send a row that it read before both were deleted. To prevent that, deleting receipts starts
+ * a new *round*. A mover sends the round that it knew before it read its rows, and the cluster ignores rows of an
+ * earlier round.
  */
 
 import { full } from "../shared/checks.ts";
@@ -25,7 +29,7 @@ export interface OutboxPush {
 const roundOf = ({ outbox }: State): number => outbox.get("", "")?.round ?? 0;
 
 export const outboxCommands = {
-  /** Adds all jobs without a receipt, or none. False if the round is over. */
+  /** Adds the jobs of the rows that have no receipt yet, all or none. Returns false if `round` is outdated. */
   pushFromOutbox(state: State, { queue, round, rows }: OutboxPush, context: Context): boolean {
     if (round !== roundOf(state)) return false;
     const { receipts } = state;
@@ -38,7 +42,7 @@ export const outboxCommands = {
     return true;
   },
 
-  /** Deletes the receipts of rows that are deleted. Returns the round, and the other receipts. */
+  /** Deletes the receipts of rows that the mover has deleted. Returns the current round, and the remaining receipts. */
   deleteReceipts(state: State, { receipts }: { readonly receipts: readonly string[] }, context: Context) {
     context.useReserve();
     const deleted = receipts.filter((receipt) => state.receipts.delete("", receipt));

@@ -4,7 +4,7 @@ import { textBytes } from "../../platform/codec/bytes.ts";
 import { joinNames } from "../shared/checks.ts";
 
 export const JOB_STATES = ["waiting", "delayed", "waiting-children", "active", "completed", "failed"] as const;
-/** The state of a job. One that is `failed` has no attempt left, or a child that has failed. */
+/** The state of a job. A job is `failed` if it has no attempt left, or if one of its children has failed. */
 export type JobState = (typeof JOB_STATES)[number];
 
 /** The delay before the next attempt of a job that has failed. */
@@ -12,11 +12,11 @@ export interface Backoff {
   /** With `exponential`, the delay doubles with each attempt, up to 24 hours unless `delayMs` is longer. */
   readonly type: "fixed" | "exponential";
   readonly delayMs: number;
-  /** The largest share by which each delay is shortened at random, from 0 to 1. Default 0. */
+  /** Shortens each delay at random by up to this fraction, so that retries spread out. From 0 to 1; default 0. */
   readonly jitter?: number;
 }
 
-/** Limits for the completed or the failed jobs of a queue. One that is left out does not apply. */
+/** Limits the completed or the failed jobs that a queue keeps. If you leave a field out, that limit does not apply. */
 export interface KeepJobs {
   /** The most jobs that are kept. */
   readonly count?: number;
@@ -43,9 +43,9 @@ export interface StoredOptions extends SentOptions {
   readonly account?: string | undefined;
   /** The id of the schedule that has added it. */
   readonly schedule?: string | undefined;
-  /** See `JobRecord.createdMs`. */
+  /** The time from which the job's `createdMs` counts, in milliseconds since 1970. */
   readonly epochMs: number;
-  /** All other fields as JSON. */
+  /** All other fields as JSON. The text is the key by which jobs find and share equal options. */
   readonly text: string;
 }
 
@@ -59,19 +59,25 @@ export interface JobRateLimit {
 export interface JobLimits {
   /** The most jobs that are active at the same time. With 0, no job starts. */
   readonly concurrency?: number | null | undefined;
-  /** Each attempt counts as a start. */
+  /** Limits how often jobs start. Each attempt counts as a start. */
   readonly rateLimit?: JobRateLimit | null | undefined;
 }
 
 /** The limits of a whole queue, and those that each of its groups has by default. */
 export interface QueueLimits extends JobLimits {
-  /** Jobs without a group have no such limits. */
+  /** The default limits of each group. They do not apply to jobs without a group. */
   readonly group?: JobLimits | undefined;
 }
 
 /**
- * Why a job is not running: it waits for its children, for the end of its delay or back-off, for an earlier ordered job
- * of its group, for `resume`, for room within a limit, or only for a worker.
+ * The reason why a job is not running.
+ *
+ * - `children`: its children have not finished.
+ * - `delay`: its delay or back-off has not passed.
+ * - `earlier-job`: an earlier ordered job of its group has not finished.
+ * - `resume`: the queue is paused.
+ * - `group-…` and `queue-…`: its group or its queue has reached that limit.
+ * - `worker`: it only waits for its turn and for a free worker.
  */
 export type WaitingFor =
   | "children"
@@ -81,44 +87,49 @@ export type WaitingFor =
   | `${"group" | "queue"}-${"concurrency" | "rate-limit"}`
   | "worker";
 
-/** The data of a job, see `data.ts`. Short JSON stays text: a `Uint8Array` takes over 200 bytes beside its content. */
+/**
+ * The encoded data of a job, see `data.ts`. Short JSON stays a string, because each `Uint8Array` has over 200 bytes of
+ * overhead.
+ */
 export type JobData = string | Uint8Array;
 
-/** A job that has the options of another. */
+/** The short form of a job in a batch that has the same options as the job before it. */
 export type SimilarJob = readonly [id: string, data: JobData, delayMs: number];
 
 export const byteLengthOf = (data: JobData): number => (typeof data === "string" ? textBytes(data) : data.byteLength);
 
 /** The options of a request for a job. */
 export interface TakeOptions {
-  /** The job is visible to others again if it is not acknowledged within this time. */
+  /** Another client gets the job if it is neither acknowledged nor extended within this time. */
   readonly visibilityTimeoutMs: number;
-  /** The attempts of a job that has no number of its own. */
+  /** The number of attempts for a job without the option `attempts`. */
   readonly maxAttempts: number;
 }
 
 interface Attempt extends TakeOptions {
   readonly taker: string;
   readonly token: number;
-  /** The taker has not started the job, see `needsConfirmation`. */
+  /** True until the taker confirms that it starts the job, see `needsConfirmation`. */
   readonly isUnconfirmed: boolean;
 }
 
 /**
- * The cluster can't see whether a silent taker has started its job. It assumes so once, to save a commit for most jobs,
- * but never fails a job for that assumption. In these other cases, the taker has to extend the job before it starts,
- * and the attempt counts only from then on.
+ * Returns true if the taker must confirm the start of a job with `extend`, before the attempt counts.
+ *
+ * When a taker goes silent, the cluster can't know whether the job had started. Normally it assumes so and counts the
+ * attempt, which saves a commit for each job. That guess is too risky if the job has stalled before, or would fail for
+ * good because of the guess.
  */
 export const needsConfirmation = ({ hasStalled, isLast }: StallRisk): boolean => hasStalled || isLast;
 
 export interface StallRisk {
-  /** An earlier attempt has stalled. */
+  /** True if an earlier attempt has stalled, which means that its taker was silent for the visibility timeout. */
   readonly hasStalled: boolean;
-  /** The job fails if this attempt stalls. */
+  /** True if the job fails for good if this attempt stalls. */
   readonly isLast: boolean;
 }
 
-/** The place of a job in a flow. */
+/** The link from a child job to its parent. `queue` and `id` are those of the parent. */
 export interface ParentLink extends OfJob {
   /** `Children.key` of the parent. */
   readonly key: number;
@@ -135,45 +146,51 @@ export interface ChildLink extends OfJob {
 
 /** The children of a job. How each of them has ended is in a `ChildOutcome`. */
 export interface Children {
-  /** Unlike `serial`, it stays the same when the parent is retried. */
+  /**
+   * Identifies this set of children. Unlike the parent's `serial`, the key stays the same when the parent is retried.
+   */
   readonly key: number;
   readonly jobs: readonly ChildLink[];
-  /** The number of children without an outcome. */
+  /** The number of children that have not finished. */
   readonly pending: number;
   /** The number of children that have failed, and are not optional. */
   readonly failed: number;
   /** The delay of the parent. It starts when no child is pending. */
   readonly delayMs: number;
-  /** The memory of `jobs` and of the outcomes. It counts as that of the parent. */
+  /** The memory of `jobs` and of the children's outcomes. It counts as memory of the parent. */
   readonly bytes: number;
 }
 
-/** The copy that a parent keeps of the end of a child, so that the retention of the child does not matter. */
+/**
+ * The result or error of a finished child. The parent stores this copy, so it does not matter if the child is removed.
+ */
 export interface ChildOutcome extends Pick<JobResult, "state" | "result" | "resultError"> {
   readonly reason?: string | undefined;
 }
 
-/** See `job-rows.ts` before you add a field. */
+/**
+ * The fields of a stored job in any state. A new field needs a size estimate and a snapshot format in `job-rows.ts`.
+ */
 export interface JobRecord {
   readonly id: string;
   readonly options: StoredOptions;
-  /** Distinguishes the job from earlier and later ones with the same id. Later jobs have larger ones. */
+  /** Tells the job apart from earlier and later jobs with the same id. A later job has a larger serial. */
   readonly serial: number;
-  /** The time of day at which it was added, since `options.epochMs`. A larger number would take 16 more bytes. */
+  /** The time at which the job was added, relative to `options.epochMs`. An absolute time would take 16 more bytes. */
   readonly createdMs: number;
   /** Orders the jobs in a list. Default: `serial`. */
   readonly position?: number | undefined;
-  /** The attempts that have started. */
+  /** The number of attempts that have started. */
   readonly attempts?: number | undefined;
   readonly processedAt?: number | undefined;
   readonly progress?: Uint8Array | undefined;
   /** Why the last attempt has failed. */
   readonly reason?: string | undefined;
-  /** The error of that attempt, see `formatStack`. */
+  /** The stack of the last failed attempt's error, see `formatStack`. */
   readonly stack?: string | undefined;
-  /** Its key among the deduplications of its queue. */
+  /** The key of the job's row in the table `deduplications`. */
   readonly deduplicationId?: string | undefined;
-  /** The trace that has added it, if that is recorded. */
+  /** The W3C trace context of the `push` that added the job, if tracing is on. */
   readonly traceparent?: string | undefined;
   readonly parent?: ParentLink | undefined;
   readonly children?: Children | undefined;
@@ -182,39 +199,41 @@ export interface JobRecord {
 /** A job that has not finished. Its state follows from its fields, see `stateOf`. */
 export interface OpenJob extends JobRecord {
   readonly data: JobData;
-  /** While it is delayed: the elapsed time of the cluster at which that ends. */
+  /** The cluster's elapsed time at which the job's delay ends. Set only while the job is delayed. */
   readonly dueMs?: number | undefined;
-  /** For display: how long after its creation its last delay ends or has ended. */
+  /**
+   * The time from the job's creation to the end of its latest delay. Only used to show times to clients and in metrics.
+   */
   readonly dueAfterMs?: number | undefined;
   readonly taken?: Attempt | undefined;
-  /** It is ordered, and an earlier ordered job of its group has not finished. */
+  /** Set if the job is ordered, and has to wait for an earlier ordered job of its group. */
   readonly isBehind?: true | undefined;
-  /** An attempt was not acknowledged in time. */
+  /** Set if any attempt has stalled, which means that it was not acknowledged in time. */
   readonly hasStalled?: true | undefined;
-  /** The taker of the last such attempt, while it can still report that it has not started the job. */
+  /** The taker of the last stalled attempt. That taker may still report that it never started the job. */
   readonly stalledTaker?: string | undefined;
-  /** Its changes are emitted on `jobTopic`. */
+  /** Set if a client watches the job. Only then are its changes emitted on `jobTopic`. */
   readonly isWatched?: true | undefined;
-  /** Debouncing has added a job with a later data. A retry of this one could undo the work of that. */
+  /** Set if debouncing has added a newer job. This job is then not retried, because it could overwrite newer work. */
   readonly hasSuccessor?: true | undefined;
 }
 
 /** How the last attempt of a job has ended. */
 export interface JobResult {
   readonly state: "completed" | "failed";
-  /** The token of that attempt; 0 if a child has made the job fail. */
+  /** The fencing token of the last attempt. 0 if the job has failed because of a child. */
   readonly token: number;
   readonly result?: Uint8Array | undefined;
   /** Why the result is missing. */
   readonly resultError?: string | undefined;
 }
 
-/** Its `id` ends with its serial if a later job has taken the id. */
+/** A job in the history. If a later job has reused its id, `id` has the job's serial appended. */
 export interface FinishedJob extends JobRecord, JobResult {
-  /** Undefined if the job was removed, and only its outcome is kept. */
+  /** Undefined if the job was removed, and only its result or error is still kept. */
   readonly data: JobData | undefined;
   readonly finishedAt: number;
-  /** The elapsed time of the cluster when it has finished, or when it was removed. */
+  /** The cluster's elapsed time at which the job finished, or was removed. Its age in the history counts from then. */
   readonly sinceMs: number;
 }
 
@@ -230,7 +249,7 @@ export const isFinished = (job: OpenJob | FinishedJob): job is FinishedJob => "f
 
 export const createdAtOf = ({ options, createdMs }: JobRecord): number => options.epochMs + createdMs;
 
-/** Jobs without a group take their turns as the group "". */
+/** Returns the group of a job. All jobs without a group form the group "". */
 export const groupOf = ({ options }: { readonly options: SentOptions }): string => options.group ?? "";
 
 export interface OfJob {
@@ -239,7 +258,7 @@ export interface OfJob {
   readonly id: string;
 }
 
-/** One of the jobs with an id. */
+/** Identifies a job even if several jobs have used its id, one after the other. */
 export interface OfSerial extends OfJob {
   /** Default: the latest job. */
   readonly serial?: number | undefined;
@@ -248,21 +267,22 @@ export interface OfSerial extends OfJob {
 export interface OfTaker {
   readonly queue: string;
   /**
-   * A random id with which a client waits for jobs, or the id with which it has one of them: see `takerOf`. It is secret:
-   * any client that knows it can return the job.
+   * The id of a *taker*, which is a client's request for jobs. While the request waits, this is a random id. For each
+   * job that the request gets, a number is appended, see `takerOf`. The id is secret, because any client that knows it
+   * can give the job back.
    */
   readonly taker: string;
 }
 
-/** Returns the taker of one of the jobs that a client gets with an id. They are numbered from 0. */
+/** Returns the taker id under which a request holds its n-th job, counted from 0. */
 export const takerOf = (id: string, number: number): string => `${id} ${number}`;
 
 export interface OfTakenJob extends OfSerial, OfTaker {
-  /** The token with which it has taken the job. */
+  /** The fencing token of the taker's attempt. */
   readonly token: number;
 }
 
-/** A command of the taker of a job. It may bring the last progress along. */
+/** The arguments of a command that a taker sends about its job. It can carry the job's latest progress. */
 export interface Report extends OfTakenJob {
   readonly progress?: Uint8Array | undefined;
 }
@@ -276,13 +296,13 @@ export interface Failure {
   readonly delayMs: number;
   readonly reason?: string | undefined;
   readonly stack?: string | undefined;
-  /** There is no next attempt. */
+  /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
-  /** The taker has not answered, so the job may not even have started. */
+  /** Set if the taker was silent for the visibility timeout. The job may not even have started. */
   readonly isStalled?: true;
 }
 
-/** A job that a taker has. */
+/** A job as the cluster sends it to its taker. */
 export interface AssignedJob extends StallRisk {
   readonly id: string;
   readonly serial: number;
@@ -291,14 +311,14 @@ export interface AssignedJob extends StallRisk {
   readonly data: JobData;
   readonly hasChildren?: true;
   readonly backoff: Backoff | undefined;
-  /** A limited secret has added it. So its options can reduce the work that its taker allows, but not increase it. */
+  /** True if a limited secret has added the job. Its options may then lower the worker's effort, but not raise it. */
   readonly isLimited: boolean;
   readonly traceparent?: string;
-  /** 1 for the first taker. */
+  /** 1 for the first attempt. */
   readonly attempt: number;
-  /** Larger than that of every earlier assignment. */
+  /** The fencing token of this attempt. It is larger than the token of every earlier attempt. */
   readonly token: number;
-  /** The schedule that has added the job, if it does not know its next time yet. */
+  /** The schedule that has added the job, if the taker has to compute the schedule's next time. */
   readonly schedule?: PendingSchedule;
 }
 
@@ -316,12 +336,13 @@ export type PendingSchedule = Repetition & {
   readonly afterMs: number;
 };
 
-/** The topic of changes for clients that watch a job, or wait for its result. */
+/** Returns the change topic on which clients follow one job. */
 export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
 
 /**
- * Returns the keys that a command needs beside its queue to add these jobs: the other queues of their flows, and the
- * groups that they name or order, each after its queue. Nodes check the rights of a limited secret for each key.
+ * Returns the keys, other than `queue`, for which a caller needs rights to add these jobs. These are the other queues
+ * of the jobs' flows, and `joinNames(queue, group)` for each job that has a group or is ordered. The client sends the
+ * keys with its command, and the node checks each key against a limited secret.
  */
 export function otherKeysOf(
   queue: string,
@@ -349,7 +370,10 @@ export function depthOf(descendants: readonly { readonly parent: number }[]): nu
   return Math.max(1, ...depths);
 }
 
-/** Begins the ids of the jobs of schedules, and no others: a producer could stop a schedule by taking its next id. */
+/**
+ * The prefix of the ids of scheduled jobs. Other jobs may not use it, because a client could otherwise stop a schedule
+ * by taking the id of its next job.
+ */
 export const SCHEDULED = "schedule:";
 
 /** Returns the id of the job that a schedule adds for a time. */
@@ -358,15 +382,17 @@ export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULE
 /** The default bounds of a queue. A limited secret can't raise them. */
 export const DEFAULT_MAX_ITEMS = 100_000;
 export const DEFAULT_MAX_BYTES = 64 * 1024 * 1024;
-/** The largest size of data, and of a result. */
+/** The largest size of a job's data, and of its result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
-/** The longest `JobData` that is text, in UTF-16 units. */
+/** JSON up to this length is stored as a string, and longer JSON as bytes. See `JobData`. */
 export const MAX_TEXT_LENGTH = 1_024;
 /** The most jobs of a flow, and of all flows in one command. */
 export const MAX_FLOW_SIZE = 1_000;
-/** The most levels of a flow. Commands pass through them recursively, and must not overflow the stack of any replica. */
+/**
+ * The most levels of a flow. Commands walk a flow recursively, so its depth must not overflow the stack of any node.
+ */
 export const MAX_FLOW_DEPTH = 100;
 export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;
-/** The same as in BullMQ. */
+/** The highest priority number, which is the same as in BullMQ. */
 export const MAX_PRIORITY = 2 ** 21;

@@ -1,7 +1,9 @@
 /**
- * The commands for schedules, which add jobs at intervals, or at the times of a cron expression. Replicas could compute
- * different times, so clients do: the first one when they create the schedule, and each further one when they take the
- * job of the last. So jobs do not accumulate while nothing takes them.
+ * The commands for schedules, which add jobs at intervals or at the times of a cron expression.
+ *
+ * The machine does not evaluate cron expressions, because nodes with different time zone data would get different
+ * results. Clients compute the times instead. The client that creates a schedule sends the first time. The client that
+ * takes a scheduled job sends the next time. As a side effect, jobs do not pile up while no worker runs.
  */
 
 import { checkInteger, full, invalid, joinNames } from "../shared/checks.ts";
@@ -15,7 +17,10 @@ const MAX_SCHEDULES = 1_000;
 const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
-/** A schedule of a limited secret waits this long between jobs for each schedule of its queue, so all add two a second. */
+/**
+ * Slows down the schedules of limited secrets. Each waits this long, times the number of schedules in the queue,
+ * between its jobs. Together they add at most about two jobs a second.
+ */
 const LIMITED_INTERVAL_MS = 500;
 
 export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "missed" | "data" | "timeMs"> {
@@ -26,8 +31,10 @@ export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "
 
 export const scheduleCommands = {
   /**
-   * Creates or changes a schedule. `timeMs` is its first time after the present. Returns null, or a time that `timeMs`
-   * must exceed: the schedule has already added a job for that time, and the clock of the client is late.
+   * Creates or changes a schedule, whose first time is `timeMs`. Returns null on success.
+   *
+   * If the client's clock is behind, the schedule may already have added a job for `timeMs`. Then the command changes
+   * nothing, and returns the time of the last job. The client has to try again with a later `timeMs`.
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
     const { cron, timeZone, everyMs, missed, data, timeMs, ...options } = request;
@@ -35,7 +42,7 @@ export const scheduleCommands = {
     const repetition = toRepetition(request);
     const queue = openQueue(state, name, context);
     const present = state.schedules.get(name, id);
-    // The clock of the client that has computed the present time may have been ahead.
+    // Accepts an earlier next time, because the stored time may come from a client whose clock was ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
     const isKept =
       present !== undefined &&
@@ -57,8 +64,8 @@ export const scheduleCommands = {
   },
 
   /**
-   * Sets the next time of a schedule, as computed by the client that has taken the job for `lastMs`. Returns false if
-   * that job is not to be run.
+   * Sets the next time of a schedule. The client that has taken the job for `lastMs` computes that time. Returns false
+   * if the client must not run that job, for example because `missed: "skip"` has deleted it.
    */
   continueSchedule(
     state: State,
@@ -81,14 +88,14 @@ export const scheduleCommands = {
     return queue.job(job) !== undefined;
   },
 
-  /** Deletes a schedule. Jobs that it has added remain. False if there is none with that id. */
+  /** Deletes a schedule. Jobs that it has added remain. Returns false if no schedule has this id. */
   unschedule(state: State, { queue: name, id }: OfJob, context: Context): boolean {
     openQueue(state, name, context);
     context.clearTimer(timerOf(name, id));
     return state.schedules.delete(name, id);
   },
 
-  /** The deadline of a schedule has passed. */
+  /** Runs when the timer of a schedule has fired. */
   scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
     addJobWhenDue(openQueue(state, name, context), id, context);
   },
@@ -102,7 +109,7 @@ function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof R
 
 const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 
-/** Adds the next job of a schedule if its time has come by the clock of the leader, or sets a deadline for it. */
+/** Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. */
 function addJobWhenDue(queue: QueueState, id: string, context: Context, minDelayMs = 0): void {
   const { state, name } = queue;
   const schedule = state.schedules.get(name, id);

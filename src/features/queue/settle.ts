@@ -1,6 +1,7 @@
 /**
- * Each command opens the queues that it changes, and they are settled at its end: idle takers are notified, the timer is
- * set, and a queue that has nothing left is deleted. So no step of a command has to think of these.
+ * The work that ends every command. A command calls `openQueue` for each queue that it changes. Afterwards, `settle`
+ * notifies that queue's idle takers, updates its timer, and deletes the queue if it is empty. The code of the commands
+ * therefore does none of this.
  */
 
 import { availableJobs } from "./groups.ts";
@@ -27,7 +28,7 @@ export function openQueue(state: State, name: string, context: Context): QueueSt
 
 type Command = (state: State, args: never, context: Context) => unknown;
 
-/** Returns the commands, so that each of them ends by settling the queues that it has opened. */
+/** Wraps each command, so that it calls `settle` for the queues that it has opened. */
 export function settling<Commands extends Readonly<Record<string, Command>>>(commands: Commands): Commands {
   const wrap =
     (run: Command): Command =>
@@ -45,7 +46,8 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
 
 function settle(queue: QueueState, availableBefore: number, context: Context): void {
   const available = availableJobs(queue, context);
-  // Otherwise a taker would be notified again right after its request, and get a part of the others' shares.
+  // Notifies only if there are new jobs, or more jobs than the notified takers want. Otherwise a taker that has just
+  // got its share of a burst would be notified again, and take jobs from the shares of other takers.
   if (available > Math.min(availableBefore, queue.idle.notifiedJobs)) queue.idle.notify(available, context);
   const { state, name } = queue;
   const timerMs = nextWakeMs(queue);
@@ -57,7 +59,10 @@ function settle(queue: QueueState, availableBefore: number, context: Context): v
   if (isEmpty(queue)) state.queueRows.delete(name, "");
 }
 
-/** One timer serves all delayed jobs, all rate limits, and changes of the limits. */
+/**
+ * Returns the time for the queue's only timer: when a delay ends, a rate limit has room again, or groups still need new
+ * limits.
+ */
 function nextWakeMs({ row, lists, sleeping }: QueueState): number {
   if (row.staleAfter !== null) return 0;
   const roomMs = nextRoomMs(row.limits, row.starts);
@@ -65,7 +70,7 @@ function nextWakeMs({ row, lists, sleeping }: QueueState): number {
 }
 
 function isEmpty({ state, name, row }: QueueState): boolean {
-  // Each job has a group.
+  // The jobs need no check of their own, because each job keeps a row in `groups`, even the group "".
   const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules];
   if (row.isPaused || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);

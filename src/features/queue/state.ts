@@ -26,8 +26,8 @@ import {
 } from "./records.ts";
 
 /**
- * Notifies a waiting taker, on its own topic, that a job is available; or the clients that watch a job, on its
- * topic, that it has changed.
+ * A notification for clients. `available` tells one waiting taker that a job can be taken. `changed` tells the clients
+ * that watch a job that the job has changed. Each taker and each job has its own change topic.
  */
 export interface QueueChange {
   readonly type: "available" | "changed";
@@ -35,7 +35,7 @@ export interface QueueChange {
 
 export type Context = CommandContext<QueueChange>;
 
-/** Exists while a queue has any other row outside of the history, is paused, or has limits. */
+/** The settings of a queue. The row is deleted when the queue is empty, see `isEmpty` in `settle.ts`. */
 export interface QueueRow {
   readonly id: "";
   readonly isPaused: boolean;
@@ -43,7 +43,10 @@ export interface QueueRow {
   readonly starts: Starts;
   /** The elapsed time for which the timer of the queue is set; infinite if it is not set. */
   readonly timerMs: number;
-  /** The limits have changed, and the groups after this one were not updated yet. Null if all were. */
+  /**
+   * After the default group limits have changed, groups are updated in the order of their ids, over several commands.
+   * This is the id of the last updated group, or null if all groups are up to date.
+   */
   readonly staleAfter: string | null;
 }
 
@@ -51,11 +54,13 @@ export interface QueueRow {
 export interface GroupRow extends Row {
   readonly limits: JobLimits | null;
   readonly starts: Starts;
-  /** The number of its jobs that may start now. */
+  /** The number of the group's jobs that may start now, within its limits. */
   readonly ready: number;
-  /** Of the groups with such jobs, the one with the lowest turn is served next. Null if it has none. */
+  /** The group with the lowest turn starts the next job. Null while `ready` is 0. */
   readonly turn: number | null;
-  /** The elapsed time at which the row has to be updated because `starts` expire; infinite if there is none. */
+  /**
+   * The elapsed time at which recorded starts expire, so that the row must be updated. Infinity if there is no need.
+   */
   readonly wakeMs: number;
 }
 
@@ -65,45 +70,50 @@ export interface ScheduleRow extends Row {
   readonly missed: MissedRuns;
   readonly data: JobData;
   readonly options: SentOptions;
-  /** The limited secret that has set it last; null for other secrets. */
+  /** The limited secret that has last set the schedule. Null if an unlimited secret has set it. */
   readonly creator: { readonly account: string; readonly secretIds: readonly string[] } | null;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
-  /** That job was added, and no client has computed the following time yet. */
+  /** True if the job for `timeMs` was added, and no client has sent the following time yet. */
   readonly isAdded: boolean;
 }
 
-/** The last job that was added with an id of deduplication. */
+/** Maps a deduplication id to the last job that was added with it. */
 interface DeduplicationRow extends Row {
   readonly job: string;
-  /** If true, a timer ends it, and otherwise the end of the job. */
+  /** If true, a timer deletes the row. Otherwise the row is deleted when the job ends. */
   readonly hasTtl: boolean;
 }
 
-/** The numbers of the jobs of a group. Of the waiting ones, `behind` can't start because they are ordered. */
+/** The numbers of a group's jobs in each state. `behind` counts the waiting jobs with `isBehind`. */
 export type GroupCounts = Record<OpenState | "behind" | "all", number>;
 
 const newCounts = (): GroupCounts => ({ all: 0, waiting: 0, behind: 0, delayed: 0, "waiting-children": 0, active: 0 });
 const NO_JOBS: Readonly<GroupCounts> = newCounts();
 
-/** The memory of rows with their indexes, without their texts. These rows change too often to be measured. */
+/**
+ * Fixed memory estimates of rows and their indexes, without strings. These rows change too often to measure each time.
+ */
 const QUEUE_BYTES = 3_000;
 const GROUP_BYTES = 400;
 const LIMITS_BYTES = 180;
 const START_BYTES = 96;
 const IDLE_BYTES = 200;
-/** The entry of any other row in its table. */
+/** The memory of a row's entry in its table, for the rows that are measured. */
 const ENTRY_BYTES = 56;
 
 const sizeOfRow = (row: Row): number => ENTRY_BYTES + sizeOf(row);
 const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
   GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
 
-/** The name of each row is that of its queue. */
+/** The tables of all queues. A table addresses a row by a name and an id, and here the name is the row's queue. */
 export class State extends Tables {
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
-  /** The queues that the running command has opened, with the number of jobs that could start before. See `settle.ts`. */
+  /**
+   * The queues that the running command has opened, each with the number of jobs that could start before the command.
+   * See `settle.ts`.
+   */
   readonly opened = new Map<QueueState, number>();
 
   readonly queueRows: Table<QueueRow> = this.addTable({
@@ -134,12 +144,14 @@ export class State extends Tables {
   });
   readonly deduplications: Table<DeduplicationRow> = this.addTable({ sizeOf: sizeOfRow });
   readonly schedules: Table<ScheduleRow> = this.addTable({ sizeOf: sizeOfRow });
-  /** In the queue of the parent, see `children.ts`. Their memory counts as that of the parent. */
+  /**
+   * Stored under the parent's queue, see `children.ts`. Their size here is 0, because it counts as the parent's size.
+   */
   readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isUncharged: true });
   readonly history = new JobHistory(this);
-  /** The last jobs of schedules, also of deleted ones, by queue and id. */
+  /** The time of each schedule's last job. It outlasts the schedule, so that recreating a schedule repeats no job. */
   readonly lastRuns = new LastRuns(this);
-  /** These two have the name "". See `receipts.ts`. */
+  /** The state of the outbox, see `receipts.ts`. These rows belong to no queue, and are stored under the name "". */
   readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeOfRow, isUncharged: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isUncharged: true });
 
@@ -148,7 +160,10 @@ export class State extends Tables {
   }
 }
 
-/** The indexes of a queue. Only the tables change them. No result may depend on the order of a Map in them. */
+/**
+ * The indexes of one queue. They change only through the `onChange` callbacks of the tables. No command may depend on
+ * the order of a Map here, because that order differs on a node that has loaded a snapshot.
+ */
 export class QueueState {
   readonly state: State;
   readonly name: string;
@@ -156,26 +171,27 @@ export class QueueState {
   readonly lists: Readonly<Record<OpenState, JobList<OpenJob>>> = {
     waiting: new JobList(ORDERS.waiting),
     delayed: new JobList(ORDERS.delayed),
-    "waiting-children": new JobList(ORDERS.newestFirst), // So a parent comes before its children.
+    // Newest first puts a parent before its children, which were added earlier.
+    "waiting-children": new JobList(ORDERS.newestFirst),
     active: new JobList(ORDERS.oldestFirst),
   };
   /** The ordered jobs, in any state. */
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
-  /** The ids of jobs by the taker that has them, and by their `stalledTaker`. */
+  /** Job ids by taker. `takers` has the active jobs, and `stalled` has the jobs with a `stalledTaker`. */
   readonly takers = new Map<string, string>();
   readonly stalled = new Map<string, string>();
   /** The size of the ids and data of all jobs. */
   dataBytes = 0;
-  /** The groups by their ids, by their turns, and by the times at which they wake. */
+  /** Three indexes of the groups: by id, by `turn`, and by `wakeMs`. */
   readonly groupIds = emptyTree<string, undefined>();
   readonly turns = emptyTree<number, string>();
   readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareIds(a, b));
   /** The sum of `GroupRow.ready`. */
   ready = 0;
   readonly idle: IdleTakers;
-  /** By group, for those that have jobs. */
+  /** The counts of each group that has jobs. */
   readonly counts = new Map<string, GroupCounts>();
-  /** The options of the jobs, by their text. */
+  /** The shared option objects by their text, each with the number of jobs that use it. */
   readonly #options = new Map<string, { readonly options: StoredOptions; jobs: number }>();
 
   constructor(state: State, name: string, row: QueueRow) {
@@ -198,7 +214,11 @@ export class QueueState {
     return this.counts.get(group) ?? NO_JOBS;
   }
 
-  /** Returns the equal options that other jobs have, or else new ones. @param createdAt that of the job */
+  /**
+   * Returns the options object for a job. Reuses the object of other jobs if it is equal, to save memory.
+   *
+   * @param createdAt the time at which the job was added
+   */
   optionsOf(settings: JobSettings, createdAt: number): StoredOptions {
     const text = toOptionsText(settings, createdAt);
     return this.#options.get(text)?.options ?? parseOptions(text);
@@ -208,7 +228,9 @@ export class QueueState {
     this.state.queueRows.put(this.name, { ...this.row, ...changes });
   }
 
-  /** Returns the growth of the memory of options. */
+  /**
+   * Updates the indexes after a job has changed. Returns the bytes by which the shared options have grown or shrunk.
+   */
   indexJob(before: OpenJob | undefined, after: OpenJob | undefined): number {
     if (before !== undefined) this.#listJob(before, -1);
     if (after !== undefined) this.#listJob(after, 1);

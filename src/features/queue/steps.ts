@@ -1,4 +1,4 @@
-/** The steps that move a job from one state to another, and what they do to its group and its parent. */
+/** The functions that move a job from one state to another, and update its group and its parent. */
 
 import { Rejection } from "../../machine/typed/definition.ts";
 import { joinNames } from "../shared/checks.ts";
@@ -42,7 +42,10 @@ export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA
 
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 
-/** An owner may have no right to send the command that watches a job. */
+/**
+ * Returns true if the changes of a job are emitted. A job with an `owner` always counts as watched, because its owner
+ * may have a read-only token, which can't send the command `watchJob`.
+ */
 export const isWatched = (job: OpenJob): boolean => job.isWatched === true || job.options.owner !== undefined;
 
 /** Notifies the clients that watch a job. */
@@ -56,21 +59,22 @@ export function storeJob(queue: QueueState, job: OpenJob): OpenJob {
   return job;
 }
 
-/** Stores a job that is new, or has another state or place. */
+/** Stores a job that is new, or whose state or position has changed. Notifies its watchers, and updates its group. */
 export function moveJob(queue: QueueState, job: OpenJob, context: Context): void {
   storeJob(queue, job);
   emitChange(queue, job, context);
   updateGroup(queue, groupRow(queue, groupOf(job)), context);
 }
 
-/** Adds a job whose id no job in the queue has. */
+/** Adds a job. The caller must ensure that no unfinished job of the queue has the same id. */
 export function addJob(queue: QueueState, added: AddedJob, context: Context): void {
   const { id, data, options, delayMs, deduplicationId, traceparent, parent, children } = added;
   const { loggedAt, elapsedMs } = context;
   queue.state.history.freeId(queue.name, id, children?.key, context);
   const dueAfterMs = delayMs > 0 && children === undefined ? Math.ceil(delayMs) : undefined;
   const dueMs = dueAfterMs && toDueMs(elapsedMs, dueAfterMs);
-  const createdMs = Math.floor(loggedAt - options.epochMs); // Otherwise V8 treats it as a fraction, which takes more memory.
+  // `Math.floor` makes V8 store a small integer. Without it, V8 allocates a heap number.
+  const createdMs = Math.floor(loggedAt - options.epochMs);
   const job = newJob(id, data, options, context.fencingToken(), createdMs, dueMs, dueAfterMs);
   if (deduplicationId !== undefined) job.deduplicationId = deduplicationId;
   if (traceparent !== undefined) job.traceparent = traceparent;
@@ -82,7 +86,7 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context): vo
 
 const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
 
-/** Lets a job wait at the end of its group, after a delay. Takes it away from its taker, if it has one. */
+/** Puts a job at the end of its group, as waiting or as delayed. If the job is active, its taker loses it. */
 export function enqueue(queue: QueueState, job: OpenJob, delayMs: number, context: Context): void {
   if (job.taken !== undefined) context.clearTimer(jobTimer(queue.name, job.id));
   const wholeMs = Math.ceil(delayMs);
@@ -91,7 +95,7 @@ export function enqueue(queue: QueueState, job: OpenJob, delayMs: number, contex
   moveJob(queue, { ...job, taken: undefined, dueMs, dueAfterMs, position: context.fencingToken() }, context);
 }
 
-/** Deletes a job from its queue, and lets the next ordered job of its group start. The caller informs its parent. */
+/** Deletes a job from its queue, and lets the next ordered job of its group start. Does not update the job's parent. */
 export function deleteJob(queue: QueueState, job: OpenJob, context: Context): void {
   const { state, name } = queue;
   const { id, deduplicationId } = job;
@@ -126,21 +130,24 @@ export function finish(queue: QueueState, job: OpenJob, outcome: JobResult, cont
   reportToParent(queue, job, { state: outcome.state, ...ofChild }, context);
 }
 
-/** A job with children that has not completed, and is not removed. */
+/** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
 export type Parent = (OpenJob | (FinishedJob & { readonly data: JobData })) & { readonly children: Children };
 
-/** Returns a job in any state. Of a job that was removed, it may return the outcome. */
+/** Returns a job in any state. A recently removed job is returned without its data. */
 export const findJob = (state: State, { queue, id }: OfJob): OpenJob | FinishedJob | undefined =>
   state.jobs.get(queue, id) ?? state.history.find({ queue, id });
 
-/** Returns the parent of a job, unless that no longer needs the outcome. */
+/** Returns the parent of a job. Returns undefined if the parent has completed, or no longer exists. */
 export function findParent(state: State, link: ParentLink): Parent | undefined {
   const job = findJob(state, link);
   const isCompleted = job !== undefined && isFinished(job) && job.state === "completed";
   return job?.children?.key === link.key && !isCompleted ? (job as Parent) : undefined;
 }
 
-/** Returns the `reason` of a parent. A child that has failed because of a child of its own passes on that reason. */
+/**
+ * Returns the error message for a parent whose child has failed. If the child has failed because of its own child, its
+ * message is passed up unchanged, so that it names the original cause.
+ */
 export function toParentReason({ queue, id }: OfJob, reason: string | undefined): string {
   if (reason?.startsWith(CHILD_FAILED)) return reason;
   const text = `${CHILD_FAILED}"${id}" in the queue "${queue}" has failed${reason === undefined ? "" : `: ${reason}`}`;
@@ -149,7 +156,10 @@ export function toParentReason({ queue, id }: OfJob, reason: string | undefined)
 
 const CHILD_FAILED = "the child job ";
 
-/** Stores how a job has ended in its parent. The parent fails with it, or starts to wait if this was its last child. */
+/**
+ * Stores the outcome of a child in its parent. The parent fails if a required child has failed. It becomes ready to run
+ * if this was its last unfinished child.
+ */
 export function reportToParent(of: QueueState, child: OpenJob, outcome: ChildOutcome, context: Context): void {
   const { state } = of;
   const link = child.parent;

@@ -9,43 +9,47 @@ import type { Context, QueueState, State } from "./state.ts";
 
 /** The most idle takers of one queue. */
 const MAX_IDLE = 10_000;
-/** The most bytes of data in one answer, unless it has only one job. */
+/** The most bytes of job data in one answer. A larger job is sent in an answer of its own. */
 const MAX_ANSWER_BYTES = 256 * 1024;
 
 export interface TakeRequest extends OfTaker, TakeOptions {
   /** The most jobs to take. Default 1. */
   readonly count?: number | undefined;
-  /** The number of the first of them, see `takerOf`. A request that is repeated gets the same jobs. Default 0. */
+  /**
+   * The number of the first job to take, see `takerOf`. A repeated request has the same numbers, and so gets the same
+   * jobs again. Default 0.
+   */
   readonly first?: number | undefined;
   readonly wait: boolean;
-  /** A random id that the takers of one client share: if one of them does not answer, the others will not either. */
+  /** A random id that all takers of one client share. If one taker is silent, the cluster skips the whole client. */
   readonly client?: string | undefined;
 }
 
 export interface TakeAnswer {
   readonly jobs: readonly AssignedJob[];
-  /** The taker waits for further jobs, and is notified after `revision`. */
+  /** True if the taker now waits for more jobs. Its notification will have a later revision than `revision`. */
   readonly isIdle: boolean;
   readonly revision: number;
 }
 
 /**
- * Takes the next jobs, see `groups.ts`. If there are too few and `wait` is true, adds the taker to the idle ones until
- * the lease of the call ends. It calls this again when it is notified.
+ * Takes the next jobs, in the order that `groups.ts` decides. If there are too few jobs and `wait` is true, records the
+ * taker as idle until the caller's lease ends. The client sends this command again when it is notified.
  */
 export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
   const { queue: name, taker, client = taker, count = 1, wait } = request;
   const queue = openQueue(state, name, context);
   const { idle } = queue;
   context.useReserve();
-  // Jobs grow when they fail. If that has used up the reserve, one still has to start: only its end makes room.
+  // In a full cluster, one job at a time may still start, even beyond the reserve of the quota. Otherwise the queue
+  // would be stuck, because only finishing jobs frees memory.
   const isOnlyJob = count === 1 && queue.takers.size === 0;
   const share = idle.shareOf(taker, availableJobs(queue, context));
   idle.remove(taker, context);
   const { jobs, isFull } = takeJobs(queue, request, share, context);
   if (isOnlyJob && jobs.length > 0) context.overdraw();
   const isIdle = wait && !isFull && idle.size < MAX_IDLE;
-  // Each request is written to the log, so thousands of clients must not repeat theirs at once.
+  // Asks for a long pause before a retry, because each retry is a log entry, and thousands of clients are waiting.
   if (wait && !isIdle && jobs.length === 0) throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });
   if (isIdle) {
     idle.add(taker, client, count - jobs.length, context);
@@ -54,7 +58,11 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   return { jobs, isIdle, revision: context.revision };
 }
 
-/** @param share the most jobs to assign, beside those that an earlier request has got */
+/**
+ * Assigns jobs to a taker. `isFull` is false if the queue had no more jobs for it.
+ *
+ * @param share the most jobs for this answer. Jobs that a repeated request already holds are returned in any case
+ */
 function takeJobs(
   queue: QueueState,
   request: TakeRequest,
@@ -62,7 +70,8 @@ function takeJobs(
   context: Context,
 ): { readonly jobs: readonly AssignedJob[]; readonly isFull: boolean } {
   const { taker: requester, first = 0, count = 1 } = request;
-  // The client asks for these numbers again only if it has not received their jobs.
+  // A client repeats these numbers only if it never received their jobs. If such a job has stalled since, it never
+  // started, so it gets its attempt back.
   for (let i = 0; i < count && queue.stalled.size > 0; i++) cancelStalledAttempt(queue, takerOf(requester, first + i));
   const jobs: AssignedJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
@@ -70,11 +79,11 @@ function takeJobs(
     const held = queue.takers.get(taker);
     const job = held !== undefined ? queue.job(held) : jobs.length < share ? nextJob(queue, context) : undefined;
     if (job === undefined) return { jobs, isFull: false };
-    // A job that has stalled gets an answer of its own: it may end the process before the other jobs start.
+    // A job that has stalled before is sent alone. It may crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : byteLengthOf(job.data);
     if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
     const active = held === undefined ? assign(queue, job, taker, request, context) : job;
-    // The client counts the time for its job from this call on, also if it has lost an earlier answer.
+    // Restarts the timeout also for a job that the taker already holds, because the client counts from this request.
     jobs.push(restartDeadline(queue, active, context));
     if (bytes > MAX_ANSWER_BYTES) break;
   }

@@ -1,7 +1,10 @@
 /**
- * Asks the cluster for the jobs of several calls of `take`, with one command and one notification for all. Calls share a
- * taker if they begin in the same turn, or while it waits for a notification. So a call never waits for another's answer
- * before its own request is sent, and needs no request while the queue is empty.
+ * Fetches jobs from the cluster for calls of `take`. Several calls share one `Taker`, which needs only one command and
+ * one notification for all of them.
+ *
+ * A call joins a taker that has not sent its request yet, or that waits for a notification. It never joins a taker
+ * whose request is in flight, because it would have to wait for that answer. While the queue is empty, a new call needs
+ * no request at all.
  */
 
 import { abortedError, closedError } from "../../client/errors.ts";
@@ -17,17 +20,21 @@ import { type QueueClientOptions, TakenJob, warnOfQueue } from "./job.ts";
 import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "./records.ts";
 import type { TakeAnswer } from "./take.ts";
 
-/** The loss of the lease only costs the position among the waiting workers, so it can be short. */
+/**
+ * The `ttlMs` of the lease of a waiting taker. It can be short, because a taker that loses the lease only loses its
+ * position among the waiting takers.
+ */
 const WAITING_TTL_MS = 5_000;
-/** The part of `visibilityTimeoutMs` that a confirmation may take. The rest is for returning the job in time. */
+/** The fraction of `visibilityTimeoutMs` that a confirmation may take. The rest is left for giving the job back. */
 const CONFIRMATION_SHARE = 0.8;
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether it ends or blocks its process.";
 
 /**
- * A job that ends its process makes all other jobs there stall too. So a taker requests no further job while the last
- * attempt of a stalled job runs. A single crash, with `attempts: 1`, is not a reason to slow down.
+ * Returns true if the taker should ask for no other job while this job runs. That is the case for the last attempt of a
+ * job that may keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a job
+ * with `attempts: 1` is not enough evidence.
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
@@ -39,7 +46,7 @@ interface Call {
   readonly removeListener: (() => void) | undefined;
 }
 
-/** Waits for a job, attached to the lease of the client. The job itself has a deadline instead. */
+/** Waits for a job. The wait is tied to the client's lease, while the taken job is tied to its visibility timeout. */
 export function takeJob<T>(client: QueueClientOptions, options: Options, signal?: AbortSignal): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
   const key = joinNames(options.queue, `${options.visibilityTimeoutMs} ${options.maxAttempts}`);
@@ -51,14 +58,14 @@ class Taker {
   readonly #client: QueueClientOptions;
   readonly #options: Options;
   readonly #key: string;
-  /** The same for all attempts, so that no job is lost with an answer. */
+  /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
   readonly #id: string;
-  /** The oldest first. */
+  /** The calls of `take` that have no job yet, the oldest first. */
   readonly #calls = new Set<Call>();
   readonly #ended = new AbortController();
-  /** The number of jobs that it has received. */
+  /** The number of jobs that this taker has delivered or given back. It is also the number of its next job. */
   #received = 0;
-  /** The number of further jobs that the cluster may have assigned to it. */
+  /** The number of jobs that the cluster may have assigned to this taker, and that no call has got yet. */
   #unanswered = 0;
 
   constructor(client: QueueClientOptions, options: Options, key: string) {
@@ -128,7 +135,7 @@ class Taker {
         if (!isIdle) lease.forget();
       } else if (isIdle) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
-        // The change only says that jobs wait. Another taker may get them first.
+        // The notification only says that jobs are available. Another taker may get them first.
         await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
       } else if (jobs.some(runsAlone)) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
@@ -137,14 +144,17 @@ class Taker {
     }
   }
 
-  /** Extends jobs before they start. If that does not succeed in time, gives them back, and returns false. */
+  /**
+   * Confirms the start of jobs by extending them, see `needsConfirmation`. If that does not succeed in time, gives the
+   * jobs back, and returns false.
+   */
   async #confirm(jobs: readonly AssignedJob[]): Promise<boolean> {
     const { environment, machine } = this.#client;
     const { queue, visibilityTimeoutMs } = this.#options;
     const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
     const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
     const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
-      // If the job ends this process too, no worker is left to report its failure.
+      // Warns before the job starts, because no worker can report the failure if the job crashes this process too.
       if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", queue, `Job "${id}" ${LAST_ATTEMPT}`);
       return machine()
         .extend({ ...this.#takerOf(this.#received + i), id, token }, options)
@@ -155,7 +165,7 @@ class Taker {
     if (isConfirmed && environment.clock.nowMs() <= deadlineMs) return true;
     const text = `Jobs can't start, because the cluster's answers are too slow for a \`visibilityTimeoutMs\` of ${visibilityTimeoutMs}.`;
     warnOfQueue(environment, "worker-too-slow", queue, `${text} Raise it, or check the network and the event loop.`);
-    await this.#returnUnanswered(); // Lets faster clients take them first.
+    await this.#returnUnanswered(); // Gives faster clients a chance to take the jobs.
     return false;
   }
 
@@ -170,9 +180,10 @@ class Taker {
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
-      void this.#returnUnanswered(); // Otherwise each further request would have to ask for as many.
+      // Gives them back, because each later request would otherwise have to include them.
+      void this.#returnUnanswered();
       if (count > 1) return this.#ask(1, lease, signal);
-      // Even the reserve of the quota is used up. Jobs that end make room.
+      // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
       throw new ConclaveError("BUSY", error.message, { cause: error });
     }
   }
@@ -188,11 +199,14 @@ class Taker {
       delivered.push(taken);
       this.#remove(call).resolve(taken);
     }
-    void this.#returnUnanswered(); // Their calls were aborted.
+    void this.#returnUnanswered(); // Any remaining jobs were meant for calls that have been aborted.
     return delivered;
   }
 
-  /** The last first, because each returns to the front of the queue. */
+  /**
+   * Gives back the jobs that no call has got. The last job goes first, because each returns to the front of its group,
+   * and this keeps their order.
+   */
   #returnUnanswered(): Promise<unknown> {
     const length = this.#unanswered;
     this.#received += length;
@@ -211,7 +225,7 @@ class Taker {
     return call;
   }
 
-  /** Returns false if it has ended before. */
+  /** Unregisters this taker from its client. Returns false if it was already unregistered. */
   #leave(): boolean {
     this.#setOpen(false);
     return this.#client.openJobs.holders.delete(this);

@@ -26,15 +26,17 @@ export interface WorkOptions<T> {
   /** The most jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
   /**
-   * For jobs without `backoff`: the delay before the second attempt. Each further one is twice as long. Default 1,000 ms.
+   * The delay before the second attempt of a job that has no `backoff` option. The delay doubles with each further
+   * attempt. Default 1,000 ms.
    */
   readonly backoffMs?: number;
   /**
-   * Called with each error of the function, and if a result can't be stored. If it throws or rejects, the process gets a warning,
-   * and the worker goes on. If the worker has to stop, for example because its secret has expired, it is called with that error and
-   * `null`; without this option, or if it fails then, the error is an unhandled rejection.
+   * Called with each error that the job's function throws, and when a result can't be stored. If `onError` itself
+   * fails, the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each
+   * job that fails its last attempt, or that this worker loses.
    *
-   * Default: a process warning for each job that has no attempt left, or that this worker has lost.
+   * If the worker has to stop, for example because its secret has expired, `onError` gets that error, and null as the
+   * job. That error becomes an unhandled rejection if `onError` is missing or fails.
    */
   onError?(error: unknown, job: Job<T> | null): void;
 }
@@ -48,8 +50,8 @@ const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
 export interface QueueWorker {
   /**
-   * Stops taking jobs, and waits until the running ones have ended. Those that still run after `timeoutMs` are given to other
-   * workers: their signals are aborted, and the attempts do not count. Default: no limit.
+   * Stops taking jobs, and waits until the running jobs have ended. Jobs that still run after `timeoutMs` go to other
+   * workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
    */
   close(options?: { readonly timeoutMs?: number }): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -65,7 +67,7 @@ export interface WorkerSource<T> {
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
-/** A thrown value may be anything, also one whose getters throw. */
+/** Never throws, although the job may have thrown null, or an object whose getters throw. */
 function isUnrecoverable(error: unknown): boolean {
   try {
     return error instanceof UnrecoverableError || (error as Error).name === "UnrecoverableError";
@@ -74,7 +76,7 @@ function isUnrecoverable(error: unknown): boolean {
   }
 }
 
-/** Returns a copy of the error of a function in a thread. */
+/** Rebuilds the error that a job's function has thrown in a thread. */
 function toError(end: Thrown): Error {
   const error = decodeError(end.error);
   return end.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
@@ -140,7 +142,7 @@ export class FunctionWorker<T> implements QueueWorker {
     for (let job = await this.#take(); job !== null; ) job = await this.#runJob(job);
   }
 
-  /** Takes a job and keeps it. Returns null if the worker has to stop. */
+  /** Takes a job, and starts extending it. Returns null if the worker has to stop. */
   async #take(): Promise<TakenJob<T> | null> {
     const { signal } = this.#closing;
     if (signal.aborted) return null;
@@ -154,12 +156,13 @@ export class FunctionWorker<T> implements QueueWorker {
       if (signal.aborted || hasCode(error, "CLOSED")) return null;
       this.#closing.abort();
       if (!(await this.#report(error, null))) throw error;
-      this.#warn("worker-stopped", `A worker of a queue has stopped: ${messageOf(error)}`); // `onError` may only expect errors of jobs.
+      // Warns too, because `onError` may be written only for errors of jobs, and hide this one.
+      this.#warn("worker-stopped", `A worker of a queue has stopped: ${messageOf(error)}`);
       return null;
     }
   }
 
-  /** Runs a job, and returns the next one. */
+  /** Runs a job. Returns the next job, or null if the worker has to stop. */
   async #runJob(job: TakenJob<T>): Promise<TakenJob<T> | null> {
     let next: Promise<TakenJob<T> | null> | undefined;
     let threadStack: string | undefined;
@@ -174,7 +177,7 @@ export class FunctionWorker<T> implements QueueWorker {
           throw toError(returned);
         }
         const completed = job.hasEnded && hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);
-        next = this.#take(); // In the same turn as the acknowledgement, so that they share a commit.
+        next = this.#take(); // Asks in the same tick as the acknowledgement, so that both share one commit.
         await completed;
       }
     } catch (error) {
@@ -186,12 +189,13 @@ export class FunctionWorker<T> implements QueueWorker {
     return next ?? this.#take();
   }
 
-  /** Completes a job also if its result can't be stored: it must not run again because of that. */
+  /** Completes a job. If its result can't be stored, completes it without the result, so that it does not run again. */
   async #complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
     const { id, attempt } = job;
     const { environment, completions } = this.#source;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
-    // Not `retryUntilAvailable`: that needs the signal of the job, and most jobs never create theirs.
+    // Does not use `retryUntilAvailable`, which needs `job.signal`. That signal is costly, and created only on first
+    // use.
     for (const backoff = new Backoff(environment); ; ) {
       try {
         await job.complete(outcome, (ack) => completions.ack(ack, job));
@@ -203,7 +207,7 @@ export class FunctionWorker<T> implements QueueWorker {
         }
         if (!isRetryable(error)) throw hasCode(error, "ABORTED") ? job.signal.reason : error;
         await backoff.wait(error, job.signal);
-        job.signal.throwIfAborted(); // After its time, others get the job.
+        job.signal.throwIfAborted(); // Stops retrying once another worker may have the job.
       }
     }
     const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
@@ -219,11 +223,11 @@ export class FunctionWorker<T> implements QueueWorker {
     const reason = toReason(messageOf(error));
     const delayMs = job.backoffMs(this.#options.backoffMs ?? 1_000);
     const failure = { delayMs, reason, stack, isUnrecoverable: isUnrecoverable(error) };
-    // If the cluster does not answer, others get the job when its time has passed.
+    // If the cluster does not answer, another worker gets the job after its visibility timeout.
     const state = await job.fail(failure, { timeoutMs: this.#source.visibilityTimeoutMs }).catch(() => null);
     if (state !== null)
       job.publish({ type: "failed", id, attempt, failedReason: reason, willRetry: state !== "failed" });
-    // Without an answer, the error may not be stored, and the attempt may have been the last.
+    // Also warns if the cluster has not answered: the error may not be stored, and the attempt may have been the last.
     if (this.#options.onError === undefined && (state === "failed" || state === null))
       this.#warn("job-failed", `Job "${id}" has failed in attempt ${attempt}: ${reason}`, stack);
   }
@@ -243,7 +247,7 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#warn("job-lost", `Job "${id}" was not acknowledged in time in attempt ${attempt}. ${remedy}`);
   }
 
-  /** Calls `onError`. Returns false if there is none, or it has failed. Never rejects. */
+  /** Calls `onError`. Returns false if that option is missing, or has thrown. Never rejects. */
   async #report(error: unknown, job: Job<T> | null): Promise<boolean> {
     try {
       await this.#options.onError?.(error, job);

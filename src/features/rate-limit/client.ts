@@ -14,16 +14,18 @@ export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", win
 /** A rate limiter, as returned by `client.rateLimiter`. */
 export interface RateLimiter {
   /**
-   * Checks whether a call is allowed. If so, counts it.
+   * Checks whether a call is allowed, and counts it if so.
    *
-   * @param key has a limit of its own, for example the name of a user. It can be any value, or missing
-   * @param cost an integer up to `limit`; with 0 the call is only checked. Default 1
+   * @param key the thing to limit, such as the name of a user. Each key has its own limit. It can be any value
+   * @param cost the number of calls to count, an integer up to `limit`. With 0, nothing is counted. Default 1
    * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range
    */
   take(key?: unknown, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
 
-/** Returns the `limit` of the bucket with this key; null for the key of a window. */
+/**
+ * Reads the `limit` from the stored key of a bucket. Returns null for the key of a fixed window, which has no limit.
+ */
 export function limitOfKey(key: string): number | null {
   const [, limit] = /^(\d+)\/\d+$/.exec(key.split(SEPARATOR)[1] ?? "") ?? [];
   return limit === undefined ? null : Number(limit);
@@ -34,7 +36,7 @@ export const rateLimiter = (store: KeySpace, name: string, { limit, windowMs }: 
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
     if (typeof cost !== "number")
       throw invalidArgument("The cost of rateLimiter.take must be a number. Options follow it.");
-    // The same name with other numbers is another rate limit.
+    // The key includes the numbers, so limiters with the same name and different numbers are counted separately.
     const bucket = `${prefixOf(name)}${limit}/${windowMs}${SEPARATOR}${hashKey(key)}`;
     const request: RateLimitRequest = { type: "take", limit, windowMs, cost };
     return (await store.update(bucket, request, options)) as RateLimitResult;

@@ -3,7 +3,7 @@
 import { encodeText } from "../../platform/codec/bytes.ts";
 import { sha256 } from "../../platform/codec/sha256.ts";
 
-/** 160 bits, so that finding two keys with the same hash takes 2^80 attempts. */
+/** 40 hex digits are 160 bits, so finding two keys with the same hash takes about 2^80 attempts. */
 const HASH_LENGTH = 40;
 
 /** Returns a hash of the type and the content of a value. It is the same in all processes. */
@@ -33,7 +33,10 @@ const entriesOf = (value: object): (readonly [unknown, unknown])[] =>
     ? [...value.entries()]
     : Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1));
 
-/** Instances of classes, such as dates and the ids of databases, may show their content only as text. */
+/**
+ * Returns the text form of an object. Dates, database ids and similar objects have no enumerable fields, so only this
+ * text tells them apart.
+ */
 function labelOf(value: object): string {
   if (Array.isArray(value)) return "array";
   if ("toJSON" in value && typeof value.toJSON === "function") return JSON.stringify(value);

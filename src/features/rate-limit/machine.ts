@@ -1,7 +1,7 @@
 /**
- * The part of rate limits that runs in the cluster: an update of one key in their key space. Each bucket and each fixed
- * window is a key with a time to live, so only those that were used recently are kept.
- * `placement.ts` bounds their number.
+ * The part of rate limits that runs in the cluster: the update of one key in their key space. There are two kinds of
+ * keys. A *bucket* belongs to `client.rateLimiter`, see `take`. A *window* is a counter for a fixed period, see
+ * `windows.ts`. Both kinds expire, so only recently used keys take memory. `placement.ts` bounds their number.
  */
 
 import * as v from "valibot";
@@ -24,25 +24,25 @@ export interface RateLimit {
 /** The answer of a rate limiter. */
 export interface RateLimitResult {
   readonly allowed: boolean;
-  /** The total cost of calls that would be allowed now. */
+  /** The number of further calls with a cost of 1 that would be allowed right now. */
   readonly remaining: number;
-  /** The time until a call of the same cost is allowed; 0 if this one was. */
+  /** The time until a call with the same cost will be allowed. 0 if this call was allowed. */
   readonly retryAfterMs: number;
 }
 
 /** The counter of a fixed window. */
 export interface Window {
   readonly count: number;
-  /** The time until the counter starts again; null for never. */
+  /** The time until the window ends, and the counter starts again. Null if the window never ends. */
   readonly leftMs: number | null;
 }
 
 export type RateLimitRequest =
   /** Returns a `RateLimitResult`. */
   | ({ readonly type: "take"; readonly cost: number } & RateLimit)
-  /** Returns the level of a bucket. With "fill", that moves it to a backend whose clock shows another time. */
+  /** Returns the level of a bucket. "level" and "fill" copy a bucket to another backend, whose clock may differ. */
   | { readonly type: "level"; readonly limit: number }
-  /** Raises the level of a bucket to at least this one. */
+  /** Raises the level of a bucket to at least `level`. */
   | { readonly type: "fill"; readonly limit: number; readonly level: number }
   /** Lets a window last for at least this time from now on. Returns its time left, or null if it is gone. */
   | { readonly type: "prolong"; readonly ttlMs: number }
@@ -61,15 +61,21 @@ export interface RateLimitUpdate {
   readonly result: unknown;
   /** Missing if the entry stays as it is. */
   readonly next?: Next;
-  /** Set if the request is a call of its key, allowed or not, or if the program sets the window of the key. */
+  /**
+   * Says how the request uses its key, for `placement.ts`. "counts" is a call, allowed or not. "sets" means that the
+   * program has set the key's window. Missing for requests such as reads.
+   */
   readonly call?: "counts" | "sets";
 }
 
 const MAX_LIMIT = 1_000_000_000;
 const MAX_WINDOW_MS = 366 * 24 * 60 * 60 * 1_000;
-/** The highest level, so that adding the cost of another call is still exact. */
+/** The highest level of a bucket. It is low enough that adding the cost of another call is still exact in a double. */
 const MAX_LEVEL = 2 ** 52;
-/** Empty buckets are deleted at multiples of this time: many share one log entry, and most calls set no timer. */
+/**
+ * The expiry of a bucket is rounded up to a multiple of this time. Many buckets then expire with one log entry, and
+ * most calls need not move a timer.
+ */
 const CLEANUP_MS = 10_000;
 /** All values are padded to this length, so that a key that exists never needs more room in the quota. */
 export const VALUE_LENGTH = 36;
@@ -97,7 +103,11 @@ function checkRequest(args: unknown): RateLimitRequest {
   throw invalid(`rateLimiter: the type of the request must be one of ${Object.keys(FIELDS).join(", ")}.`);
 }
 
-/** @param isShared true if other keys are counted in the entry too, so that no request may lower or shorten it */
+/**
+ * Computes the answer to a request, and the new value of its key.
+ *
+ * @param isShared true if several keys share this entry. No request may then lower its count or shorten its window
+ */
 export function updateRateLimit(
   present: StoredEntry | undefined,
   args: unknown,
@@ -147,7 +157,8 @@ function take(
   const level = levelOf(bucket, limit, nowMs);
   const filled = level + cost * windowMs;
   if (filled > capacity) {
-    // The level is above the capacity if the clock is behind that of the last call, which can happen with etcd.
+    // The level can exceed the capacity if `nowMs` is earlier than in the last call. With etcd, the clients' clocks
+    // differ.
     const remaining = Math.max(0, Math.floor((capacity - level) / windowMs));
     return { result: { allowed: false, remaining, retryAfterMs: Math.ceil((filled - capacity) / limit) } };
   }

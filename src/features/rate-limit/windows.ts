@@ -26,7 +26,7 @@ export class Windows {
     this.#prefix = prefixOf(name) + limiter + SEPARATOR;
   }
 
-  /** Returns another limiter with the same name, such as that of a route. It has counters and room of its own. */
+  /** Returns a sub-limiter, for example for one route. It has its own counters, and its own bound on their memory. */
   child(id: string): Windows {
     return new Windows(this.#store, this.#name, hashKey(id));
   }
@@ -51,12 +51,12 @@ export class Windows {
     return this.#update(key, { type: "set", count, ttlMs: ttlOf(windowMs) });
   }
 
-  /** An update too, because only that finds a counter that several keys share. */
+  /** Reads a counter. The read is sent as an update, because only an update finds a counter that several keys share. */
   get(key: unknown): Promise<Window | null> {
     return this.#update(key, { type: "read" });
   }
 
-  /** Deletes a counter. Returns false if the key has none of its own. */
+  /** Deletes a counter. Returns false if the key has no counter, or only one that it shares with other keys. */
   async delete(key: unknown): Promise<boolean> {
     return (await this.#store.delete(this.#prefix + hashKey(key))).existed;
   }

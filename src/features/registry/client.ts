@@ -40,7 +40,7 @@ export interface Instance {
   readonly id: string;
   readonly address: string;
   readonly meta: unknown;
-  /** Larger than that of every earlier registration. */
+  /** A number that is larger than the token of every earlier registration. */
   readonly fencingToken: number;
 }
 
@@ -52,7 +52,7 @@ export interface Registration {
   readonly service: string;
   readonly id: string;
   readonly address: string;
-  /** Larger than that of every earlier registration. Changes when the instance is registered again. */
+  /** A number that is larger than the token of every earlier registration. It grows when the client registers again. */
   readonly fencingToken: number;
   /** False as soon as the cluster may have removed the instance. */
   readonly isListed: boolean;
@@ -66,9 +66,9 @@ export interface Registration {
 
 /** The value of the key of an instance. */
 interface Listing extends Pick<Instance, "address" | "meta"> {
-  /** Identifies the registration, also when it has a new lease and token. */
+  /** A random id of the registration. It stays the same when the registration gets a new lease and token. */
   readonly author: string;
-  /** The revision that has listed the instance; null if it is that of the key. */
+  /** The fencing token, which `update` carries over. Null means that the token is the key's current revision. */
   readonly token: number | null;
 }
 
@@ -102,7 +102,7 @@ class ActiveRegistration implements Registration {
     this.#author = random.id();
   }
 
-  /** Replaces an instance with the same id. */
+  /** Lists the instance for the first time. This overwrites any instance with the same id. */
   async start(signal: AbortSignal | undefined): Promise<void> {
     const { leases, store } = this.#client;
     const value = this.#encode(this.#meta, null);
@@ -133,7 +133,7 @@ class ActiveRegistration implements Registration {
     const before = this.#meta;
     this.#meta = meta;
     try {
-      // Without a lease, the next registration includes the new value.
+      // If the lease is lost, nothing is written now. `#keepListed` writes the new value when it registers again.
       if (this.#lease?.isHeld === true) await this.#write(this.#lease, options);
     } catch (error) {
       if (hasCode(error, "LOST") && !this.signal.aborted) return;
@@ -165,10 +165,11 @@ class ActiveRegistration implements Registration {
         await leases.acquire(options, (lease, signal) => this.#write(lease, { signal }));
       } catch (error) {
         if (hasCode(error, "CLOSED")) await this.#end(error);
-        else await backoff.wait(error, this.signal); // A full cluster, for example, may have room later.
+        // Keeps trying after any error. A full cluster, for example, may have room later.
+        else await backoff.wait(error, this.signal);
       }
     }
-    await this.#lease?.release(); // The last one may have been acquired after the end.
+    await this.#lease?.release(); // A new lease may have been acquired while the registration was ending.
   }
 
   /** Resolves when the lease has ended. Releases it if the key is gone, or belongs to another registration. */
@@ -194,15 +195,16 @@ class ActiveRegistration implements Registration {
       const meta = this.#meta;
       const expected = { revision: entry?.revision ?? 0 };
       const result = await store.cas(this.#key, expected, this.#encode(meta, token), { ...options, lease });
-      // An `update` without a lease has resolved already, so the instance counts as listed only with the newest value.
+      // Writes again if `meta` has changed during the write. An `update` without a lease has already resolved, and
+      // relies on this loop to store its value.
       if (!result.swapped || !Object.is(meta, this.#meta)) continue;
-      // The answer may arrive after the lease was replaced.
+      // A late answer must not overwrite a newer lease.
       if (lease.isHeld) [this.#lease, this.#token] = [lease, token ?? result.revision];
       return;
     }
   }
 
-  /** Ends this registration if the instance is from a later one. @throws ConclaveError `LOST` */
+  /** Ends this registration if a later registration has taken its id. @throws ConclaveError `LOST` in that case */
   #checkNotReplaced(instance: ListedInstance | undefined): void {
     if (instance === undefined || instance.author === this.#author || instance.fencingToken < this.#token) return;
     const error = new ConclaveError("LOST", `Another process has registered "${this.id}".`);
@@ -214,7 +216,8 @@ class ActiveRegistration implements Registration {
   #encode(meta: unknown, token: number | null): Uint8Array {
     return convertArgument("", () => {
       const value = encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
-      decodeOneOfMany(value); // Readers have limits of their own, and would not list the instance.
+      // Checks that readers can decode the value. They have stricter limits, and would skip the instance.
+      decodeOneOfMany(value);
       return value;
     });
   }
@@ -268,7 +271,7 @@ async function* watchListed(
 
 const withoutAuthor = ({ author: _, ...instance }: ListedInstance): Instance => instance;
 
-/** Returns undefined for a value that `register` has not written: it must not break the readers of the service. */
+/** Decodes an instance. Returns undefined for an invalid value, so that one bad key can't break all readers. */
 export function decodeInstance({ key, value, revision }: KeyValueEntry): ListedInstance | undefined {
   try {
     const { address, meta, author, token } = decodeOneOfMany(value as Uint8Array) as Listing;

@@ -1,6 +1,6 @@
 /**
- * Jobs that several processes have scheduled, of which one makes each run. Adapters call `runDue` whenever their package would run
- * the job, and `runMissed` when the process starts.
+ * Cron jobs that every process schedules, while only one process makes each run. The adapters for cron packages call
+ * `runDue` whenever their package would run the job, and `runMissed` when the process starts.
  */
 
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -21,19 +21,23 @@ import { type Problem, Reporter } from "./reporter.ts";
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
   /**
-   * The runs to make later if all processes were down at their time: none (`skip`), only the last one (`last`), or each of them, in
-   * order (`all`). Default: `skip`.
+   * Chooses which runs are made later if all processes were down at their time: none (`skip`), only the last missed run
+   * (`last`), or every missed run, in order (`all`). Default: `skip`.
    */
   readonly missed?: MissedRuns;
   /**
-   * If a process dies during a run, another one repeats it after about 10 seconds. Runs of the job then never overlap, and `skip` has
-   * the effect of `last`, because the cluster does not know which runs were started. Wait for the present run before you close the
-   * client, or another process repeats it. Default: false, so that no run starts twice.
+   * If true, a run whose process dies is repeated by another process after about 10 seconds. Default: false, so that no
+   * run starts twice.
+   *
+   * With this option, runs never overlap. `missed: "skip"` then acts like `"last"`, because the cluster can't tell a
+   * missed run from an interrupted run. Wait for the current run before you close the client, or another process
+   * repeats that run.
    */
   readonly repeat?: boolean;
   /**
-   * Gets an error `RUN_MISSED` for each run that is late, is skipped, or has not ended. Errors of the job itself go to
-   * its package. Default: a process warning, at most one in a minute for each reason.
+   * Called with the error `RUN_MISSED` for each run that is late, is skipped, or has not ended in time. Errors that the
+   * job itself throws go to your cron package instead. Default: a process warning, at most one a minute for each
+   * reason.
    */
   readonly onError?: (error: ConclaveError) => unknown;
 }
@@ -63,33 +67,41 @@ export interface ScheduleClient {
 
 export interface ScheduledJobOptions extends OneProcessOptions {
   readonly client: ScheduleClient;
-  /** The same in all processes. */
+  /** The name of the job, which must be the same in all processes. */
   readonly name: string;
-  /** Returns the first time after this one at which the job is due; null if there is none. */
+  /** Returns the first scheduled time after `afterMs`, or null if there is none. */
   next(afterMs: number): number | null;
-  /** False if `next` knows only some of the times. Default: true. */
+  /** False if `next` may leave out times. Gaps between runs are then not reported as missed. Default: true. */
   readonly knowsTimes?: boolean;
   run(run: ScheduledRun): unknown;
-  /** If false, a run is skipped while another one lasts, in whichever process. Default: true. */
+  /** If false, a run is skipped while an earlier run still lasts in any process. Default: true. */
   readonly mayOverlap?: boolean;
   readonly clock?: Clock;
   readonly random?: Random;
 }
 
-/** The most runs for which a process waits because its clock is ahead of the leader's. */
+/**
+ * If this process's clock is ahead of the leader's, runs have to wait. At most this many wait, and more are skipped.
+ */
 const MAX_EARLY = 100;
-/** It asks again after this time, because clocks are corrected and leaders change. Its timer can delay the end of the process. */
+/**
+ * A run that is early asks the cluster again after at most this time, because clocks get corrected and leaders change.
+ * The wait is also short because its timer keeps the process from exiting.
+ */
 const MAX_EARLY_WAIT_MS = 5_000;
-/** Leap days are up to eight years apart. */
+/** How far `findLatest` searches back. The rarest schedule is 29 February, which can be eight years apart. */
 const MAX_SEARCH_MS = 9 * 366 * 24 * 60 * 60 * 1_000;
-/** Ticks of an interval may come early by this share, because timers and messages are not exact. */
+/** A run of an interval may come early by this fraction, because timers and network delays are not exact. */
 const INTERVAL_TOLERANCE = 0.1;
 
 /** Returns true if a process has to call `runMissed` when it starts. */
 export const canHaveMissed = ({ missed = "skip", repeat = false }: OneProcessOptions): boolean =>
   missed !== "skip" || repeat;
 
-/** Finds the last time up to `untilMs` at which a job is due, if only the next one after a time is known. */
+/**
+ * Returns the last scheduled time up to `untilMs`, or null. Cron packages can only compute the next time, so this steps
+ * back until it finds any time, and then searches forward by bisection.
+ */
 export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): number | null {
   let found: number | null = null;
   for (let agoMs = 1_000; found === null || found > untilMs; agoMs *= 2) {
@@ -114,12 +126,12 @@ export class ScheduledJob {
   readonly #options: ScheduledJobOptions;
   readonly #environment: { readonly clock: Clock; readonly random: Random };
   readonly #reporter: Reporter;
-  /** The last run for which `runDue` was called. */
+  /** The scheduled time of the latest run that this process was asked to make. */
   #latestMs = Number.NEGATIVE_INFINITY;
-  /** The last run that `#runInTurn` has to make. */
+  /** The scheduled time up to which `#runInTurn` has to make runs. */
   #dueMs = Number.NEGATIVE_INFINITY;
   #turn: Promise<void> | null = null;
-  /** The runs that are not due yet by the leader's clock. */
+  /** The number of runs that wait because they are not due yet by the leader's clock. */
   #earlyCount = 0;
 
   constructor(options: ScheduledJobOptions) {
@@ -133,7 +145,8 @@ export class ScheduledJob {
   }
 
   /**
-   * Makes a run in one of the processes that call this every `intervalMs`. Their timers need not tick at the same time.
+   * Makes a run of a job that every process calls once in `intervalMs`. The timers of the processes tick at different
+   * moments, so a rate limiter lets one call in each interval through.
    *
    * @throws like `runDue`
    */
@@ -150,8 +163,9 @@ export class ScheduledJob {
   }
 
   /**
-   * Makes the run that is scheduled for this time, unless another process makes it. If the cluster can't be reached, waits for it
-   * until the next run is due. If the client is closed, makes no run. Reports all of that.
+   * Makes the run that is scheduled for this time, unless another process makes it. If the cluster can't be reached,
+   * waits for the cluster until the next run is due. If the client is closed, skips the run. Each delay or skip is
+   * reported as `RUN_MISSED`.
    *
    * @throws any error of the job; ConclaveError `INVALID_ARGUMENT`, `FORBIDDEN`
    */
@@ -159,7 +173,10 @@ export class ScheduledJob {
     return this.#run(timeMs, true);
   }
 
-  /** Makes the runs that were missed before this process started. The last of them was scheduled for this time. */
+  /**
+   * Makes the runs that were missed before this process started. @param timeMs the latest scheduled time that has
+   * passed
+   */
   async runMissed(timeMs: number): Promise<void> {
     if (canHaveMissed(this.#options)) await this.#run(timeMs, false);
   }
@@ -188,24 +205,25 @@ export class ScheduledJob {
     }
   }
 
-  /** Reports what the record of the job shows about the runs before this one, in whichever process. */
+  /** Reports problems of earlier runs, in any process, that the cluster's record of the job reveals. */
   #checkLastRun({ doneMs, isUnfinished }: TickClaim & { type: "due" }, timeMs: number): void {
     const { next, knowsTimes = true } = this.#options;
     if (isUnfinished) this.report("unfinished", doneMs);
     const nextMs = knowsTimes ? next(doneMs) : null;
     if (nextMs === null) return;
-    // The record of a new job has the millisecond before its first run.
+    // If `doneMs` is not a time of this schedule, a process with another schedule has made that run. The exception is a
+    // new job, whose `doneMs` is one millisecond before its first run.
     if (nextMs !== doneMs + 1 && doneMs !== timeMs - 1 && next(doneMs - 1) !== doneMs) this.report("foreign", doneMs);
     else if (nextMs < timeMs && !canHaveMissed(this.#options)) this.report("missed", nextMs);
   }
 
-  /** If this fails, the next run reports that this one has not ended. */
+  /** Tells the cluster that a run has ended, without waiting. If that fails, the next run reports it as unfinished. */
   #recordEnd(timeMs: number): void {
     const { client, name } = this.#options;
     client.runBackend.finish({ name, timeMs }).catch(() => {});
   }
 
-  /** Reports an error after which a request is not repeated. @throws the error, unless the client is closed */
+  /** Reports an error that a retry can't fix. @throws the error, unless it only says that the client is closed */
   #giveUp(timeMs: number, error: unknown): undefined {
     if (hasCode(error, "CLOSED")) return void this.report("closed", timeMs);
     this.report("rejected", timeMs, error);
@@ -217,12 +235,15 @@ export class ScheduledJob {
     try {
       return await retryUntilAvailable(this.#environment, call);
     } catch (error) {
-      // The leases of `tryLock` have expired before its answer.
+      // `LOST` means that the lease of `tryLock` expired before the answer came. A new attempt gets a new lease.
       return hasCode(error, "LOST") ? this.#retry(timeMs, call) : this.#giveUp(timeMs, error);
     }
   }
 
-  /** Asks whether a run is due. If so, and `owner` is not null, it is done for all others. */
+  /**
+   * Asks the cluster whether a run is due, and waits if it is too early. With an `owner`, also claims the run, so that
+   * no other process makes it.
+   */
   async #claim(timeMs: number, owner: string | null, mayBeFirst: boolean): Promise<TickClaim> {
     const { client, name } = this.#options;
     const backoff = new Backoff(this.#environment);
@@ -242,10 +263,10 @@ export class ScheduledJob {
         await sleep(this.#environment.clock, Math.min(claim.leftMs, MAX_EARLY_WAIT_MS));
         this.#earlyCount--;
       } catch (error) {
-        // The process that starts next looks for missed runs again.
+        // A missed run needs no report here, because the next process that starts looks for missed runs again.
         if (!mayBeFirst && hasCode(error, "CLOSED")) return DONE;
         if (!isRetryable(error)) return this.#giveUp(timeMs, error) ?? DONE;
-        // The next run replaces this one.
+        // A later run has become due in the meantime, so this run is skipped.
         if (timeMs < this.#latestMs) {
           this.report("unanswered", timeMs, error);
           return DONE;
@@ -256,9 +277,11 @@ export class ScheduledJob {
     }
   }
 
-  /** Makes all runs that are due, one after the other. Other processes wait until this one has finished or has died. */
+  /**
+   * Makes all due runs one after the other, under a lock. Other processes wait until this process has finished or died.
+   */
   #runInTurn(): Promise<void> {
-    // The loop in `#takeTurns` also makes runs that become due during it. Its first caller gets the errors.
+    // A running `#takeTurns` also makes the runs that become due during it. Only its first caller gets their errors.
     if (this.#turn !== null) return this.#turn.catch(() => {});
     this.#turn = this.#takeTurns();
     return this.#turn;
@@ -267,7 +290,10 @@ export class ScheduledJob {
   async #takeTurns(): Promise<void> {
     const { client, name } = this.#options;
     const failures = new Map<number, unknown>();
-    /** Errors must not wait for the end of a loop that goes on, nor be replaced by that of a request. */
+    /**
+     * Reports the collected errors of the job, instead of throwing them at the end. This is needed when the loop
+     * continues, and when the error of a request is about to be thrown in their place.
+     */
     const reportFailures = (): void => {
       for (const [timeMs, error] of failures) this.report("failed", timeMs, error);
       failures.clear();
@@ -296,7 +322,8 @@ export class ScheduledJob {
   }
 
   /**
-   * Returns false if the lock was lost before a run began: there may be no other process to continue.
+   * Makes the due runs up to `untilMs`, while this process holds the lock. Returns false if the lock was lost before a
+   * run began. The caller must then take the lock again, because there may be no other process to make that run.
    *
    * @param failures receives the errors of the job, by the times of their runs
    */
@@ -305,7 +332,7 @@ export class ScheduledJob {
     const claim = await this.#claim(untilMs, null, true);
     if (claim.type !== "due") return true;
     this.#checkLastRun(claim, untilMs);
-    /** Both return false if another process may have continued. */
+    /** `begin` and `finish` return false if another process may have taken over. */
     const begin = async (timeMs: number): Promise<boolean> => {
       const request = { name, timeMs, owner: this.#environment.random.id(), mayBeFirst: true };
       return !signal.aborted && (await this.#retry(timeMs, () => client.runBackend.claim(request)))?.type === "due";
@@ -315,7 +342,7 @@ export class ScheduledJob {
       return !signal.aborted && (await this.#retry(timeMs, record)) === true;
     };
     for (let timeMs = claim.doneMs; timeMs < untilMs; ) {
-      // A package knows no further times during the last run of a job.
+      // `next` returns null during the last run of a job, because the cron package knows no further times.
       timeMs = missed === "all" ? Math.min(next(timeMs) ?? untilMs, untilMs) : untilMs;
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;
       try {

@@ -1,10 +1,10 @@
 /**
- * The record of the last run of each scheduled job, for the adapters of cron packages and for the schedules of queues.
- * A run is identified by the time for which it is scheduled, and only runs after the last one are due. So no run is
- * made twice, whatever the clocks of the clients show.
+ * Records the last run of each scheduled job, both for the cron adapters and for the schedules of queues. A run is
+ * identified by its scheduled time, and only a time after the last run is due. No run is therefore made twice, whatever
+ * the clients' clocks show.
  *
- * A record that an account has written counts for its share of the quota, and is never forgotten. So an account is
- * rejected when it has too many, and can't make the cluster forget the records of others.
+ * A record that a user's account has written counts toward that account's memory share, and is never evicted. A user
+ * with too many records gets an error, and can't make the cluster forget the records of other jobs.
  */
 
 import { sizeOf } from "../../machine/size.ts";
@@ -20,7 +20,7 @@ export type MissedRuns = (typeof MISSED_RUNS)[number];
 export interface LastRun {
   /** Runs up to this time are done, in milliseconds since 1970. */
   readonly doneMs: number;
-  /** The process that has claimed the run; null if none has, or the run has ended. */
+  /** The random id with which a process has claimed the run. Null if no process has, or the run has ended. */
   readonly owner: string | null;
 }
 
@@ -33,10 +33,10 @@ interface RunRow extends LastRun {
   readonly serial: number;
 }
 
-/** If unlimited secrets have more jobs, the one that was not changed for the longest time is forgotten. */
+/** The most records of unlimited secrets. Beyond that, the record that was changed longest ago is evicted. */
 export const MAX_JOBS = 100_000;
 const CHARGE_GROUP = "last runs";
-/** The places of a row in its table and in the tree. */
+/** The memory of a row's entries in its table and in `#uncharged`. */
 const ENTRY_BYTES = 64;
 
 const sizeOfRun = (run: RunRow): number => ENTRY_BYTES + sizeOf(run);
@@ -44,7 +44,7 @@ const sizeOfRun = (run: RunRow): number => ENTRY_BYTES + sizeOf(run);
 export class LastRuns {
   readonly #runs: Table<RunRow>;
   readonly #forgotten: Table<{ readonly id: ""; readonly doneMs: number }>;
-  /** The jobs that can be forgotten, by their `serial`. */
+  /** The records that may be evicted because no account has written them, by their `serial`. */
   readonly #uncharged = emptyTree<number, RunRow>();
 
   constructor(tables: Tables) {
@@ -56,7 +56,10 @@ export class LastRuns {
     this.#forgotten = tables.addTable({ sizeOf, isUncharged: true });
   }
 
-  /** The last run of any forgotten job. An unknown job may be one of those, so only its later runs are due. */
+  /**
+   * The latest run time of all evicted records. A job without a record may have been evicted, so only its runs after
+   * this time are due.
+   */
   get forgottenMs(): number {
     return this.#forgotten.get("", "")?.doneMs ?? -1;
   }
@@ -84,7 +87,7 @@ export class LastRuns {
     for (const maxCount = maxRecentCount(MAX_JOBS, name, context); this.#uncharged.size > maxCount; ) {
       const oldest = this.#uncharged.get(this.#uncharged.minKey() as number) as RunRow;
       this.#runs.delete("", oldest.id);
-      // A job that claims to be done in the future must not stop all new ones.
+      // Caps the time at the present, because a record with a future time would otherwise block all new jobs.
       const forgottenMs = Math.max(this.forgottenMs, Math.min(oldest.doneMs, context.loggedAt));
       this.#forgotten.put("", { id: "", doneMs: forgottenMs });
     }

@@ -15,27 +15,34 @@ export interface RunRequest {
 }
 
 export interface ClaimRequest extends RunRequest {
-  /** A random id that the client creates for each run. The run is done for all others. Null if this only asks. */
+  /**
+   * A random id with which the client claims the run, so that no other client makes it. Null only asks if it is due.
+   */
   readonly owner: string | null;
-  /** If false, the first run of an unknown job is not due: it was scheduled before the job existed. */
+  /**
+   * If false, this run is not due for a job without a record. A new job has not missed the runs before its creation.
+   */
   readonly mayBeFirst: boolean;
 }
 
 export type TickClaim =
   /** Runs after `doneMs` up to the requested time are due. The run for `doneMs` may not have ended. */
   | { readonly type: "due"; readonly doneMs: number; readonly isUnfinished?: true }
-  /** `futureMs`: runs are done up to this time, which has not come yet. A clock was wrong. */
+  /**
+   * The run is not due. `futureMs` is set if runs are recorded as done up to a future time, because a clock was wrong.
+   */
   | { readonly type: "done"; readonly futureMs?: number }
-  /** The client's clock is ahead of the leader's. The run is due after this time. */
+  /** The client's clock is ahead of the leader's clock. The run becomes due after `leftMs`. */
   | { readonly type: "early"; readonly leftMs: number };
 
 /** The clocks of two leaders, or of two clients of etcd, may differ this much without a report. */
 const MAX_CLOCK_SKEW_MS = 60_000;
 
 /**
- * Decides whether a run is due. All backends use this rule. `next` replaces the record of the job.
+ * Decides whether a run is due. All backends use this function. If it returns `next`, the caller must store that as the
+ * job's new record.
  *
- * @param forgottenMs see `LastRuns`
+ * @param forgottenMs see `LastRuns.forgottenMs`
  */
 export function claimRun(
   job: LastRun | undefined,
@@ -43,9 +50,9 @@ export function claimRun(
   nowMs: number,
   forgottenMs = -1,
 ): { readonly result: TickClaim; readonly next?: LastRun } {
-  // Otherwise a process whose clock is a year ahead would stop the job for a year.
+  // A run can't be claimed early. Otherwise a process whose clock is a year ahead would stop the job for a year.
   if (timeMs > nowMs) return { result: { type: "early", leftMs: timeMs - nowMs } };
-  // The client has not received the first answer.
+  // The same owner claims again if it has not received the first answer.
   if (owner !== null && job?.owner === owner) return { result: { type: "due", doneMs: timeMs - 1 } };
   const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, forgottenMs);
   const isDue = timeMs > doneMs;
@@ -56,7 +63,10 @@ export function claimRun(
   return job === undefined ? { result, next: { doneMs, owner: null } } : { result };
 }
 
-/** Returns the record of a job after a run. The owner of a later run stays: it may still repeat its claim. */
+/**
+ * Returns the record of a job after a run has ended. If a later run was claimed in the meantime, its owner is kept,
+ * because that owner may still repeat its claim.
+ */
 export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => ({
   doneMs: Math.max(timeMs, job?.doneMs ?? 0),
   owner: job !== undefined && job.doneMs > timeMs ? job.owner : null,
@@ -64,7 +74,10 @@ export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => 
 
 const MAX_FIRST_RUN_AGE_MS = 24 * 3_600_000;
 
-/** Returns the earliest time for the first record of a job. After a user's run in 1970, `missed: "all"` would not end. */
+/**
+ * Returns the earliest time that the first record of a job may have. A user could otherwise record a run in 1970, and
+ * `missed: "all"` would make every run since then.
+ */
 const getEarliestMs = ({ account, loggedAt }: CommandContext<never>): number =>
   account === null ? -1 : loggedAt - MAX_FIRST_RUN_AGE_MS;
 
@@ -99,7 +112,8 @@ export const schedules = defineMachine({
     finish({ runs }, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
       const job = runs.find(name);
-      // Nothing lowers `doneMs`, so the job would not run again, even after the secret is revoked.
+      // Rejects a future time from a user. `doneMs` never decreases, so the job would stay blocked even after the
+      // user's secret is revoked.
       if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
         throw invalid("A run can't end before its time has come. Check the clock of this host.");
       }

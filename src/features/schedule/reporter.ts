@@ -5,7 +5,7 @@ import { formatTime } from "../../platform/runtime/clock.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 
-/** Each continues "The run of the job for a time". */
+/** The messages. Each completes the sentence `The run of the job "name" for <time> …`. */
 const PROBLEMS = {
   late: "is late in this process, because the cluster does not answer.",
   unanswered: "is skipped in this process, because the cluster has not answered.",
@@ -27,7 +27,7 @@ const PROBLEMS = {
 
 export type Problem = keyof typeof PROBLEMS;
 
-/** Dates end here. A record of a run can have any time. */
+/** The latest time that a `Date` can hold. A time in the cluster's record can be larger, so it is capped. */
 const MAX_TIME_MS = 8.64e15;
 
 export class Reporter {
@@ -47,7 +47,7 @@ export class Reporter {
     const message = `The run of the job "${name}" for ${time} ${PROBLEMS[problem]}${why}`;
     const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, scheduledAt: timeMs, problem } });
     const onError = this.#onError;
-    // The text has no time, so that a job that runs every second warns only once in a minute.
+    // The warning leaves out the time, because only equal warnings are limited to one a minute.
     const report = (detail: string): void =>
       warn(`run-missed ${name}`, `A run of the job "${name}" ${PROBLEMS[problem]}${why}`, detail);
     if (onError === undefined) report(cause === undefined ? `It was due at ${time}.` : formatStack(cause));

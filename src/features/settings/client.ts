@@ -23,7 +23,8 @@ export type SettingsChange<T> =
   | { readonly type: "deleted"; readonly key: keyof T & string };
 
 /**
- * Typed values by name. They are stored as JSON. Values that are not JSON are read as the text or the bytes that they are.
+ * Typed values by name, stored as JSON. If another program has written a value that is not JSON, reading it returns the
+ * raw text or bytes.
  */
 export interface Settings<T> {
   /** Returns null if the setting does not exist. */

@@ -22,7 +22,7 @@ import {
   type WorkerFunctions,
 } from "./protocol.ts";
 
-/** Beyond this number of reports of progress in an interval, only the last one is sent, after the interval. */
+/** The most progress reports that are sent in one interval. Of further reports, only the last is sent, with a delay. */
 const MAX_REPORTS = 250;
 const REPORTS_INTERVAL_MS = 250;
 
@@ -44,7 +44,7 @@ function createSignal({ id, expiry }: SentJob): AbortSignal {
   checkSignal = () => {
     const endMs = Atomics.load(expiry, 0);
     if (hasEnded || clock.nowMs() - startMs < endMs) return;
-    hasEnded = true; // First, because some runtimes read `signal.aborted` while they abort it.
+    hasEnded = true; // Set first, because some runtimes read `signal.aborted` during the abort, which calls this again.
     controller.abort(
       endMs === ABORTED.RELEASED
         ? new ConclaveError("RELEASED", `Job "${id}" was acknowledged or returned.`)
@@ -54,7 +54,7 @@ function createSignal({ id, expiry }: SentJob): AbortSignal {
   return exposeSignal(controller, checkSignal);
 }
 
-/** Keeps a loop that reports each step from flooding the program's thread. */
+/** Returns the sender of a job's progress. It throttles reports, so that a tight loop can't flood the main thread. */
 function createProgress(fencingToken: number): { set(value: Uint8Array): void; flush(): void } {
   let [startMs, count] = [clock.nowMs(), 0];
   let unsent: Uint8Array | null = null;
@@ -73,7 +73,7 @@ function createProgress(fencingToken: number): { set(value: Uint8Array): void; f
   return { set, flush };
 }
 
-/** The module may have its own copy of the class. */
+/** Compares names instead of using `instanceof`, because the job's module may import another copy of the class. */
 function isUnrecoverable(error: unknown): boolean {
   for (let type = error; typeof type === "object" && type !== null; type = Object.getPrototypeOf(type)) {
     if ([(type as Error).name, type.constructor?.name].includes("UnrecoverableError")) return true;
@@ -84,7 +84,7 @@ function isUnrecoverable(error: unknown): boolean {
 const functions: ThreadFunctions = {
   async load(url) {
     const { default: exported } = await import(url);
-    // A compiler to CommonJS puts the default export into a property.
+    // If the module was compiled to CommonJS, its function is in `default.default`.
     run = typeof exported === "function" ? exported : exported?.default;
     if (typeof run !== "function") throw new TypeError("its default export is not a function");
   },
@@ -115,7 +115,8 @@ const functions: ThreadFunctions = {
     };
     try {
       const returned = await stages.run(stage, run, job);
-      // The function may have stopped early, while the program's thread still has the job.
+      // A function that has seen the abort may have returned a partial result. The main thread may not have noticed the
+      // loss yet, so it would complete the job.
       if (signal.aborted && signal.reason.code === "LOST") throw signal.reason;
       return encodeResult(returned);
     } catch (error) {

@@ -14,21 +14,26 @@ import { decodeData, type EncodedResult, encodeData } from "../data.ts";
 import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
 import { ABORTED, Stage, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
 
-/** A function has this long to end after its signal was aborted. */
+/** If a job's function still runs this long after its signal was aborted, its thread is stopped. */
 const MAX_STOP_MS = 1_000;
 const MAX_LOAD_MS = 60_000;
-/** The thread learns of extensions this often within the time that its job has left. */
+/**
+ * How often the job's expiry is copied to its thread within the job's remaining time. The thread thus sees each
+ * extension before the old expiry.
+ */
 const UPDATES_PER_EXPIRY = 4;
 
 class JobThread {
   readonly #thread: ProgramThread;
   readonly #clock: ClientEnvironment["clock"];
   readonly #bridge: Bridge<ThreadFunctions>;
-  /** Aborted with the reason, as soon as the thread is known to end. */
+  /** Aborted as soon as the thread is known to end. The reason is the error for the job that runs in the thread. */
   readonly #ending = new AbortController();
   readonly exited: Promise<unknown>;
   #job: TakenJob<unknown> | null = null;
-  /** The function has ended its job by itself, and may go on as long as it likes. */
+  /**
+   * True if the function has called `ack`, `nack` or `moveToDelayed`. Its thread is then not stopped after the abort.
+   */
   #hasEndedJob = false;
 
   constructor(thread: ProgramThread, clock: ClientEnvironment["clock"]) {
@@ -58,7 +63,7 @@ class JobThread {
     return this.#ending.signal;
   }
 
-  /** @param reason continues "The thread" */
+  /** Terminates the thread. @param reason completes the sentence "The thread …" */
   stop(reason: string, cause?: unknown): void {
     if (this.ending.aborted) return;
     this.#end(reason, cause);
@@ -100,7 +105,7 @@ class JobThread {
       this.#job = null;
       timer?.cancel();
       removeListener();
-      // Work that the function has left behind must stop, and the next job gets another signal.
+      // Aborts the signal of this job, so that any work which the function has left running stops.
       Atomics.store(expiry, 0, ABORTED.RELEASED);
       this.#bridge.tell("check");
     }
@@ -160,7 +165,8 @@ export class ThreadPool {
         reached === Stage.sent || (reached === Stage.interrupted && job.canRepeat && !job.signal.aborted);
       if (idle?.ending.aborted !== true || !canRestart) throw error;
       warn("job-thread-ended", `An earlier job has ended a thread for ${this.#url}.`, formatStack(error));
-      return this.#runIn(undefined, job, stage); // A new thread has no earlier job.
+      // This happens at most once, because a new thread has no leftovers of earlier jobs.
+      return this.#runIn(undefined, job, stage);
     }
   }
 
@@ -173,7 +179,7 @@ export class ThreadPool {
     try {
       thread = idle ?? (await this.#start());
     } catch (error) {
-      // It is not the fault of this job. `ready` tries once more, without one.
+      // The job is not at fault, so it keeps its attempt. `ready` loads the module again before the next job is taken.
       this.#loaded = null;
       await job.releaseUnstarted();
       throw error;
@@ -191,7 +197,7 @@ export class ThreadPool {
     }
   }
 
-  /** Ends all threads. Functions that still run get a moment to follow their signals. */
+  /** Ends all threads. Functions that still run get `MAX_STOP_MS` to react to their aborted signals. */
   async close(): Promise<void> {
     this.#isClosed = true;
     if (this.#runs.size > 0) await waitAtMost(this.#environment, MAX_STOP_MS, Promise.allSettled(this.#runs));

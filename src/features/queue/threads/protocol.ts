@@ -7,7 +7,10 @@ import type { EncodedResult } from "../data.ts";
 /** The values of `SentJob.expiry` after the job's signal was aborted. */
 export const ABORTED = { LOST: -1n, RELEASED: -2n } as const;
 
-/** `interrupted`: work that an earlier job has left behind, such as a timer, has ended the thread. */
+/**
+ * How far a job has got in its thread. `interrupted` means that leftovers of an earlier job, such as a timer, have
+ * ended the thread.
+ */
 export const Stage = { sent: 0, started: 1, interrupted: 2 } as const;
 
 export interface SentJob {
@@ -18,11 +21,13 @@ export interface SentJob {
   readonly attempt: number;
   readonly fencingToken: number;
   /**
-   * One number in shared memory: the milliseconds after the start of the job at which its signal is aborted. A thread
-   * that computes receives no messages, and a blocked program sends none.
+   * The time at which the job's signal is aborted, in milliseconds after the job's start. It is in shared memory
+   * instead of a message, because a computing thread receives no messages, and a blocked main thread sends none.
    */
   readonly expiry: BigInt64Array;
-  /** One `Stage` in shared memory, which outlasts a crash of the thread. */
+  /**
+   * The job's `Stage`. It is in shared memory, so that the main thread can still read it after the thread has crashed.
+   */
   readonly stage: Int32Array;
 }
 
