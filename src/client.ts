@@ -1,5 +1,6 @@
 /**
- * The client: `conclave/client`. Runs on Node, Deno and Bun, and in a browser over its own WebSocket.
+ * The entry `conclave/client`, for programs that only talk to a cluster. It runs on Node, Deno and Bun, and in
+ * browsers.
  *
  * @example
  * ```ts
@@ -61,7 +62,8 @@ export type { Hosting } from "./transport/protocol/hosting.ts";
 export type { MembershipChange, MemberView, NodeStatus } from "./transport/protocol/node.ts";
 
 /**
- * Connects to a cluster. Resolves at once: calls wait, within their deadline, for a leader to be found.
+ * Creates a client of a cluster. Resolves at once, without waiting for a connection. Each call of the client waits for
+ * a leader, until its own deadline.
  *
  * @example
  * ```ts

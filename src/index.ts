@@ -1,9 +1,10 @@
 /**
- * Conclave: Raft for Node, Deno and Bun. This entry holds what a server needs; programs that only talk to a cluster
- * import `conclave/client`.
+ * Conclave: Raft for Node, Deno and Bun. This entry has everything, including `join`, which runs a node. A program that
+ * only talks to a cluster can import `conclave/client` instead.
  *
- * In the examples, `client` is what `connect` gave, `cluster` what `testCluster` gave, `url` where this machine can be
- * reached, such as "ws://10.0.0.1:7101", and `folder` a folder.
+ * The examples in this reference assume four variables. `client` is the result of `connect`, and `cluster` is the
+ * result of `testCluster`. `url` is an address of this host, such as "ws://10.0.0.1:7101". `folder` is the path of an
+ * empty folder.
  *
  * @example
  * ```ts

@@ -1,6 +1,6 @@
 /**
- * Reads backups. One node takes a snapshot after the call, and sends it part by part. Lost parts are requested
- * again. If the node fails, another one takes over with a snapshot of its own.
+ * Downloads backups. One node takes a fresh snapshot, and the client fetches it part by part. A lost part is requested
+ * again. If the node fails, the download starts over with a snapshot of another node.
  */
 
 import { ByteWriter } from "../platform/codec/bytes.ts";
@@ -32,7 +32,7 @@ export interface BackupPart {
   readonly url: string;
 }
 
-/** The longest time without progress. Taking a snapshot of a large state takes longest. */
+/** The default time without progress after which a backup fails. It is long because a large snapshot takes long. */
 const MAX_STALL_MS = 60_000;
 const PART_TIMEOUT_MS = 10_000;
 /** After this many failures of one part, another node takes over. */
@@ -52,7 +52,8 @@ export async function* readBackup(
   let progressMs = environment.clock.nowMs();
   const leftMs = (): number => Math.max(0, progressMs + stallMs - environment.clock.nowMs());
   let preferred: string | null = null;
-  // A snapshot counts as progress, unless the one before was lost before its first part.
+  // Getting a new snapshot counts as progress only if a part of the previous snapshot was read. Otherwise nodes that
+  // keep losing their snapshots would keep the backup from ever timing out.
   for (let hasRead = true; ; ) {
     const snapshot = await takeSnapshot(options, node, () => preferred, leftMs(), signal);
     const { url, index } = snapshot;
@@ -89,7 +90,8 @@ function takeSnapshot(
 ): Promise<KeptSnapshot> {
   const to = id === undefined ? "any" : { id };
   return requests.run({ to, preferred, asksAllNodes: true, repeatable: true, timeoutMs, signal }, async (attempt) => {
-    // The answer outlasts the attempt: the node would keep a snapshot that is not released, and reject other backups.
+    // Waits for the answer even after the attempt has ended, and then releases the snapshot. Otherwise the node would
+    // keep the snapshot, and reject other backups.
     const answer = await attempt.ask({ type: "take-snapshot" }, { timeoutMs: timeoutMs + PART_TIMEOUT_MS });
     if (attempt.waiting === 0) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: answer.index });
     return { ...answer, url: attempt.url };
@@ -118,7 +120,7 @@ async function* readParts(
   }
 }
 
-/** The chunks continue the snapshot at `offset`, and stay within its announced size. */
+/** Returns true if an answer continues the snapshot at `offset`, and stays within the announced size. */
 function isNextPart({ bytes, next, total }: Chunks, offset: number, announced: number): boolean {
   const end = offset + bytes.byteLength;
   return total === announced && bytes.byteLength > 0 && end === (next ?? total) && end <= total;

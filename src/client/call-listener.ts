@@ -1,6 +1,6 @@
 /** Calls functions that the program has passed to the client. */
 
-/** An error of a listener is reported as an uncaught exception, and does not affect the other listeners. */
+/** Calls a listener. If it throws, the error becomes an uncaught exception later, and the caller continues. */
 export function callListener<T>(listener: (value: T) => void, value: T): void {
   try {
     listener(value);

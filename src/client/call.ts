@@ -1,4 +1,4 @@
-/** Open calls: each ends once, with a result, at its deadline, or when its caller aborts it. */
+/** Tracks the pending calls of a client. A call ends exactly once: with a result, at its deadline, or by an abort. */
 
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
@@ -13,7 +13,7 @@ export interface CallStart<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
-  /** Neither the caller nor its client has set a timeout. Then `Calls.postpone` restarts the default one. */
+  /** True if neither the call nor its client has a `timeoutMs`. Only then can `Calls.postpone` move the deadline. */
   readonly hasDefaultTimeout: boolean;
   readonly resolve: (value: T) => void;
   readonly reject: (error: Error) => void;
@@ -21,7 +21,7 @@ export interface CallStart<T> {
   onEnd(call: OpenCall<never>): void;
 }
 
-/** One object and no closures for each call: a client may have many thousands open. */
+/** A pending call. It is a single object without closures, because a client may have many thousands of calls. */
 export abstract class OpenCall<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
@@ -80,11 +80,16 @@ type Call = OpenCall<never>;
 export interface OpenOptions<C> {
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** Gets the call, which it may cancel later. This is much cheaper than a signal for each call. */
+  /**
+   * Receives the call, so that the caller can cancel it later. This is much cheaper than an `AbortSignal` for each
+   * call.
+   */
   readonly onOpen?: (call: C) => void;
 }
 
-/** The open calls of one kind. One timer serves all their deadlines. They end when the client is closed. */
+/**
+ * The pending calls of one kind, such as commands. One timer serves all deadlines. Closing the client ends all calls.
+ */
 export class Calls {
   readonly #options: CallsOptions;
   readonly #open = new List<Call>();
@@ -130,7 +135,10 @@ export class Calls {
     });
   }
 
-  /** Restarts the default timeout of all open calls, because the cluster has answered calls that they wait for. */
+  /**
+   * Restarts the default timeout of all pending calls. Called when the cluster has answered earlier calls, because the
+   * later calls were only waiting for their turn.
+   */
   postpone(): void {
     this.#postponedToMs = this.#options.environment.clock.nowMs() + DEFAULT_TIMEOUT_MS;
   }

@@ -1,6 +1,6 @@
 /**
- * The client actor: follows the leader, and sends it commands, queries and watches. The features are
- * built on it; it knows nothing of them.
+ * The core of a client: it tracks the leader, and sends commands, queries and watches to the nodes. Features such as
+ * locks are built on this class, which knows none of them.
  */
 
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
@@ -44,17 +44,21 @@ type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEven
 
 const DEFAULT_MAX_CALLS = 100_000;
 /**
- * A link is closed if nothing was received for this long. Shorter than the timeout of calls: the address of a node that
- * has lost its power may not answer at all, while the node has returned with another one.
+ * A link is closed if nothing was received for this long. This is shorter than the default timeout of calls, so that a
+ * call can still reach another address. A host that has lost power does not close its connections, and its node may
+ * have returned at a new address.
  */
 const SILENCE_MAX_MS = 4_000;
-/** Leaves a node whose program is blocked for 2 s the time to answer. */
+/**
+ * A silent link is pinged after this time. A node that is blocked for 2 s can then still answer within
+ * `SILENCE_MAX_MS`.
+ */
 const PING_AFTER_MS = 1_500;
-/** Holds all small messages of subscriptions that can arrive in one turn, so that none is lost. */
+/** The mailbox is large enough for all small topic messages that can arrive in one tick, so that none is dropped. */
 const MAX_MAILBOX_SIZE = 1_000_000;
 
 export class ClientActor implements StateMachineClient {
-  /** With the signal `closed`. */
+  /** The client's environment. Its signal `closed` is aborted when this client is closed. */
   readonly environment: ClientEnvironment;
   readonly cluster: ClusterAdmin;
   readonly topics: Topics;
@@ -71,7 +75,7 @@ export class ClientActor implements StateMachineClient {
   readonly #machines = new WeakMap<object, unknown>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
-  /** That of the last connected leader, which has granted the leases. */
+  /** The cluster id of the last connected leader. If a later generation of the cluster appears, all leases are lost. */
   #clusterId = "";
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
@@ -196,7 +200,7 @@ export class ClientActor implements StateMachineClient {
     return this.#watches.watch(source, options);
   }
 
-  /** The client of a typed machine. */
+  /** Returns the client of a typed machine. It is created once for each definition. */
   machine<State, Emitted, C, Q, A>(machine: Machine<State, Emitted, C, Q, A>): MachineClient<C, Q, A, Emitted> {
     const created = this.#machines.get(machine) ?? machineClient(machine as AnyMachine, this.#machineOptions);
     this.#machines.set(machine, created);

@@ -6,10 +6,12 @@ import { linkAbort } from "../platform/runtime/abort.ts";
 const RETURNED = new ConclaveError("ABORTED", "The consumer ended the iteration.");
 
 /**
- * Plain async generators handle `return` only after the `next` before it: a watch without changes would never end.
+ * Wraps an async generator, so that `return` ends it at once. A plain generator handles `return` only after its pending
+ * `next`, so a watch without changes could never be ended.
  *
- * @param signal the caller's signal, which ends the iteration with an error. It gets a listener at the first `next`
- * @param generate `signal` is aborted when the iteration ends; aborting `controller` ends it with that reason
+ * @param signal the caller's signal, which ends the iteration with an error. It is not listened to before the first
+ * `next`
+ * @param generate gets a signal that is aborted when the iteration ends, and the controller of that signal
  */
 export function closableIterator<T>(
   signal: AbortSignal | undefined,

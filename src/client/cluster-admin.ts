@@ -15,7 +15,7 @@ import { BACKUP_OPTIONS, type BackupOptions, CALL_OPTIONS, type CallOptions } fr
 export type NodeReport =
   | (NodeStatus & {
       readonly url: string;
-      /** Only on one host, and with PostgreSQL. */
+      /** Describes how the node is hosted. Set only for a cluster on one host, or with its state in PostgreSQL. */
       readonly hosting?: Hosting;
     })
   | { readonly id: string | null; readonly url: string; readonly error: ConclaveError };
@@ -23,21 +23,23 @@ export type NodeReport =
 /** The result of `pinMachine` and `removeMachine`. */
 export interface PinResult {
   /**
-   * The ids of the members on which the older program may not start, because they are not connected or have not written
-   * a snapshot. Start the newer program on them, and repeat the call.
+   * The ids of the members that are not ready for the older program, because they are not connected or have not written
+   * a snapshot. Start the newer program on these members, and repeat the call.
    */
   readonly unprepared: readonly string[];
 }
 
-/** Each member writes a snapshot in this time. */
+/** The default timeout of `pinMachine` and `removeMachine`. It is long because each member has to write a snapshot. */
 const PIN_TIMEOUT_MS = 300_000;
 const STATUS_TIMEOUT_MS = 1_000;
-/** An adoption takes an election and a snapshot. */
+/** The default timeout of `adoptState`, which needs an election and a snapshot. */
 const ADOPTION_TIMEOUT_MS = 60_000;
-/** A report is about the present, so its request is not repeated. */
+/** A request for a status is not retried, because the status should show that a node does not answer right now. */
 const ONE_ATTEMPT = { repeatable: true, maxFailures: 1, timeoutMs: STATUS_TIMEOUT_MS };
 
-/** Creates the object. The constructor is private, so that the messages between nodes do not become part of the public API. */
+/**
+ * Creates a `ClusterAdmin`. Its constructor is private, so that the types of its options stay out of the public API.
+ */
 export let createClusterAdmin: (options: BackupsOptions) => ClusterAdmin;
 
 /**
@@ -81,9 +83,11 @@ export class ClusterAdmin {
   }
 
   /**
-   * Changes the members: all changes take effect at once, by joint consensus (thesis, section 4.3). Resolves when they are
-   * committed. A new member is first a learner. It becomes a voter, or replaces another member, once it has caught up.
-   * While another change is in progress, this one waits.
+   * Changes the members of the cluster. All changes take effect together, by joint consensus (thesis, section 4.3).
+   * Resolves when they are committed. If another change is in progress, this call waits for it.
+   *
+   * A new member starts as a learner, which receives the log but has no vote. Once it has caught up, it becomes a
+   * voter, or replaces another member.
    *
    * @example
    * ```ts
@@ -102,7 +106,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Transfers leadership to the node with that id, or to the one with the most complete log (thesis, section 3.10).
+   * Transfers leadership to the node with the id `to`. Without an id, chooses the node with the most complete log
+   * (thesis, section 3.10).
    *
    * @example
    * ```ts
@@ -120,8 +125,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns the status of every member. If no leader names the members within a second, every node that this client knows is
-   * asked. A node that does not answer within a second is reported with an error.
+   * Returns the status of every member. A node that does not answer within a second is reported with an error. If no
+   * leader lists the members within a second, the client asks every node that it knows.
    *
    * @example
    * ```ts
@@ -149,8 +154,9 @@ export class ClusterAdmin {
   }
 
   /**
-   * Makes the nodes compare their replicated states now, which they also do by themselves from time to time. Resolves when the
-   * comparison starts. Its result appears in the log of each node and in `status`; a node with a wrong state is repaired.
+   * Makes the nodes compare their replicated states now. They also do that by themselves from time to time. Resolves
+   * when the comparison has started. The result appears in the log of each node and in `status`, and a node with a
+   * wrong state is repaired.
    *
    * @example
    * ```ts
@@ -163,9 +169,12 @@ export class ClusterAdmin {
   }
 
   /**
-   * Continues with the replicated state of one node, which all others then copy. **Acknowledged outcomes that this node
-   * does not have are lost.** Use it only if the nodes ask for it: when the voters have diverged, and the last leader
-   * can't return. While there is a leader, only its state can be adopted. Default of `timeoutMs`: 60,000.
+   * Makes all nodes copy the replicated state of one node. **Acknowledged results that this node does not have are
+   * lost.**
+   *
+   * Use this only if the nodes' warnings ask for it. They do so when the states of the voters have diverged, and the
+   * last leader can't return. While the cluster has a leader, only the leader's state can be adopted. The default
+   * `timeoutMs` is 60,000.
    *
    * @example
    * ```ts
@@ -173,7 +182,7 @@ export class ClusterAdmin {
    * ```
    *
    * @throws ConclaveError `INVALID_ARGUMENT` if another node leads; `TRANSFER_FAILED` if the node was not elected, for
-   * example because another one has a longer log; `UNKNOWN_OUTCOME`
+   * example because another node has a longer log; `UNKNOWN_OUTCOME`
    */
   async adoptState(id: string, options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.adoptState", options, CALL_OPTIONS);
@@ -190,16 +199,16 @@ export class ClusterAdmin {
   }
 
   /**
-   * Revokes a secret that was derived from the secret of the cluster: its connections are closed, and it can't be used
-   * again. If the call fails, some nodes may reject the secret already: repeat it.
-   *
-   * @param id the one that `conclave secret` has printed, or the option `id` of `accessToken`; not the subject. The
-   * cluster has no list of secrets, so the call also succeeds if none has this id.
+   * Revokes a secret or token that was derived from the cluster's secret. Its connections are closed, and it can't be
+   * used again. If the call fails, repeat it, because only some nodes may reject the secret so far.
    *
    * @example
    * ```ts
    * await client.cluster.revokeSecret("JGBv0Yzi");
    * ```
+   *
+   * @param id the id that `conclave secret` has printed, or the option `id` of `accessToken`. It is not the subject.
+   * The cluster keeps no list of secrets, so the call also succeeds with a wrong id
    */
   async revokeSecret(id: string, options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.revokeSecret", options, CALL_OPTIONS);
@@ -208,9 +217,12 @@ export class ClusterAdmin {
   }
 
   /**
-   * Prepares a rollback: takes a state machine back to a version with its `downgrade`, and keeps it there until
-   * `unpinMachine`. With the active version, it only prevents upgrades. Resolves when the connected members have a
-   * snapshot from which a program with that version starts. The call can be repeated. Its default timeout is 5 minutes.
+   * Prepares the rollback of a program. Converts a state machine to an older version with its `downgrade` function, and
+   * keeps the machine at that version until `unpinMachine`. If `version` is the active version, the call only prevents
+   * upgrades.
+   *
+   * Resolves when the connected members have written a snapshot from which the older program can start. It is safe to
+   * repeat the call. The default timeout is 5 minutes.
    *
    * @example
    * ```ts
@@ -235,8 +247,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Lets the cluster upgrade a pinned machine again, or add a removed machine again with its initial state. That
-   * happens as soon as all members have the version.
+   * Lets the cluster upgrade a pinned machine again. After `removeMachine`, lets the cluster add the machine again,
+   * with its initial state. Either happens as soon as all members run a program with the new version.
    *
    * @example
    * ```ts
@@ -250,8 +262,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Deletes a state machine with its state and timers, so that programs without it can start. Programs that still have
-   * it do not add it again until `unpinMachine`. Resolves like `pinMachine`.
+   * Deletes a state machine with its state and timers, so that programs without the machine can start. Programs that
+   * still define the machine do not add it again, until you call `unpinMachine`. Resolves like `pinMachine`.
    *
    * @example
    * ```ts
@@ -282,9 +294,9 @@ export class ClusterAdmin {
   }
 
   /**
-   * Reads a backup of the whole cluster, which includes every command that was acknowledged before the call. The parts make up
-   * the file. A part with offset 0 starts the file again: another node has taken over.
-   * `saveBackup` writes the parts to a file.
+   * Downloads a backup of the whole cluster, which includes every command that was acknowledged before the call. The
+   * yielded parts, in order, are the backup file. A later part with offset 0 starts the file over, because another node
+   * has taken over. To write a backup to a file, use `saveBackup`.
    *
    * @example
    * ```ts

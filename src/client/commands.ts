@@ -1,6 +1,7 @@
 /**
- * Sends commands to the leader. Each has a number within a session, so that it is applied once and in order, however
- * often it is sent (thesis, section 6.3). When the leader dies, its unanswered commands are sent to the next one.
+ * Sends commands to the leader. Each command has a number within the client's session, so that the cluster applies it
+ * once and in order, however often it is sent (thesis, section 6.3). When the leader dies, the unanswered commands are
+ * sent to the next leader.
  */
 
 import { Rejection } from "../machine/typed/definition.ts";
@@ -40,7 +41,7 @@ class Command extends Request {
   /** Null if the command is not traced. */
   readonly trace: CommandTrace | null;
   readonly #decode: (result: Uint8Array) => unknown;
-  /** The number of commands that were submitted before. */
+  /** The number of commands that this client has submitted before this command. Unlike `number`, it is never reset. */
   readonly position: number;
   /** The number within the session; 0 before the command is first sent. */
   number = 0;
@@ -59,7 +60,10 @@ class Command extends Request {
     this.#decode = decode;
   }
 
-  /** After a gap, the command stays open: those before it were rejected, and are sent again together with it. */
+  /**
+   * Ends the call with the cluster's answer. "gap" means that earlier commands have not been applied yet. This command
+   * then stays open, and is sent again after them.
+   */
   settle(outcome: Outcome): void {
     switch (outcome.type) {
       case "applied":
@@ -106,13 +110,11 @@ export class Commands {
   #session: number | null = null;
   /** Proves to the replicas that the session belongs to this client. */
   readonly #secret: string;
-  /** The request for a session that a leader has not answered yet. */
+  /** The pending request to open a session, and the leader to which it was sent. */
   #opening: { readonly leader: ConnectedLeader | null; readonly answer: Promise<void> } | null = null;
   #nextNumber = 1;
   #submitted = 0;
-  /**
-   * For each pending promise of `holdUntil`, the position of the first command that waits for it, in ascending order.
-   */
+  /** The active holds of `holdUntil`. Commands whose `position` is at least `from` are not sent yet. */
   readonly #holds = new Set<{ readonly from: number }>();
 
   constructor(options: CommandsOptions) {
@@ -128,7 +130,7 @@ export class Commands {
     });
   }
 
-  /** The open session, with its secret. A client tells each new leader to keep it. */
+  /** The open session with its secret, or null. The client sends both to each new leader, to keep the session alive. */
   get session(): { readonly session: number; readonly secret: string } | null {
     return this.#session === null ? null : { session: this.#session, secret: this.#secret };
   }
@@ -145,7 +147,7 @@ export class Commands {
     );
   }
 
-  /** Holds back later commands until the promise is settled. */
+  /** Keeps all commands that are submitted from now on from being sent, until the promise is settled. */
   holdUntil(settled: Promise<unknown>): void {
     const hold = { from: this.#submitted };
     this.#holds.add(hold);
@@ -156,9 +158,13 @@ export class Commands {
     settled.then(release, release);
   }
 
-  /** Numbers a command when it is first sent. A batch has consecutive numbers. */
+  /**
+   * Decides whether a command can join a batch, and numbers it on its first send. A batch must have consecutive
+   * numbers.
+   */
   #admit(command: Command, batch: readonly Command[]): boolean {
-    // The oldest command opens the session for all. The others wait until it is back in the queue.
+    // Without a session, only the oldest command is admitted, and its attempt opens the session. All other commands
+    // wait until that attempt has ended, so that they can't overtake the oldest command.
     const { first } = this.#queue.requests;
     if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
     if (batch.length > 0 && !isForRootMachine(command.bytes)) {
@@ -169,13 +175,15 @@ export class Commands {
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;
     for (const { from } of this.#holds) if (command.position >= from) return false;
-    // A leader would reject more unanswered commands of one client.
+    // The leader accepts at most this many unanswered commands of one client.
     if (this.#nextNumber - this.#floor >= MAX_CLIENT_WINDOW) return false;
     command.number = this.#nextNumber++;
     return true;
   }
 
-  /** The lowest number that still needs its result. Replicas may forget the results below it. */
+  /**
+   * The lowest command number whose result the client still needs. Replicas may forget the results of lower numbers.
+   */
   get #floor(): number {
     return this.#queue.requests.first?.number || this.#nextNumber;
   }
@@ -199,7 +207,8 @@ export class Commands {
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = answer.index;
       lastSeen.advanceFromLeader(answer.index, seenBefore);
-      // In a burst, most commands wait for earlier ones. They would end as unknown, although the cluster works.
+      // Progress restarts the default timeouts. In a large burst, later commands would otherwise time out with
+      // `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();
       for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);
     } catch (error) {
@@ -211,7 +220,8 @@ export class Commands {
   async #openSession(attempt: Attempt): Promise<void> {
     attempt.hasEffect = false;
     if (this.#opening?.leader !== attempt.leader) {
-      // The answer outlasts the attempt: a session that the client does not learn of would stay open on the nodes.
+      // Keeps waiting for the answer even if the attempt ends. Otherwise the nodes would keep a session open that the
+      // client never learned of.
       const answer: Promise<void> = attempt
         .ask({ type: "open-session", secret: this.#secret }, { timeoutMs: attempt.options.timeoutMs })
         .then(({ session }) => {
@@ -232,8 +242,9 @@ export class Commands {
   }
 
   /**
-   * Rejects commands that may have been applied in the expired session, and moves the others to a new one: also those
-   * that this leader got after the rejected attempt, because it rejects them as well.
+   * Handles an expired session. Commands that may have been applied in that session fail with `UNKNOWN_OUTCOME`, and
+   * all other commands move to a new session. Commands that were sent after the rejected attempt are safe to move,
+   * because the leader rejects them too.
    */
   #leaveSession(rejected: Attempt): void {
     this.#session = null;
@@ -253,7 +264,8 @@ export class Commands {
 /** The trace contexts of a batch, if at least one command has one. */
 function traceparentsOf(batch: readonly Command[]): Pick<CommandBatch, "traceparents"> {
   if (batch.every(({ trace }) => trace?.traceparent === undefined)) return {};
-  // A subscriber has set them, and the leader rejects a batch with an invalid one.
+  // Drops invalid trace contexts. The program's tracing code sets them, and one invalid context would make the leader
+  // reject the whole batch.
   const traceparents = batch
     .map(({ trace }) => trace?.traceparent ?? "")
     .map((text) => (isTraceparent(text) ? text : ""));

@@ -6,7 +6,10 @@ import { describeOwner, type QuotaOwner } from "../transport/protocol/entry.ts";
 export const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
 
-/** Returns the reason if the signal has ended an operation, otherwise the error with which it failed. */
+/**
+ * Returns the error for an operation that has failed: the abort reason if its signal was aborted, and otherwise
+ * `error`.
+ */
 export function endReason(error: unknown, signal: AbortSignal): unknown {
   if (!signal.aborted) return error;
   return signal.reason instanceof ConclaveError ? signal.reason : abortedError(signal);
@@ -20,7 +23,7 @@ export const timeoutError = (timeoutMs: number): ConclaveError =>
 export const unknownOutcome = (why: string, cause?: unknown): ConclaveError =>
   new ConclaveError("UNKNOWN_OUTCOME", `The request may or may not have taken effect: ${why}`, { cause });
 
-/** The node answered, but not what it was asked for. */
+/** The error for an answer that does not fit the request. */
 export const invalidResponse = (): ConclaveError =>
   new ConclaveError("BAD_MESSAGE", "The node sent an invalid response.");
 
@@ -32,7 +35,7 @@ export const compactedError = (from: number, firstRevision: number): ConclaveErr
     { details: { firstRevision } },
   );
 
-/** Errors without a code come from decoding a response. */
+/** Converts any error to a `ConclaveError`. An error without a code can only come from decoding a response. */
 export const toConclaveError = (error: unknown): ConclaveError =>
   error instanceof ConclaveError ? error : new ConclaveError("BAD_MESSAGE", messageOf(error));
 

@@ -1,7 +1,8 @@
 /**
- * Keeps a client with one cluster: that of its own node, or else of its first leader. Another cluster at the same
- * addresses knows nothing of its sessions and locks. The client only follows a later generation of its own, forced
- * or restored, in which they end with an error.
+ * Binds a client to one cluster: the cluster of the node in its process, or else of the first leader that it finds. The
+ * client rejects any other cluster at the same addresses, because that cluster knows nothing of its sessions and locks.
+ * It does accept a later generation of its own cluster, after a restore or a forced new cluster. There its sessions and
+ * locks end with a clear error.
  */
 
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
@@ -25,15 +26,17 @@ export class KnownCluster {
     this.#ownNode = ownNode === null ? null : normalUrl(ownNode);
   }
 
-  /** This node has reported that it leads. */
+  /** Binds the client to the cluster of a node that has reported itself as the leader. */
   remember(leader: Peer): void {
     this.#hadLeader = true;
     this.#setId(leader.hello.clusterId);
   }
 
-  /** Accepts directories and nodes without a cluster too. */
+  /**
+   * Returns a rejection for a peer of another cluster. Peers without a cluster id, such as directories, are accepted.
+   */
   verify(hello: Hello, dialedUrl: string | null): LinkRejection | null {
-    // In its first start, a node may leave one cluster for another.
+    // Follows the own node until there has been a leader, because during its first start a node may switch clusters.
     if (!this.#hadLeader && dialedUrl !== null && dialedUrl === this.#ownNode) this.#setId(hello.clusterId);
     return this.isForeign(hello) ? OTHER_CLUSTER : null;
   }
@@ -43,7 +46,7 @@ export class KnownCluster {
     return own !== null && clusterId !== null && clusterId !== own && !isSuccessor(clusterId, own);
   }
 
-  /** Closes the links to nodes of other clusters. */
+  /** Sets the id of the client's cluster, and closes the links to nodes of other clusters. */
   #setId(id: string | null): void {
     if (id === null || id === this.#id) return;
     this.#id = id;

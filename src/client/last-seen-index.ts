@@ -1,6 +1,7 @@
 /**
- * The highest log index that this client has seen. Stale reads are served only by nodes that have applied it: so a client
- * reads its own writes, and never goes back in time (session guarantees: Terry et al., 1994).
+ * The highest log index that this client has seen. A node answers a stale read only if it has applied this index. A
+ * client therefore reads its own writes, and never sees an older state after a newer state (session guarantees: Terry
+ * et al., 1994).
  */
 
 export class LastSeenIndex {
@@ -16,9 +17,9 @@ export class LastSeenIndex {
   }
 
   /**
-   * Records the answer to a command or a linearizable read, which includes everything that was committed when it was sent.
-   * If the node's applied index is lower than what this client had seen then, the disks of all nodes were rolled
-   * back. The index then goes back.
+   * Records the index of an answer to a command or a linearizable read. Such an answer includes everything that was
+   * committed when the request was sent, so its index is normally at least `seenBefore`. A lower index means that the
+   * disks of all nodes were rolled back. The last seen index is then lowered too, or stale reads would wait forever.
    *
    * @param seenBefore the last seen index when the request was sent
    */

@@ -1,6 +1,7 @@
 /**
- * The search for the leader, as a pure state machine: events in, effects out. Directories and nodes are sources that
- * report every change of leader. Nodes are asked if there is no directory, or none that knows a leader.
+ * The search for the leader, as a pure state machine: events in, effects out. The client subscribes to *sources*, which
+ * are directories and nodes, and each source reports every change of leader. Nodes are asked only if no directory knows
+ * a leader. While no leader is connected, the search asks all sources again in *rounds*, with growing delays.
  */
 
 import type { Closing } from "../transport/link/index.ts";
@@ -24,50 +25,58 @@ export interface LinkFailure {
 /** A directory or a node. */
 export interface Source {
   readonly isDirectory: boolean;
-  /** The options name it, so it is never forgotten. */
+  /** True if the options of `connect` list this source. Such a source is never forgotten. */
   readonly isSeed: boolean;
-  /** Null while it is unknown. */
+  /** The id of the node. Null until the node has been reached, or reported by another source. */
   id: string | null;
-  /** The search needs a link to it. */
+  /** True if the search needs a link to this source. */
   isWanted: boolean;
-  /** The name of the process at the end of the link; null without one. Behind a load balancer, it can change. */
+  /**
+   * The name of the process that answers at this URL, or null without a link. Behind a load balancer, it can change.
+   */
   linkedTo: string | null;
-  /** The end of the last attempt to connect, if that has failed. */
+  /** The reason why the last attempt to connect has failed. Null if it has not failed. */
   failure: Closing | null;
 }
 
 /** The best report of a leader so far. */
 interface Report extends LeaderView {
-  /** A node has reported it, and not only a directory. */
+  /** True if a node has reported this leader, and not only a directory. */
   isConfirmed: boolean;
-  /** The leader failed to act as one. Other nodes are asked before it is tried again. */
+  /** True if the leader has rejected a request or not answered. Other nodes are asked before it is tried again. */
   isSuspect: boolean;
 }
 
 export interface Search {
-  /** By URL, the most recently reported last. */
+  /** The sources by URL. The source that was reported most recently comes last. */
   readonly sources: Map<string, Source>;
   /** The URL of the node in this process, if there is one. */
   readonly ownNode: string | null;
   report: Report;
-  /** Directories have reported a wrong leader for this term. Their reports of it, or of newer terms, are ignored. */
+  /**
+   * The term for which a directory has reported a wrong leader, or Infinity. Reports of directories for this term or a
+   * later term are ignored.
+   */
   distrustedTerm: number;
   /** The leader, if there is a link to it. */
   connected: LeaderInfo | null;
-  /** The leader that the program was told of, connected or not. */
+  /** The leader that the program's listeners were last told of, whether or not it is connected. */
   announced: LeaderInfo | null;
-  /** How often all sources were asked since there was a leader. */
+  /** The number of rounds since a leader was last connected. */
   rounds: number;
   hadLeader: boolean;
-  /** A call is open for longer than `HANG_MS`. */
+  /** True while a call to the leader has been open for longer than `HANG_MS`. */
   isHanging: boolean;
-  /** The times of the next round, of the connection of an idle client, and of the next look at open calls. */
+  /**
+   * The times of three timers: the next round, the delayed connection of an idle client, and the next check for hanging
+   * calls.
+   */
   readonly dueMs: { round: number; connect: number; calls: number };
 }
 
 export type SearchEvent =
   | { readonly type: "start" }
-  /** The time that `nextTickMs` has returned has come. */
+  /** The time from `nextTickMs` has come. */
   | { readonly type: "tick" }
   /** A call needs the leader now. */
   | { readonly type: "call" }
@@ -77,26 +86,26 @@ export type SearchEvent =
   | { readonly type: "members"; readonly members: readonly Member[] }
   | { readonly type: "link-up"; readonly url: string; readonly name: string }
   | { readonly type: "link-failed"; readonly url: string; readonly closing: Closing }
-  /** A link that is `closed` was neither wanted nor in use. */
+  /** A link is "lost" if it broke, and "closed" if the client has closed it because it was no longer needed. */
   | { readonly type: "link-lost" | "link-closed"; readonly url: string };
 
 export type SearchEffect =
-  /** Asks a linked source for the leader and all further changes, and a directory also for the nodes. */
+  /** Asks a linked source to report the leader, now and after each change. A directory is also asked for its nodes. */
   | { readonly type: "subscribe"; readonly url: string; readonly isDirectory: boolean }
   /** Asks the connected leader for the members. */
   | { readonly type: "fetch-members" }
   /** A leader is connected: a new one, or the same one in a new term or over a new link. */
   | { readonly type: "connected"; readonly leader: LeaderInfo }
-  /** The connected leader is gone. It may never answer, although its link can stay open. */
+  /** The connected leader is no longer trusted. Its link may stay open, but its answers may never come. */
   | { readonly type: "lost" }
   | { readonly type: "announce"; readonly leader: LeaderInfo | null }
   /** Emitted once for each URL and reason, until the URL can be reached again. */
   | { readonly type: "link-failed"; readonly failure: LinkFailure };
 
-/** The readings of the environment for one step. */
+/** The inputs of one step other than its event, so that the step itself stays pure. */
 export interface Readings {
   readonly nowMs: number;
-  /** From 0 up to 1. */
+  /** A random number, at least 0 and less than 1. */
   readonly random: number;
   /** The time at which the oldest open call to the leader has started; infinite if there is none. */
   readonly openSinceMs: number;
@@ -108,18 +117,22 @@ interface Step extends Readings {
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
-/** Directories have this time to report a leader before the nodes are asked as well. It doubles with every round. */
+/**
+ * The delay before the first round, in which directories can report a leader before the nodes are asked too. It doubles
+ * with each round.
+ */
 const ROUND_MS = 100;
 const MAX_ROUND_MS = 1_000;
 /**
- * Idle clients connect to a new leader after a random delay between these, to avoid a thundering herd: thousands of new
- * links at once would keep the leader from its work.
+ * An idle client connects to a new leader after a random delay in this range. Thousands of clients that connect at once
+ * would keep the leader from its work.
  */
 const MIN_IDLE_CONNECT_MS = 2_000;
 const MAX_IDLE_CONNECT_MS = 10_000;
 /**
- * If a call is open for this long, the leader may have been cut off together with those that would report the next one,
- * so all nodes are asked. Not shorter than `maxProposalWaitMs`, because calls of a busy leader may take that long.
+ * If a call is open for this long, the client asks all nodes for the leader. The leader may be cut off, together with
+ * the sources that would report its successor. This time is not shorter than `maxProposalWaitMs`, because a busy leader
+ * may take that long to answer.
  */
 const HANG_MS = 2_000;
 /** The most sources that are remembered. */
@@ -149,14 +162,16 @@ const UNKNOWN_NODE = { isDirectory: false, isSeed: false, id: null, isWanted: fa
 
 export const nextTickMs = ({ dueMs }: Search): number => Math.min(dueMs.round, dueMs.connect, dueMs.calls);
 
-/** Returns false if the event `call` would change nothing. */
+/** Returns false if the event `call` would change nothing, so that most calls can skip it. */
 export const needsCallEvent = ({ dueMs }: Search): boolean => dueMs.connect !== NEVER || dueMs.calls === NEVER;
 
 export const nodesOf = ({ sources }: Search): [string, Source][] => [...sources].filter(([, one]) => !one.isDirectory);
 
 const hasDirectories = ({ sources }: Search): boolean => [...sources.values()].some(({ isDirectory }) => isDirectory);
 
-/** Handles an event. Afterwards the driver keeps links to the wanted sources, and then carries out the effects. */
+/**
+ * Handles an event. The caller, `LeaderTracker`, then opens links to the wanted sources, and carries out the effects.
+ */
 export function stepSearch(search: Search, event: SearchEvent, readings: Readings): SearchEffect[] {
   const step: Step = { ...readings, search, effects: [] };
   handle(step, event);
@@ -226,25 +241,28 @@ function handleLinkLost(step: Step, url: string): void {
     disconnect(step);
     announce(step, null);
     resume(step);
-  } else if (!hasDirectories(step.search)) step.effects.push({ type: "fetch-members" }); // It may have been replaced.
+    // The lost node may have been replaced.
+  } else if (!hasDirectories(step.search)) step.effects.push({ type: "fetch-members" });
 }
 
 function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory: boolean): void {
   const { search } = step;
   if (leader === null) {
-    // The election of a new term may fail, and the old leader go on: so it is only suspected.
+    // The election in the newer term may fail, and the old leader may continue. It is therefore only suspected.
     if (search.announced !== null && term > search.announced.term) suspect(step);
     return;
   }
   if (!weighReport(search, term, leader.id, isFromDirectory)) {
-    // The first report may have had a URL from which the leader has moved. The next round tries this one, too.
+    // The earlier report for this term may have had an outdated URL. Remembers this URL, so the next round tries it
+    // too.
     if (search.connected === null && term === search.report.term) addNode(search, leader.url, leader.id);
     return;
   }
   const isOlder = term < search.report.term;
   search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
   const source = addNode(search, leader.url, leader.id);
-  // The reporter may be behind. If this leader has reported its successor already, it does so again only when asked.
+  // This report may be outdated, and its leader may have told us of a successor already. A source does not repeat a
+  // report by itself, so asks that node again.
   if (isOlder && source.linkedTo !== null)
     step.effects.push({ type: "subscribe", url: leader.url, isDirectory: false });
   const isIdle = search.hadLeader && step.openSinceMs === NEVER;
@@ -263,9 +281,11 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
 }
 
 /**
- * Returns true if a report replaces the best one so far. Reports of older terms are outdated. The exceptions: a
- * directory stores whatever it was sent, and the report may have been about another cluster. If the reported leader
- * could not be connected before the next round, or does not lead, reports of nodes take precedence.
+ * Returns true if a report should replace the best report so far. Normally the report with the newer term wins.
+ *
+ * A newer term can be wrong, however, because a directory stores whatever it is sent, even by another cluster. A node's
+ * report of an older term therefore wins if the reported leader has not been connected within a round, and is either
+ * suspect or known only from a directory.
  */
 function weighReport(search: Search, term: number, leader: string, isFromDirectory: boolean): boolean {
   const { report } = search;
@@ -288,7 +308,7 @@ function suspect(step: Step): void {
   scheduleRound(step);
 }
 
-/** Remembers a node. If there are too many, forgets the one whose last report is the oldest. */
+/** Remembers a node. If there are too many sources, forgets the node that was reported longest ago. */
 function addNode({ sources, report, connected }: Search, url: string, id: string): Source {
   const source = sources.get(url) ?? { ...UNKNOWN_NODE };
   if (source.isDirectory) return source;
@@ -309,7 +329,7 @@ function subscribe(step: Step, url: string, { isDirectory, linkedTo }: Source): 
   const { report } = search;
   step.effects.push({ type: "subscribe", url, isDirectory });
   if (isDirectory) return;
-  // This host may not reach the leader's own URL, but another one: for example a port that is forwarded.
+  // The client may be unable to reach the leader at its own URL, but reach it at this one, such as a forwarded port.
   const { leader, isSuspect } = report;
   const isLeader = search.connected === null && !isSuspect && leader !== null && leader.id === linkedTo;
   if (isLeader && !isLinked(search, leader)) search.report = { ...report, leader: { ...leader, url } };
@@ -318,7 +338,7 @@ function subscribe(step: Step, url: string, { isDirectory, linkedTo }: Source): 
 
 const isLinked = ({ sources }: Search, { id, url }: Member): boolean => sources.get(url)?.linkedTo === id;
 
-/** Wants a link to the reported leader. Once the link is up, the leader is connected. */
+/** Requests a link to the reported leader. If the link is already up, marks the leader as connected. */
 function connect(step: Step): void {
   const { search } = step;
   const { term, leader, isSuspect } = search.report;
@@ -378,8 +398,9 @@ function checkCalls({ search, nowMs, openSinceMs }: Step): void {
 }
 
 /**
- * The nodes that report the next leader if this one hangs: the node in this process, or any other node. None if
- * directories do so. While no other node is linked, or the leader seems to hang, all are tried.
+ * Returns the nodes to stay linked to beside the leader, so that the client learns of a successor if the leader hangs.
+ * One node is enough, preferably the node in this process. With directories, no other node is needed. Returns all nodes
+ * while no other node is linked, or while the leader seems to hang.
  */
 function observersBeside(search: Search, leader: string): string[] {
   const others = nodesOf(search).filter(([url]) => url !== leader);

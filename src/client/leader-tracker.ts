@@ -34,7 +34,7 @@ export type { LeaderInfo, LinkFailure };
 
 export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
 
-/** A leader with a link to it. Each term and each link has another object. */
+/** A leader to which the client has a link. A new term or a new link gets a new object, so identity detects changes. */
 export interface ConnectedLeader extends LeaderInfo {
   readonly node: NodeRef;
   readonly clusterId: string;
@@ -53,7 +53,7 @@ export interface LeaderTrackerOptions {
   readonly explainBusy?: (() => string | undefined) | undefined;
   /** See `Readings`. */
   openSinceMs(): number;
-  /** See `SearchEffect` for these four. */
+  /** The callbacks for the effects "connected", "lost", "announce" and "link-failed". See `SearchEffect`. */
   onConnected(leader: ConnectedLeader): void;
   onLost(): void;
   onChange(leader: LeaderInfo | null): void;
@@ -63,15 +63,18 @@ export interface LeaderTrackerOptions {
 interface KeptLink {
   readonly release: () => void;
   peer: Peer | null;
-  /** The last explanation of the node why it has no leader. */
+  /** The node's latest explanation of why it knows no leader. */
   reason?: string | undefined;
-  /** The number of attempts that use it. */
+  /** The number of attempts that currently use this link. */
   holds: number;
-  /** It is kept until then for the next request; null after a failure, so that it is not opened again for nothing. */
+  /**
+   * The time until which an unused link stays open for the next request. Null after a failure, so that the client does
+   * not reconnect a link that nothing needs.
+   */
   idleUntilMs: number | null;
 }
 
-/** A link that only requests have used is closed after this time without one. */
+/** A link that the search does not need is closed when no request has used it for this time. */
 const IDLE_LINK_MS = 10_000;
 const ASK_OPTIONS = { timeoutMs: 2_000 };
 
@@ -103,13 +106,13 @@ export class LeaderTracker {
     return this.#search.announced;
   }
 
-  /** The connected leader, for a call that needs it now: an idle client stops delaying its connection. */
+  /** Returns the connected leader, or null. If an idle client has been delaying its connection, it connects now. */
   connect(): ConnectedLeader | null {
     if (needsCallEvent(this.#search)) this.#step({ type: "call" });
     return this.#leader;
   }
 
-  /** The known nodes. The id of one that was never reached or reported is null. */
+  /** The known nodes. A node's id is null until the node has been reached or reported. */
   get nodes(): { readonly id: string | null; readonly url: string }[] {
     return nodesOf(this.#search).map(([url, { id }]) => ({ id, url }));
   }
@@ -121,8 +124,8 @@ export class LeaderTracker {
   }
 
   /**
-   * The URLs of all nodes: first the leader, then those that are linked, then those that were reported last. Old ones
-   * may have been replaced.
+   * The URLs of all nodes, in the order in which to try them: the leader, the linked nodes, and then the rest. Among
+   * equals, the most recently reported node comes first, because older nodes may have been replaced.
    */
   get candidates(): string[] {
     const rank = (url: string): number => (url === this.#leader?.url ? 0 : this.#links.get(url)?.peer ? 1 : 2);
@@ -132,7 +135,10 @@ export class LeaderTracker {
       .sort((a, b) => rank(a) - rank(b));
   }
 
-  /** The URLs of a node, the newest last. If there is none, the members are fetched for the next call. */
+  /**
+   * Returns the known URLs of a node, the newest last. If none is known, fetches the members, so that a retry finds
+   * one.
+   */
   urlsOf(id: string): string[] {
     const urls = this.nodes.flatMap((node) => (node.id === id ? [node.url] : []));
     if (urls.length === 0 && this.connect() !== null) this.#fetchMembers();
@@ -145,12 +151,12 @@ export class LeaderTracker {
     return this.#options.context.ref(`${url}/${NODE_ACTOR}`, nodeProtocol);
   }
 
-  /** Sends a message that ends something at a node, if there is a link to it. */
+  /** Sends a message to a node if a link to it is open. For cleanup messages, which are not worth opening a link. */
   tell(url: string, message: NodeMessage): void {
     this.#links.get(url)?.peer?.ref(NODE_ACTOR, nodeProtocol).tell(message);
   }
 
-  /** Keeps a link to a node until the returned function is called, once. */
+  /** Keeps the link to a node open until the returned function is called. That function must be called only once. */
   holdLink(url: string): () => void {
     const link = this.#keep(url);
     link.holds++;
@@ -162,7 +168,9 @@ export class LeaderTracker {
     };
   }
 
-  /** The error of a call that has timed out. If there is no leader, it says why no address has led to one. */
+  /**
+   * Returns the error for a call that has timed out. Without a leader, the error says what happened at each address.
+   */
   timeoutError(timeoutMs: number): ConclaveError {
     const explanation = this.#options.explainTimeout?.();
     if (explanation !== undefined) {
@@ -176,7 +184,7 @@ export class LeaderTracker {
     return noLeaderError(timeoutMs, this.#search, { wasAccepted: this.#hadLink, canChange }, reason);
   }
 
-  /** The error of a call that has timed out after this rejection. */
+  /** Returns the error for a call whose last attempt was rejected. For `BUSY`, uses the message of `explainBusy`. */
   explainRejection(error: ConclaveError): ConclaveError {
     const explanation = error.code === "BUSY" ? this.#options.explainBusy?.() : undefined;
     return explanation === undefined ? error : new ConclaveError("BUSY", explanation, { details: error.details });
@@ -191,7 +199,9 @@ export class LeaderTracker {
     this.#alarm.cancel();
   }
 
-  /** The leader rejected a request because it does not lead, or did not answer: looks for another one. */
+  /**
+   * Starts looking for another leader, because this leader has rejected a request as a follower, or has not answered.
+   */
   suspect(leader: ConnectedLeader): void {
     if (this.#leader === leader) this.#step({ type: "suspect" });
   }
@@ -205,7 +215,8 @@ export class LeaderTracker {
     const { knownCluster } = this.#options;
     if (from === null || knownCluster.isForeign(from.hello)) return;
     const isFromDirectory = this.#search.sources.get(from.url ?? "")?.isDirectory === true;
-    // Not when it is connected: a link that looks open may lead to an earlier process, of another cluster.
+    // Binds the client to a cluster only when its leader reports itself. An open link is not proof enough, because it
+    // may still lead to a dead process of another cluster.
     if (!isFromDirectory && from.hello.name === leader?.id) knownCluster.remember(from);
     const view = { term, leader: leader && { id: leader.id, url: normalUrl(leader.url) } };
     this.#step({ type: "report", from: from.url, view });
@@ -213,7 +224,7 @@ export class LeaderTracker {
 
   linkUp(url: string, peer: Peer): void {
     const link = this.#links.get(url);
-    if (link === undefined) return; // It was released since.
+    if (link === undefined) return; // The link was released while it was connecting.
     link.peer = peer;
     link.idleUntilMs ??= 0;
     this.#hadLink = true;
@@ -278,7 +289,9 @@ export class LeaderTracker {
     }
   }
 
-  /** Keeps the links that are wanted, held, or were used a short time ago, and releases the others. */
+  /**
+   * Keeps the links that the search wants, that requests hold, or that were used recently. Releases all other links.
+   */
   #updateLinks(): void {
     if (this.#isClosed) return;
     const { sources } = this.#search;
@@ -305,7 +318,7 @@ export class LeaderTracker {
     return link;
   }
 
-  /** Errors are ignored: the next round asks again. */
+  /** Asks a source to report the leader. Ignores errors, because the next round asks again. */
   #subscribe(url: string, isDirectory: boolean): void {
     const link = this.#links.get(url);
     if (link?.peer == null) return;
@@ -326,7 +339,10 @@ export class LeaderTracker {
     );
   }
 
-  /** A replica that has left hears of no leader. But it may know members that are newer than this client's list. */
+  /**
+   * Asks the node in this process for the members. After that node has left the cluster, it learns of no leader, but it
+   * may know newer members than this client does.
+   */
   #fetchOwnMembers(url: string): void {
     if (this.#options.directories.length > 0 || this.#search.rounds <= 1) return;
     const asked = this.node(url).ask({ type: "members" }, ASK_OPTIONS);

@@ -34,7 +34,7 @@ export interface Emission<Change> {
 
 /** Options of `changes`, the method of a machine's client. */
 export interface ChangesOptions extends WatchOptions {
-  /** Only changes that were emitted for this topic. */
+  /** Watches only the changes that were emitted for this topic. */
   readonly topic?: string;
 }
 
@@ -44,8 +44,8 @@ const CHANGES_OPTIONS: OptionTypes<ChangesOptions> = { ...WATCH_OPTIONS, topic: 
 export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CommandOptions> &
   MethodsOf<Q, A, ReadOptions> & {
     /**
-     * Watches the changes that the machine emits. Each is delivered once and in order, as by `Client.watch`. It
-     * waits while the machine is not active.
+     * Watches the changes that the machine emits. Each change is delivered once and in order, as in `Client.watch`. If
+     * the cluster does not run the machine yet, the watch waits.
      *
      * @throws ConclaveError `COMPACTED`
      */
@@ -63,7 +63,7 @@ export interface MachineClientOptions {
   readonly maxCalls: number;
 }
 
-/** Returns the object with the methods. */
+/** Returns an object with one method for each command and query of a machine, and the method `changes`. */
 export function machineClient(machine: AnyMachine, options: MachineClientOptions): unknown {
   const { name } = machine;
   const { client } = options;
@@ -76,7 +76,8 @@ export function machineClient(machine: AnyMachine, options: MachineClientOptions
       decodeResult(await client.query(interfaceQuery, readOptions)) as MachineInterface,
   });
   const encode = (type: "command" | "query", method: string, args: unknown): Uint8Array => {
-    // Nodes validate, too, but do not send the messages of other libraries.
+    // The nodes validate too. But they do not return the messages of third-party schema libraries, so only this check
+    // gives the caller a helpful message.
     if (hasForeignSchema(machine, method)) validateArgs(machine, method, args);
     try {
       return encodeCall(machine, { type, name: method, args });
@@ -157,7 +158,7 @@ function changesOf(machine: AnyMachine, topic: string | null): WatchSource<Emiss
     newestQuery: query(0, 0),
     newest: (answer) => {
       const page = decodeTypedChanges(answer);
-      if (page.type === "inactive") return 0; // It has changed nothing yet.
+      if (page.type === "inactive") return 0; // An inactive machine has no changes yet.
       return page.type === "changes" ? page.nextRevision - 1 : page.firstRevision - 1;
     },
     query,

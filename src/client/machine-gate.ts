@@ -1,6 +1,6 @@
 /**
- * Holds back calls that the cluster can't run yet: those of a machine that is not active yet, and those of a method
- * that is new in a later version than the active one. All other calls pass at once.
+ * Delays calls that the cluster can't run yet, for example during a deployment. A call waits if its machine is not
+ * active yet, or if its method exists only in a later version than the active version. All other calls pass at once.
  */
 
 import type { AnyMachine } from "../machine/typed/definition.ts";
@@ -18,7 +18,7 @@ const FETCH_TIMEOUT_MS = 2_000;
 class WaitingCall extends OpenCall<void> {
   /** The name of the command or query. */
   readonly method: string;
-  /** Why the cluster could not run the call when it was last asked. */
+  /** The reason why the cluster could not run the call at the last check. The caller gets this error on a timeout. */
   rejection: ConclaveError | null = null;
   protected readonly onEnd: () => void;
 
@@ -43,7 +43,10 @@ export interface GateOptions extends CallsOptions {
 
 export class MachineGate {
   readonly #options: GateOptions;
-  /** Only while calls wait. The client refers to it, and would keep each definition that a program has reloaded. */
+  /**
+   * Exists only while calls wait. A `Calls` listens for the client's end, so a permanent one would keep every machine
+   * definition in memory that a hot reload has replaced.
+   */
   #calls: Calls | null = null;
   readonly #waiting = new Set<WaitingCall>();
   /** Aborted when the last waiting call has ended. */
@@ -54,7 +57,7 @@ export class MachineGate {
     this.#options = options;
   }
 
-  /** Runs a call as soon as the cluster can run the method, with what is left of a timeout that was set. */
+  /** Runs a call as soon as the cluster can run its method. The wait counts toward an explicit timeout. */
   pass<T, Options extends CallOptions>(
     method: string,
     options: Options,
@@ -78,14 +81,14 @@ export class MachineGate {
       );
   }
 
-  /** Fetches the active version until no call waits. */
+  /** Polls the active version of the machine until no call waits any longer. */
   async #poll(): Promise<void> {
     const { environment, machine, fetchInterface } = this.#options;
     this.#polling = new AbortController();
     const { signal } = this.#polling;
-    await Promise.resolve(); // Calls that begin together share the first answer.
+    await Promise.resolve(); // Waits a tick, so that calls which begin together share the first answer.
     for (const backoff = new Backoff(environment); !signal.aborted; await backoff.wait(null, signal)) {
-      // The answer may be older than calls that begin later, so it does not explain their timeout.
+      // Only calls that exist now get their `rejection` from this answer. It could be outdated for later calls.
       const asking = [...this.#waiting];
       try {
         const active = await fetchInterface({ timeoutMs: FETCH_TIMEOUT_MS, signal });
@@ -106,12 +109,12 @@ export class MachineGate {
   #release(active: MachineInterface): void {
     const { machine } = this.#options;
     const names = new Set(active.names);
-    // A method that no version up to the active one has is a mistake of the caller. The machine rejects it.
+    // If the cluster has caught up with this program, unknown methods pass too. The machine then rejects them.
     const canRun = (method: string): boolean => names.has(method) || active.version >= machine.version;
     const release = (): void => {
       const released = [...this.#waiting].filter(({ method }) => canRun(method));
       for (const call of released) call.resolve();
-      // New calls wait until the released ones were sent, to keep the order.
+      // Keeps new calls waiting until the released calls have been sent, so that no call overtakes another.
       if (released.length > 0) runSoon(release);
       else this.#canRun = canRun;
     };

@@ -6,9 +6,9 @@ import { isRejectionCode, REJECTION_CODES, REVOKED, type RejectionCode } from ".
 import type { Search, Source } from "./leader-search.ts";
 
 export interface SecretState {
-  /** The cluster has accepted this client before. */
+  /** True if the cluster has accepted this client before. */
   readonly wasAccepted: boolean;
-  /** The client fetches a token for each connection. */
+  /** True if the client fetches a new token for each connection, so that a rejection may not last. */
   readonly canChange: boolean;
 }
 
@@ -16,9 +16,9 @@ export interface SecretState {
 const MAX_LISTED = 10;
 
 /**
- * Returns `NO_LEADER`, or the error with which the cluster has rejected the secret.
+ * Returns the error for a call that has found no leader. That is `NO_LEADER`, unless the cause is a rejected secret.
  *
- * @param explanation of a node that has no leader
+ * @param explanation a node's own explanation of why it has no leader
  */
 export function noLeaderError(
   timeoutMs: number,
@@ -26,7 +26,8 @@ export function noLeaderError(
   secret: SecretState,
   explanation?: string,
 ): ConclaveError {
-  // A node that processes share reports the port 0 as its own. Only the addresses that the client was given lead to it.
+  // Leaves out URLs with port 0. A node that several processes share reports such a URL, and is reachable only at the
+  // addresses that the client was given.
   const reachable = [...sources].filter(([url, { isSeed }]) => isSeed || !url.endsWith(":0"));
   const all = reachable.map(([, source]) => source);
   const reasonOf = ({ isDirectory, linkedTo, failure }: Source): string => {
@@ -41,7 +42,7 @@ export function noLeaderError(
   const tried = `Tried ${listed.join("; ")}.`;
   const code = findRejection(all, secret);
   if (code === undefined) {
-    // Workers and watches retry, so no caller may see the error.
+    // Warns too, because workers and watches retry silently, so that no caller may ever see the error.
     if (all.some((source) => CODES.some((one) => hasRejected(source, one))))
       warn(
         "client-rejected",
@@ -53,10 +54,11 @@ export function noLeaderError(
     const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
     return new ConclaveError("NO_LEADER", message, { details: { attempts } });
   }
-  // A revocation holds for the whole cluster, but a single node that reports an expiry may have a wrong clock.
+  // One report of a revocation is proof. An expiry is certain only if all sources report it, because a single node may
+  // have a wrong clock.
   const isCertain = all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
-  // Only the cluster itself can report that a secret has expired. Any process at its addresses can report a wrong one,
-  // such as a node that was started with the wrong secret by mistake.
+  // A client that was accepted before keeps trying after a "wrong secret", because any process can answer that, such as
+  // a node that was started with the wrong secret. Only the real cluster can report an expired secret.
   const isFinal = isCertain && !secret.canChange && (code === "SECRET_EXPIRED" || !secret.wasAccepted);
   const message =
     code === "SECRET_EXPIRED"
@@ -75,7 +77,7 @@ const reportsRevocation = (source: Source): boolean =>
   hasRejected(source, "SECRET_EXPIRED") && source.failure?.reason === REVOKED;
 
 function findRejection(all: readonly Source[], { canChange }: SecretState): RejectionCode | undefined {
-  // Directories know no revocations, and neither does a node that is cut off.
+  // One report of a revocation is enough, because directories and cut-off nodes do not know of revocations.
   if (!canChange && all.some(reportsRevocation)) return "SECRET_EXPIRED";
   const isAccepted = all.some(({ isDirectory, linkedTo }) => !isDirectory && linkedTo !== null);
   if (!isAccepted && all.some((source) => hasRejected(source, "SECRET_EXPIRED"))) return "SECRET_EXPIRED";

@@ -9,9 +9,12 @@ import type { Consistency } from "../transport/protocol/node.ts";
 
 /** Options of `connect`. At least one directory or node is needed. */
 export interface ConnectOptions {
-  /** The URLs of directories, `ws://host:port`. One that answers is enough. */
+  /**
+   * The URLs of directories, as `ws://host:port`. A directory is an optional name server that knows the leader. It is
+   * enough if one of them answers.
+   */
   readonly directories?: readonly string[];
-  /** The URLs of nodes. They are used while no directory answers. */
+  /** The URLs of nodes. If there are `directories`, the nodes are asked only while no directory knows the leader. */
   readonly nodes?: readonly string[];
   /** @internal The URL of the node in this process. */
   readonly ownNode?: string;
@@ -19,7 +22,7 @@ export interface ConnectOptions {
   readonly maxRedialMs?: number;
   /** @internal Explains a timeout, in place of the list of addresses that were tried. */
   readonly explainTimeout?: () => string;
-  /** @internal Returns why the node is `BUSY`, if this process knows more than the node. */
+  /** @internal Returns a better message for `BUSY`, if this process knows the reason better than the node does. */
   readonly explainBusy?: () => string | undefined;
   /**
    * The secret of the cluster, or one with fewer rights from `conclave secret --client`. Default: the environment variable
@@ -27,25 +30,31 @@ export interface ConnectOptions {
    */
   readonly secret?: string | undefined;
   /**
-   * In place of `secret`, for users and browsers: a token from `client.accessToken`, or one that `authenticate` of the nodes
-   * accepts. A function is called for each connection, so that it can get a new token from your server.
+   * An access token, which users and browsers pass in place of `secret`. It comes from `client.accessToken`, or is a
+   * token that the nodes' option `authenticate` accepts. If you pass a function, it is called for each connection, so
+   * it can fetch a fresh token from your server.
    */
   readonly accessToken?: string | (() => Promise<string>) | undefined;
-  /** For servers with certificates of your own; also the certificate of this client, for mutual TLS. */
+  /**
+   * The TLS files of this client: the authority that has signed the nodes' certificates, and for mutual TLS the
+   * client's own certificate.
+   */
   readonly tls?: TlsFiles;
-  /** Connects in plain text if a server does not use TLS, although there is a secret. Default: false. */
+  /** If true, a client with a secret also connects to servers that do not use TLS. Default: false. */
   readonly insecure?: boolean;
   /** The name of the cluster. Links to other clusters are rejected. Default: any. */
   readonly cluster?: string;
   /**
-   * The timeout of calls that set none. Default 5,000 ms, which for a write start again whenever the cluster answers
-   * an earlier write of this client. A timeout that is set counts from the start of the call.
+   * The timeout of calls that have no `timeoutMs` of their own, counted from the start of each call.
+   *
+   * Default: 5,000 ms. For a write, this default starts again whenever the cluster answers an earlier write of this
+   * client, so that a large burst of writes does not time out.
    */
   readonly timeoutMs?: number;
   /**
-   * The default time to live of the locks, elections, singletons, registrations and leases of this client, and that of
-   * its actors. Others take them over at most this long after the process has died. Choose five times the longest block
-   * of the event loop. From 10 ms to 24 hours; default 10,000 ms.
+   * The default time to live of this client's locks, elections, singletons, registrations, leases and actors. If this
+   * process dies, other processes take these over after at most this time. Choose five times the longest time for which
+   * your event loop is blocked. From 10 ms to 24 hours; default 10,000 ms.
    */
   readonly ttlMs?: number | undefined;
   /** Longer keys are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 KiB. */
@@ -64,7 +73,7 @@ export interface ConnectOptions {
 export interface CallOptions {
   /** The call fails after this time. Default: the `timeoutMs` of `connect`. */
   readonly timeoutMs?: number;
-  /** Cancels the call: with `ABORTED` if nothing was sent, otherwise with `UNKNOWN_OUTCOME`. */
+  /** Cancels the call. It fails with `ABORTED`, or with `UNKNOWN_OUTCOME` if it is a write that was already sent. */
   readonly signal?: AbortSignal;
 }
 
@@ -85,22 +94,25 @@ export interface LeaseOptions {
 
 export const LEASE_OPTIONS: OptionTypes<LeaseOptions> = { ttlMs: "number?", signal: "AbortSignal?" };
 
-/** A lease, which is renewed until it is released. Commands that get it as an option can attach things to it. */
+/**
+ * A lease ties things in the cluster to the life of this process. Pass it as the option `lease` of a write, and the
+ * cluster removes what that write has attached when the lease ends. The client renews the lease until you release it.
+ */
 export interface Lease {
-  /** Larger than that of every earlier lease. */
+  /** A number that is larger than the token of every earlier lease. See `Lock.fencingToken`. */
   readonly fencingToken: number;
   /**
-   * Aborted before the cluster ends the attachments: with `LOST` if the lease could not be renewed in time, and with
-   * `RELEASED`. Reading `signal.aborted` checks the clock, while the `abort` event is late after a pause of the
-   * process.
+   * Aborted before the cluster removes what is attached to the lease. The reason is `LOST` if the lease could not be
+   * renewed in time, or `RELEASED`. `signal.aborted` reads the clock, so it is right even just after a pause of the
+   * process, when the `abort` event has not fired yet.
    */
   readonly signal: AbortSignal;
   /** False as soon as the lease may have ended. */
   readonly isHeld: boolean;
   /**
-   * Ends the lease and its attachments, also those of calls whose outcome is unknown. Resolves when the cluster has
-   * done so. If that takes longer than `ttlMs` or 5 seconds, it resolves then, and the client keeps trying. Never
-   * rejects.
+   * Ends the lease, and removes everything that is attached to it, even by calls whose outcome is unknown. Resolves
+   * when the cluster has done so, but at the latest after `ttlMs` or 5 seconds, whichever is shorter. The client then
+   * keeps trying in the background. Never rejects.
    */
   release(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -116,7 +128,10 @@ export const COMMAND_OPTIONS: OptionTypes<CommandOptions> = { ...CALL_OPTIONS, l
 
 /** Options of every read. */
 export interface ReadOptions extends CallOptions {
-  /** Default `linearizable`. */
+  /**
+   * How fresh the result must be. `linearizable`, the default, returns the latest acknowledged value. `lease` does so
+   * too, and can be faster, but relies on the nodes' clocks. `stale` may return an older value, from any node.
+   */
   readonly consistency?: Consistency;
   /** The id of the node that answers. Default: the leader; for `stale`, any node. */
   readonly node?: string;
@@ -132,7 +147,7 @@ export const READ_OPTIONS: OptionTypes<ReadOptions> = {
 export interface ListOptions extends ReadOptions {
   /** The most entries to return, from 1 to 10,000. Default 100. */
   readonly limit?: number;
-  /** Returns only keys after this one: the last key of the page before. */
+  /** Continues a list: pass the last key of the previous page. */
   readonly after?: string;
 }
 
@@ -140,7 +155,7 @@ export const LIST_OPTIONS: OptionTypes<ListOptions> = { ...READ_OPTIONS, limit: 
 
 /** Options of `watch`. */
 export interface WatchOptions {
-  /** The first revision to deliver. Default: the one after the newest, so that only new changes are delivered. */
+  /** The revision of the first change to deliver. By default, only new changes are delivered. */
   readonly fromRevision?: number;
   /** Ends the watch with `ABORTED`. */
   readonly signal?: AbortSignal;

@@ -1,4 +1,7 @@
-/** Presence: the members of topics, as the leader reports them. A new leader learns of them from their clients. */
+/**
+ * Presence: the lists of the members of topics. Only the leader knows the members, and does not replicate them. After a
+ * change of leader, each client therefore joins its topics again.
+ */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -17,7 +20,7 @@ import type { RequestFields, TopicRequests } from "./topic-requests.ts";
 
 /** A member of a topic. */
 export interface PresentMember {
-  /** Random. Each call of `presence` with a value has another one. */
+  /** A random id. Each call of `presence` with a `value` creates a new member with its own id. */
   readonly id: string;
   readonly value: unknown;
 }
@@ -29,7 +32,10 @@ export interface PresenceChange extends PresentMember {
 
 /** The options of `presence`. */
 export interface PresenceOptions extends CallOptions {
-  /** Plain data that all others see, at most 1 KiB. Without it, this client sees the members, and is none itself. */
+  /**
+   * Plain data of at most 1 KiB, which all clients see in the list of members. Without a value, this client sees the
+   * members but is not a member itself.
+   */
   readonly value?: unknown;
   /** Called for each member that joins or leaves after `presence` has resolved. */
   readonly onChange?: (change: PresenceChange) => void;
@@ -45,9 +51,9 @@ export const PRESENCE_OPTIONS: OptionTypes<PresenceOptions> = {
 
 /** The members of a topic, as returned by `presence`. */
 export interface Presence {
-  /** The id of this member; null if it only sees the others. */
+  /** The id of this client's own member. Null if `presence` was called without a `value`. */
   readonly id: string | null;
-  /** The present members, this one included. */
+  /** The current members, including this client's own member. */
   readonly members: readonly PresentMember[];
   /** Leaves the topic. */
   close(): Promise<void>;
@@ -56,10 +62,10 @@ export interface Presence {
 
 /** A call of `presence`. */
 interface Participant {
-  /** Null if it is not a member. */
+  /** The member that this call has added. Null if the call only watches. */
   readonly own: { readonly id: string; readonly value: Uint8Array } | null;
   readonly onChange: (change: PresenceChange) => void;
-  /** `presence` has resolved. */
+  /** True once `presence` has resolved. `onChange` is not called before that. */
   isActive: boolean;
 }
 
@@ -67,11 +73,13 @@ interface MemberList {
   readonly topic: string;
   readonly participants: Set<Participant>;
   readonly members: Map<string, PresentMember>;
-  /** The ids of members that an earlier leader has reported, and not the present one. */
+  /**
+   * The ids of members that were known before the list was reloaded, and that the leader has not reported again yet.
+   */
   unconfirmed: Set<string>;
   /** Removes the unconfirmed members. */
   readonly alarm: Alarm;
-  /** Until then, members may be connecting to a new leader. */
+  /** Until this time, unconfirmed members are kept, because they may still be connecting to the new leader. */
   rejoinUntilMs: number;
 }
 
@@ -126,7 +134,7 @@ export class MemberLists {
     };
   }
 
-  /** The connected leader is gone, or has begun a new term. Its last notifications may be dropped. */
+  /** Called when the leader is lost or has begun a new term. A list that is being loaded may then be incomplete. */
   leaderLost(): void {
     this.#leadersLost++;
   }
@@ -174,7 +182,7 @@ export class MemberLists {
     return list;
   }
 
-  /** Loads a list for a new participant, until one leader has answered all requests. All attempts share one timeout. */
+  /** Joins a topic and loads its list. Starts over if the leader changes in between. All attempts share one timeout. */
   async #enter(list: MemberList, participant: Participant, options: CallOptions): Promise<void> {
     let deadlineMs: number | null = null;
     const onOpen = (call: Request): void => {
@@ -204,12 +212,13 @@ export class MemberLists {
       try {
         await ask({ type: "join", topic, ...own });
       } finally {
-        // It may have left before this request was sent. An aborted request may have been sent, too.
+        // If the participant has left in the meantime, its "leave" may have overtaken this "join". Leaves again, even
+        // after an abort, because the request may have been sent.
         if (!list.participants.has(participant)) this.#requests.tell("leave", topic, own.id);
       }
     });
     await Promise.all([...joins, ask({ type: "watch-members", topic })]);
-    // The members were received before the answer, and are handled at the end of this turn.
+    // Waits for the end of the tick. The members arrive before the answer, but are handled only then.
     await new Promise<void>((resolve) => this.#environment.clock.defer(resolve));
   }
 
@@ -241,7 +250,7 @@ function addMember(list: MemberList, id: string, bytes: Uint8Array): void {
   try {
     value = decodeUntrusted(bytes);
   } catch {
-    return; // The leader does not decode values.
+    return; // Skips an invalid value. The leader passes values on without checking them.
   }
   list.members.set(id, { id, value });
   report(list, { type: "joined", id, value });

@@ -1,5 +1,6 @@
 /**
- * Sends queries to the leader or to other nodes. Queries of one turn share a message. Repeating a query is always safe.
+ * Sends queries to the leader or to other nodes. Queries of the same tick share a message. A query is always safe to
+ * repeat.
  */
 
 import { hasCode } from "../platform/errors.ts";
@@ -14,7 +15,7 @@ import { type Attempt, Request, type RequestKind, type RequestQueue } from "./re
 import type { Requests } from "./requests.ts";
 
 const READ: RequestKind = { isRepeatable: true, isWrite: false };
-/** The most queues that are kept for later queries. */
+/** The most request queues that are cached for reuse. */
 const MAX_QUEUES = 100;
 
 class Query extends Request<Uint8Array> {
@@ -34,7 +35,7 @@ export interface QueriesOptions extends CallsOptions {
 export class Queries {
   readonly #options: QueriesOptions;
   readonly #calls: Calls;
-  /** One for each consistency and node. */
+  /** One request queue for each combination of consistency and target node. */
   readonly #queues = new Map<string, RequestQueue<Query>>();
 
   constructor(options: QueriesOptions) {
@@ -56,8 +57,8 @@ export class Queries {
       to,
       maxBatchSize: MAX_QUERIES,
       maxWindow: MAX_CLIENT_READS,
-      // The nodes are behind the last seen index. They never reach it if all their disks were rolled back: a
-      // linearizable read corrects it.
+      // If the nodes were behind this client's last seen index, retries as a linearizable read. After a rollback of all
+      // disks, the nodes would never reach that index, and only such a read lowers it.
       send: (attempt, batch) =>
         this.#send(attempt, batch, queue.lastErrors.some(isBehind) ? "linearizable" : consistency, to !== "leader"),
     });
@@ -66,7 +67,7 @@ export class Queries {
     return queue;
   }
 
-  /** @param anywhere the node must answer although it may not be the leader */
+  /** Sends a batch of queries. @param anywhere true if the node should answer even if it is not the leader */
   async #send(attempt: Attempt, batch: readonly Query[], consistency: Consistency, anywhere: boolean): Promise<void> {
     const { lastSeen } = this.#options;
     const seenBefore = lastSeen.index;
@@ -75,7 +76,7 @@ export class Queries {
     const answer = await attempt.ask({ type: "queries", consistency, anywhere, minIndex, queries });
     const results = decodeList(answer.results, MAX_QUERIES);
     if (results.length !== batch.length) throw invalidResponse();
-    // A lease read does not prove that the answer is the newest: that depends on the clocks.
+    // Only a linearizable read may lower the last seen index. A lease read could be outdated if clocks drift.
     if (consistency === "linearizable") lastSeen.advanceFromLeader(answer.index, seenBefore);
     else lastSeen.advance(answer.index);
     for (const [i, result] of results.entries()) batch[i]?.resolve(result);

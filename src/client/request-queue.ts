@@ -1,6 +1,9 @@
 /**
- * The one path of all requests of a client. A queue sends its requests in order, follows the leader or goes from node
- * to node, backs off, and knows whether a request may have taken effect. Its owner only says how a batch is sent.
+ * The queue through which every request of a client is sent. It sends requests in order, finds a node for them, retries
+ * with back-off, and tracks whether a request may have taken effect. The creator of a queue only supplies the function
+ * that sends a batch.
+ *
+ * An *attempt* is one message with a batch of requests. A *round* tries each possible node once.
  */
 
 import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
@@ -16,32 +19,32 @@ import { type CallStart, OpenCall } from "./call.ts";
 import { invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker, NodeRef } from "./leader-tracker.ts";
 
-/** The node that gets a request. With `any`, one after the other is tried, beginning with the leader. */
+/** The node that gets a request. With `any`, the nodes are tried one after the other, beginning with the leader. */
 type Destination = "leader" | "any" | { readonly id: string } | { readonly url: string };
 
 export interface RequestKind {
-  /** It is sent again after an attempt that may have taken effect. */
+  /** True if the request may be sent again after an attempt that may have taken effect. */
   readonly isRepeatable: boolean;
-  /** It changes something: after such an attempt, it can only succeed or end with `UNKNOWN_OUTCOME`. */
+  /** True if the request changes something. Once it may have taken effect, any failure becomes `UNKNOWN_OUTCOME`. */
   readonly isWrite: boolean;
 }
 
-/** An attempt without an answer for this time is lost. */
+/** An attempt counts as lost if it has no answer after this time. */
 const ATTEMPT_MS = 60_000;
-/** The time that a node has if another one can be asked instead. */
+/** The shorter timeout of an attempt if there is another node to try. */
 const NODE_ATTEMPT_MS = 500;
 
-/** A call that is sent to a node. Its fields belong to its queue. */
+/** A call that is sent to a node. Only its `RequestQueue` changes its fields. */
 export class Request<T = never> extends OpenCall<T> {
   readonly kind: RequestKind;
   readonly byteLength: number;
   queue: Pick<RequestQueue<Request>, "expiryError" | "remove"> | null = null;
   entry: ListNode<Request> | null = null;
-  /** The attempt that carries it now. */
+  /** The attempt in which the request is currently being sent, or null. */
   attempt: Attempt | null = null;
-  /** It is a write, and an earlier attempt may have taken effect. */
+  /** True if the request is a write, and an earlier attempt may have taken effect. */
   isUncertain = false;
-  /** The failure of a batch that it was in, and half the size of that batch. */
+  /** Set after a batch with this request has failed: the error, and the halved batch size for the retry. */
   split: { readonly error: ConclaveError; readonly maxBatchSize: number } | null = null;
 
   constructor(start: CallStart<T>, kind: RequestKind, byteLength = 0) {
@@ -50,12 +53,12 @@ export class Request<T = never> extends OpenCall<T> {
     this.byteLength = byteLength;
   }
 
-  /** It is a write, and an attempt has been sent that may have taken effect, or may still do so. */
+  /** True if the request is a write, and an earlier or the current attempt may take effect or have done so. */
   get mayHaveEffect(): boolean {
     return this.isUncertain || (this.kind.isWrite && this.attempt?.hasEffect === true);
   }
 
-  /** If it may have taken effect, its caller gets `UNKNOWN_OUTCOME`. */
+  /** Ends the request with an error. The error becomes `UNKNOWN_OUTCOME` if the request may have taken effect. */
   cancel(reason: ConclaveError | "expired"): void {
     if (this.hasEnded || this.queue === null) return;
     const error = reason === "expired" ? this.queue.expiryError(this.timeoutMs) : reason;
@@ -70,14 +73,14 @@ export class Request<T = never> extends OpenCall<T> {
 /** One message with a batch of requests, to one node. It is aborted as soon as no request waits for its answer. */
 export class Attempt {
   readonly url: string;
-  /** Null if the node is not the connected leader. */
+  /** The connected leader if the attempt goes to it, and otherwise null. */
   readonly leader: ConnectedLeader | null;
-  /** For its question: the time that the node has, and the means to abort it. */
+  /** The options for `ask`: the timeout of the attempt, and the hook through which it can be aborted. */
   readonly options: AskOptions;
   readonly batch: readonly Request[];
-  /** The number of requests that wait for its answer. */
+  /** The number of requests in the batch that still wait for the answer. */
   waiting: number;
-  /** Set to false if the message does not contain the requests, but prepares them. */
+  /** The sender sets this to false if the message only prepares the requests, as opening a session does. */
   hasEffect = true;
   entry: ListNode<Attempt> | null = null;
   releaseLink: (() => void) | null = null;
@@ -96,14 +99,18 @@ export class Attempt {
     this.options = { timeoutMs, onOpen };
   }
 
-  /** @param options without `onOpen`, the answer arrives even after the attempt has ended */
+  /**
+   * Sends a message to the node, and returns its answer.
+   *
+   * @param options pass options without `onOpen` to receive the answer even after the attempt has ended
+   */
   async ask<Message extends NodeRequest>(message: Message, options = this.options): Promise<AnswerTo<Message>> {
     try {
       const answer = await this.#node.ask(message, options);
       if (answer.type === ANSWER_TYPES[message.type]) return answer as AnswerTo<Message>;
       throw invalidResponse();
     } catch (error) {
-      // The node was closed, not the client, which ends its attempts first.
+      // `CLOSED` can only be about the node here, because a closing client ends its attempts first.
       throw hasCode(error, "CLOSED") ? new ConclaveError("UNREACHABLE", error.message) : error;
     }
   }
@@ -113,11 +120,11 @@ export interface RouteOptions {
   readonly to: Destination;
   /** With `any`: returns the URL of the node that is tried first. */
   readonly preferred?: () => string | null;
-  /** A final error that is the fault of a node ends a request only when all nodes have answered with one. */
+  /** If true, a permanent error that is one node's fault fails the request only after all nodes have been tried. */
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the last error. */
   readonly maxFailures?: number;
-  /** Replaces `ATTEMPT_MS`, for a request whose work would begin again with each attempt. */
+  /** Overrides `ATTEMPT_MS`, for a request whose long work would start over with each attempt. */
   readonly attemptMs?: number;
 }
 
@@ -126,9 +133,9 @@ export interface QueueOptions<R> extends RouteOptions {
   readonly maxBatchSize?: number;
   /** The most unanswered attempts. */
   readonly maxWindow?: number;
-  /** Returns false if a request has to wait, or can't join the batch. Otherwise it is sent. */
+  /** Returns true to add a request to the batch. False means that it has to wait, or needs a batch of its own. */
   admit?(request: R, batch: readonly R[]): boolean;
-  /** Sends a batch, and ends its requests with their results. Those that stay open are sent again. */
+  /** Sends a batch, and resolves or rejects its requests. Requests that are still open afterwards are sent again. */
   send(attempt: Attempt, batch: readonly R[]): Promise<void>;
 }
 
@@ -145,7 +152,7 @@ export class RequestQueue<R extends Request> {
   readonly #options: QueueOptions<R>;
   /** All open requests, the oldest first. */
   readonly #requests = new List<R>();
-  /** All requests before this one are in attempts. */
+  /** The next request to consider for sending. All earlier requests are already in attempts. */
   #next: ListNode<R> | null = null;
   readonly #attempts = new List<Attempt>();
   #sentBytes = 0;
@@ -153,9 +160,9 @@ export class RequestQueue<R extends Request> {
   #isScheduled = false;
   readonly #alarm: Alarm;
   #backoff: Backoff;
-  /** The leader during the present back-off. Another one ends it. */
+  /** The leader for which `#backoff` counts. A new leader ends the back-off. */
   #leader: ConnectedLeader | null = null;
-  /** The errors of the nodes that have failed since the last back-off, by URL. */
+  /** The errors of the nodes that have failed in the current round, by URL. */
   #round = new Map<string, ConclaveError>();
   #lastErrors: readonly ConclaveError[] = [];
   #failures = 0;
@@ -177,7 +184,7 @@ export class RequestQueue<R extends Request> {
     return this.#attempts;
   }
 
-  /** The errors of the nodes before the last back-off; none once a node has answered. */
+  /** The errors that caused the last back-off. Empty once a node has answered. */
   get lastErrors(): readonly ConclaveError[] {
     return this.#lastErrors;
   }
@@ -196,12 +203,12 @@ export class RequestQueue<R extends Request> {
     request.queue = this;
     request.entry = entry;
     this.#next ??= entry;
-    this.#backoff.reset(); // Earlier failures must not use up the time of this request.
+    this.#backoff.reset(); // A new request gets a fresh back-off, so that earlier failures do not use up its timeout.
     this.schedule();
     return request;
   }
 
-  /** Sends at the end of this turn, so that the requests of one turn share messages. */
+  /** Sends at the end of the current tick, so that the requests of one tick share messages. */
   schedule(): void {
     if (this.#isScheduled || this.#next === null) return;
     this.#isScheduled = true;
@@ -215,7 +222,7 @@ export class RequestQueue<R extends Request> {
     for (const request of [...this.#requests]) request.cancel(error);
   }
 
-  /** Removes a request that has ended, and all that was only there for it. */
+  /** Removes a request that has ended. Also aborts its attempt, if no other request waits for that attempt. */
   remove({ entry, attempt }: Request): void {
     if (entry === this.#next) this.#next = this.#next?.after ?? null;
     this.#requests.remove(entry as ListNode<R>);
@@ -227,7 +234,7 @@ export class RequestQueue<R extends Request> {
     this.#alarm.cancel();
   }
 
-  /** Ends an attempt, so that its requests are sent again. Returns these. */
+  /** Ends an attempt, and puts its open requests back to be sent again. Returns those requests. */
   recall(attempt: Attempt, isUncertain: boolean): readonly Request[] {
     const open = attempt.batch.filter((request) => request.attempt === attempt && !request.hasEnded);
     for (const request of open) {
@@ -241,8 +248,8 @@ export class RequestQueue<R extends Request> {
   }
 
   /**
-   * The leader is lost, or another one is connected. The old one may never answer, so the next one gets its requests.
-   * Requests that can't be repeated, or are meant for a certain node, wait for their answers.
+   * Takes back the attempts that were sent to a former leader, which may never answer, so that the next leader gets
+   * them. Requests that can't be repeated, or that are meant for a specific node, keep waiting for their answers.
    */
   handleLeaderChange(leader: ConnectedLeader | null): void {
     const { to } = this.#options;
@@ -301,7 +308,7 @@ export class RequestQueue<R extends Request> {
       if (request.attempt !== null) continue;
       if (request.split !== null) {
         maxBatchSize = Math.min(maxBatchSize, request.split.maxBatchSize);
-        // One after the other, so that large answers do not fill the link.
+        // After an answer was too large, sends one batch at a time, so that large answers do not fill the link.
         if (this.#attempts.size > 0 && hasCode(request.split.error, "ANSWER_TOO_LARGE")) break;
       }
       bytes += request.byteLength;
@@ -316,7 +323,7 @@ export class RequestQueue<R extends Request> {
     const { leaderTracker } = this.#context;
     const isRepeatable = batch.every(({ kind }) => kind.isRepeatable);
     const attempt = new Attempt(leaderTracker, url, isRepeatable ? timeoutMs : Number.POSITIVE_INFINITY, batch);
-    // The tracker keeps the link to the leader, as long as it leads.
+    // A repeatable request to the leader needs no hold, because the tracker keeps that link while the node leads.
     if (this.#options.to !== "leader" || !isRepeatable) attempt.releaseLink = leaderTracker.holdLink(url);
     attempt.entry = this.#attempts.add(attempt);
     for (const request of batch) {
@@ -350,7 +357,7 @@ export class RequestQueue<R extends Request> {
     const { to, asksAllNodes = false, maxFailures = Number.POSITIVE_INFINITY } = this.#options;
     const open = this.recall(attempt, mayHaveEffect(error));
     if (!isRetryable(error) && !(asksAllNodes && isNodeFault(error))) {
-      // The batch is halved until the request that fails is alone.
+      // Any request in the batch may be the cause, so retries with halved batches until the failing request is alone.
       const split = attempt.batch.length === 1 ? null : { error, maxBatchSize: Math.ceil(attempt.batch.length / 2) };
       for (const request of open) {
         if (split === null) request.cancel(error);
@@ -362,7 +369,7 @@ export class RequestQueue<R extends Request> {
     for (const request of open)
       if (isLast || (request.isUncertain && !request.kind.isRepeatable)) request.cancel(error);
     if (to !== "leader") {
-      // An attempt from before the back-off says nothing about the next round.
+      // Ignores the late failure of an attempt from the previous round, so that the next round still tries this node.
       if (this.#backoff.remainingMs === 0) this.#round.set(attempt.url, error);
     } else if (attempt.leader === this.#leader) {
       if (attempt.leader !== null && isNodeFault(error)) this.#context.leaderTracker.suspect(attempt.leader);
@@ -371,7 +378,7 @@ export class RequestQueue<R extends Request> {
     }
   }
 
-  /** All nodes have failed. They are tried again when the first one is ready. */
+  /** Starts a back-off after all nodes have failed. If the nodes have asked for delays, the shortest delay applies. */
   #endRound(): void {
     const errors = [...this.#round.values()];
     const [soonest] = errors.toSorted((a, b) => (retryAfterMs(a) ?? 0) - (retryAfterMs(b) ?? 0));
@@ -380,7 +387,7 @@ export class RequestQueue<R extends Request> {
     this.#backoff.fail(soonest);
     this.schedule();
     if (soonest !== undefined && !errors.some(isRetryable)) this.cancelAll(soonest);
-    // A request without a deadline has no other occasion to report that the secret is rejected.
+    // A request without a deadline would never learn that the client's secret is rejected, so checks that here.
     if (this.#requests.first?.deadlineMs !== Number.POSITIVE_INFINITY) return;
     const noLeader = this.#context.leaderTracker.timeoutError(0);
     if (!isRetryable(noLeader)) this.cancelAll(noLeader);
@@ -391,7 +398,7 @@ export class RequestQueue<R extends Request> {
     if (this.#lastErrors.length > 0 && this.#backoff.remainingMs === 0) this.#lastErrors = [];
   }
 
-  /** The last rejection that means something to callers, or else a timeout. */
+  /** Returns the error for a request whose deadline has passed: the last meaningful rejection, or else a timeout. */
   expiryError(timeoutMs: number): ConclaveError {
     const { to } = this.#options;
     const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(

@@ -1,4 +1,6 @@
-/** Requests of a client to the nodes: single ones, and the queues of those that keep their order or share messages. */
+/**
+ * Sends single requests to the nodes, and creates the queues for requests that must stay in order or share messages.
+ */
 
 import { List } from "../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
@@ -15,11 +17,11 @@ import {
 } from "./request-queue.ts";
 
 export interface RequestOptions extends RouteOptions {
-  /** The request is sent again if its answer is lost. Otherwise it ends with `UNKNOWN_OUTCOME`. */
+  /** If true, the request is sent again when its answer is lost. If false, it then fails with `UNKNOWN_OUTCOME`. */
   readonly repeatable: boolean;
   /** True for a repeatable request that changes something: if all its answers are lost, its outcome is unknown. */
   readonly isWrite?: boolean;
-  /** Default: that of the client. It may be infinite. */
+  /** Default: the `timeoutMs` of the client. Can be Infinity. */
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -35,15 +37,15 @@ export class Requests {
 
   constructor(options: RequestsOptions) {
     this.#context = { ...options, active: new List() };
-    // The limit is for the calls of the program. Watches and renewals must go on when it is reached.
+    // `maxCalls` does not apply here, because watches and lease renewals must continue when the program reaches it.
     this.#calls = new Calls({ ...options, maxCalls: Number.POSITIVE_INFINITY });
   }
 
   /**
-   * Sends a message until a node has answered it. It never waits behind other requests.
+   * Sends a message, with retries, until a node has answered it. The message never waits behind other requests.
    *
-   * @throws ConclaveError a final error of the node; `UNKNOWN_OUTCOME`; or if nothing was changed `ABORTED`, `CLOSED`,
-   * and at the deadline `TIMEOUT`, `NO_LEADER` or the last rejection, such as `BUSY`
+   * @throws ConclaveError a permanent error of the node; `UNKNOWN_OUTCOME` if the request may have taken effect.
+   * Otherwise `ABORTED` or `CLOSED`, and at the deadline `TIMEOUT`, `NO_LEADER` or the last rejection, such as `BUSY`
    */
   request<Message extends NodeRequest>(message: Message, options: RequestOptions): Promise<AnswerTo<Message>> {
     return this.run(options, (attempt) => attempt.ask(message));

@@ -1,13 +1,14 @@
-/** Access to the replicated state machine: what the key-value store and typed machines need of the client actor. */
+/** The interface through which the key-value store and typed machines send commands, queries and watches. */
 
 import type { CommandOptions, ReadOptions, WatchOptions } from "./options.ts";
 import type { WatchSource } from "./watches.ts";
 
 export interface StateMachineClient {
   /**
-   * Applies a command once, and resolves with what `decode` returns for its result.
+   * Sends a command, which the cluster applies once. Resolves with the decoded result.
    *
-   * @param decode a `ConclaveError` or a `Rejection` that it throws rejects the call; any other error rejects it with `UNKNOWN_OUTCOME`
+   * @param decode decodes the result. If it throws a `ConclaveError` or a `Rejection`, the call fails with that error.
+   * Any other error becomes `UNKNOWN_OUTCOME`
    */
   submit<T>(command: Uint8Array, decode: (result: Uint8Array) => T, options: CommandOptions): Promise<T>;
   query(query: Uint8Array, options: ReadOptions): Promise<Uint8Array>;

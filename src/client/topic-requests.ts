@@ -19,11 +19,11 @@ export interface TopicRequestsOptions extends CallsOptions {
   readonly requests: Requests;
 }
 
-/** About the time that a leader needs to accept a connection. */
+/** Roughly the time that a leader needs to accept one connection. */
 const CONNECT_MS = 1;
-/** A message could be published twice if it were sent again. */
+/** Publishing is not repeated, because subscribers could get the message twice. */
 const PUBLISH: RequestKind = { isRepeatable: false, isWrite: true };
-/** If it fails, its caller ends what it may have started. */
+/** Subscribing does not count as a write, because after a failure the caller unsubscribes in any case. */
 const SUBSCRIBE: RequestKind = { isRepeatable: true, isWrite: false };
 
 /** A request, without the fields that its type does not have. */
@@ -43,7 +43,7 @@ export class TopicRequests {
   readonly #calls: Calls;
   readonly #queue: RequestQueue<OpenRequest>;
   #actor: { readonly url: string; readonly ref: ActorRef<TopicRequest, number> } | null = null;
-  /** The most clients with subscriptions that a leader has reported. */
+  /** The highest number of subscribed clients that a leader has reported. */
   #clients = 0;
 
   constructor(options: TopicRequestsOptions) {
@@ -56,7 +56,7 @@ export class TopicRequests {
     });
   }
 
-  /** The time over which all clients with subscriptions connect to a new leader. It is short if there are few. */
+  /** The period over which subscribed clients spread their connections to a new leader. It grows with their number. */
   get connectingMs(): number {
     return this.#clients * CONNECT_MS;
   }
@@ -67,15 +67,13 @@ export class TopicRequests {
     return this.#calls.open(options, (start: CallStart<number>) => this.#queue.add(new OpenRequest(start, message)));
   }
 
-  /**
-   * Repeats a request that the last leader has carried out, until the present leader or a later one has done so too.
-   */
+  /** Repeats a subscription or join at a new leader. Retries until a leader has accepted it. */
   async restore(request: RequestFields, signal: AbortSignal): Promise<number> {
     const ask = (): Promise<number> => this.ask(request, { signal, timeoutMs: Number.POSITIVE_INFINITY });
     try {
       return await retryUntilAvailable(this.#options.environment, ask, signal);
     } catch (error) {
-      // No caller gets this error.
+      // Warns, because this runs in the background, and no caller gets the error.
       if (hasCode(error, "FORBIDDEN"))
         warn("subscription-paused", `A subscription is paused until a token allows it again. ${error.message}`);
       throw error;
@@ -83,8 +81,9 @@ export class TopicRequests {
   }
 
   /**
-   * Ends something at every node that is linked. A former leader may lead again by the time that an earlier request
-   * arrives there. A node without a link has nothing of this client.
+   * Ends a subscription or membership at every linked node, not only at the leader. A former leader may lead again when
+   * an earlier request reaches it, and would then keep the subscription. Nodes without a link keep nothing for this
+   * client.
    */
   tell(type: "unsubscribe" | "unwatch-members" | "leave", topic: string, id = ""): void {
     const message = { type, topic, id, value: NO_VALUE };
@@ -105,7 +104,7 @@ export class TopicRequests {
       if (request.kind === SUBSCRIBE) this.#clients = Math.max(this.#clients, count);
       request.resolve(count);
     } catch (error) {
-      // A limit of subscriptions or members concerns this request alone. A back-off would delay all others.
+      // A limit on subscriptions or members fails only this request. Throwing would make the whole queue back off.
       if (hasCode(error, "BUSY") && retryAfterMs(error) === null) request.reject(error);
       else throw error;
     }

@@ -1,4 +1,4 @@
-/** Publish/subscribe: the subscriptions of a client. They follow the leader. */
+/** Publish and subscribe. The leader keeps the subscriptions, so the client repeats them at each new leader. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -31,8 +31,9 @@ export interface SubscribeOptions extends CallOptions {
   /** Ends the subscription. If it is not active yet, `subscribe` fails with `ABORTED`. */
   readonly signal?: AbortSignal;
   /**
-   * Called when messages may have been lost: the leader has changed, the connection was lost, or this client has read too slowly. The
-   * subscription is active again then, so whatever the program reads now is not older than the last lost message.
+   * Called when messages may have been lost, because the leader has changed, the connection was lost, or this client
+   * has read too slowly. The subscription is already active again by then. If you read the current state now, you
+   * therefore miss nothing that comes later.
    */
   readonly onGap?: () => void;
 }
@@ -50,7 +51,7 @@ export interface Subscription {
 interface Listener {
   readonly onMessage: (message: never) => void;
   readonly onGap: () => void;
-  /** `subscribe` has resolved. */
+  /** True once `subscribe` has resolved. `onGap` is not called before that. */
   isActive: boolean;
 }
 
@@ -110,7 +111,7 @@ export class Topics {
   async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(route.topic);
     const value = encodeMessage(message, this.#options.maxValueBytes);
-    // Subscribers would drop a message that is beyond their limits.
+    // Checks a large message against the subscribers' limits, because they would drop it without an error.
     const isLarge = route.type === "publish" && value.byteLength > MAX_USER_NUMERIC_KEYS;
     if (isLarge) convertArgument("", () => decodeFromUser(value));
     return this.#requests.ask({ ...route, value }, options);
@@ -154,14 +155,14 @@ export class Topics {
     return this.#memberLists.open(topic, value === undefined ? null : encodeMessage(value, MAX_MEMBER_BYTES), options);
   }
 
-  /** A leader is connected. It may be the same one again, in a new term or over a new link. */
+  /** Called when a leader is connected. It may be the same node as before, in a new term or over a new link. */
   leaderFound(): void {
     if (this.#hasLeader) this.#memberLists.leaderLost();
     if (this.#hasLeader || this.#restoreTimer !== null) this.#restore();
     this.#hasLeader = true;
   }
 
-  /** Connects to the next leader after a random delay, to avoid a thundering herd. */
+  /** Called when the leader is lost. Subscribes again after a random delay, so that not all clients connect at once. */
   leaderLost(): void {
     const { clock, random } = this.#options.environment;
     this.#hasLeader = false;
@@ -197,7 +198,7 @@ export class Topics {
   #receive(notification: TopicNotification, peer: Peer | null): void {
     const { type, topic, value } = notification;
     const { leader } = this.#options.leaderTracker;
-    // An earlier leader may not have noticed yet that this client has left it.
+    // Ignores a former leader, which may not know yet that this client has moved on.
     if (leader === null || peer?.url !== leader.url) return;
     switch (type) {
       case "message":
@@ -242,13 +243,13 @@ function reportGap(listeners: ReadonlySet<Listener>): void {
   for (const { isActive, onGap } of [...listeners]) if (isActive) callListener(onGap, undefined);
 }
 
-/** Each listener gets an object of its own, which it may change. */
+/** Decodes a message for one listener, so that each listener gets its own copy and may change it. */
 function deliver(onMessage: (message: never) => void, decode: () => unknown): void {
   let message: unknown;
   try {
     message = decode();
   } catch {
-    return; // The leader does not decode messages, so a client can publish anything.
+    return; // Skips an invalid message. The leader passes messages on without checking them.
   }
   callListener(onMessage, message as never);
 }

@@ -1,7 +1,7 @@
 /**
  * Watches: streams of changes, each delivered once and in order. The client asks a node for the changes from a revision
- * on, and the node answers as soon as there are some (long polling). Only the client knows its position, so it can ask
- * any node.
+ * on, and the node answers as soon as there are any (long polling). The nodes keep no state for a watch between polls,
+ * so the client can switch to any node.
  */
 
 import { hasCode } from "../platform/errors.ts";
@@ -26,19 +26,22 @@ export interface WatchesOptions {
   readonly commands: Commands;
 }
 
-/** How long a node may wait for changes before it answers. A node that has not answered this watch yet gets less. */
+/**
+ * The time for which a node may wait for changes before it answers. The first poll of a node is short, so that a dead
+ * node is noticed soon.
+ */
 const POLL_MS = 10_000;
 const FIRST_POLL_MS = 500;
-/** The time for the answer to arrive. */
+/** The extra time that the client waits for the answer to a poll. */
 const POLL_GRACE_MS = 1_000;
-/** The most changes in one page, and so in memory. */
+/** The most changes in one answer, which also bounds the client's memory. */
 const MAX_PAGE_SIZE = 1_000;
-/** For one attempt to find the start of a watch. A rejected secret is reported after this time. */
+/** The timeout of each attempt to find the first revision of a watch. A rejected secret is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {
-  /** A query that is answered at once. `newest` returns the revision of the last change from its answer. */
+  /** A query that a node answers without waiting. `newest` reads the latest revision from its answer. */
   readonly newestQuery: Uint8Array;
   newest(answer: Uint8Array): number;
   /** A query for the changes from a revision on, whose answer `read` decodes. */
@@ -70,7 +73,10 @@ export class Watches {
     this.#options = options;
   }
 
-  /** Without `fromRevision`, commands of this client wait until the start is known, so that the watch includes them. */
+  /**
+   * Starts a watch. Without `fromRevision`, it first has to ask for the latest revision. Later commands of this client
+   * wait for that answer, so that the watch is sure to include their changes.
+   */
   watch<Change>(
     source: WatchSource<Change>,
     { fromRevision, signal: callerSignal, node }: WatchOptions,
@@ -78,7 +84,7 @@ export class Watches {
     return closableIterator(callerSignal, (signal, controller) => {
       const start =
         fromRevision === undefined ? this.#findStart(source, signal, callerSignal) : Promise.resolve(fromRevision);
-      start.catch(() => {}); // The first `next` reports it.
+      start.catch(() => {}); // The first `next` of the iterator reports the error.
       if (fromRevision === undefined) this.#options.commands.holdUntil(start);
       return this.#changes(
         { source, node: node ?? null, signal, last: null, maxPageSize: MAX_PAGE_SIZE },
@@ -111,7 +117,9 @@ export class Watches {
     }
   }
 
-  /** The revision after the newest change, by a linearizable read. Retries until a leader answers. */
+  /**
+   * Returns the revision that the next change will get. Uses a linearizable read, and retries until a leader answers.
+   */
   async #findStart<Change>(source: WatchSource<Change>, ...signals: (AbortSignal | undefined)[]): Promise<number> {
     const { environment, queries } = this.#options;
     const controller = new AbortController();
@@ -129,7 +137,7 @@ export class Watches {
     }
   }
 
-  /** The next page. All nodes are asked before the watch fails, because a single one may run an old version. */
+  /** Fetches the next page of changes. Tries all nodes before it fails, because one node may run an old version. */
   async #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change> & { readonly type: "changes" }> {
     const { requests, leaderTracker } = this.#options;
     const { node, signal } = watch;
@@ -143,7 +151,7 @@ export class Watches {
     return page;
   }
 
-  /** Returns an empty page if there were no changes in time, or if the page has to be smaller. */
+  /** Polls one node. Returns an empty page if nothing has changed in time, or if a smaller page has to be requested. */
   async #poll<Change>(attempt: Attempt, watch: Watch<Change>, from: number): Promise<WatchPage<Change>> {
     const { leaderTracker } = this.#options;
     const { url } = attempt;

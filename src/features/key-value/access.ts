@@ -6,7 +6,7 @@ import type { Target } from "../../transport/protocol/target.ts";
 import { nameOf, SEPARATOR } from "../shared/checks.ts";
 import type { Command, KeyValueQuery } from "./payloads.ts";
 
-/** `write` includes `read`, because the results of commands tell the values. */
+/** The right to write includes the right to read, because the results of commands reveal values anyway. */
 const READ = ["read", "write"];
 
 export const COMMAND_ACCESS: Readonly<Record<Command["op"], Access>> = {
@@ -33,9 +33,9 @@ export function scopesOf(target: Target): Scope[] {
   const access = Object.hasOwn(declared, name) ? declared[name] : undefined;
   if (access === undefined) return [undeclaredScope(target)];
   const space = machine || KEY_VALUE_STORE;
-  // A transaction without keys still tells the revision.
+  // Even a transaction without keys needs a right, because its result reveals the store's revision.
   if (keys.length === 0) return [scopeOf(space, { ...access, touches: "any" }, "")];
-  // In the space of a feature, a key or prefix that has a whole name belongs to that name.
+  // In a feature's key space, each key starts with a name, such as that of a service. The right to that name applies.
   const hasName = (key: string): boolean => machine !== "" && key.includes(SEPARATOR);
   return keys.map((key) => scopeOf(space, hasName(key) ? { verb: access.verb, name: nameOf(key) } : access, key));
 }

@@ -21,7 +21,7 @@ export interface KeyValueEntry {
   readonly revision: number;
   /** The milliseconds until the key expires. Missing if it has no time to live. */
   readonly ttlMs?: number;
-  /** Set if the key is deleted at the end of a lease. */
+  /** Set if the key is attached to a lease, and is deleted when that lease ends. */
   readonly isLeased?: true;
 }
 
@@ -30,11 +30,11 @@ export interface KeyValuePage {
   readonly entries: readonly KeyValueEntry[];
   /** True if there are more keys with the prefix, after the last one of this page. */
   readonly more: boolean;
-  /** The revision of the whole store. A watch that starts with the next revision gets all later changes. */
+  /** The revision of the whole store. To get all later changes, watch with `fromRevision: revision + 1`. */
   readonly revision: number;
 }
 
-/** A change of a key. Each change of the store has the next revision. A key that expires is deleted. */
+/** A change of a key. The store numbers all its changes, and `revision` is that number. An expiry is a "delete". */
 export type Change = (
   | { readonly type: "put"; readonly key: string; readonly value: Value; readonly revision: number }
   | { readonly type: "delete"; readonly key: string; readonly revision: number }
@@ -43,11 +43,11 @@ export type Change = (
   readonly more?: true;
 };
 
-/** The results of the commands, by their names. `revision` is the number of changes of the whole store. */
+/** The result of each command. `revision` is the number of the store's latest change, after the command. */
 export interface KeyValueResults {
   readonly put: { readonly revision: number };
   readonly delete: { readonly existed: boolean; readonly revision: number };
-  /** `deleted` is the number of keys that existed. */
+  /** `deleted` is the number of keys that were deleted. */
   readonly deletePrefix: { readonly deleted: number; readonly revision: number };
   readonly cas: { readonly swapped: boolean; readonly revision: number };
   /** `ttlMs` is the time until the key expires, if it has a time to live. */
@@ -105,7 +105,7 @@ const RESULT_BYTES: Readonly<Record<KeyValueOp, number>> = {
   append: 16,
 };
 
-/** Allocates exactly the needed bytes, because sessions keep the results until their clients have received them. */
+/** Encodes a result without spare capacity, because its session keeps the buffer until the client has received it. */
 export function encodeResult<Op extends KeyValueOp>(op: Op, result: KeyValueResults[Op]): Uint8Array {
   const writer = new ByteWriter(1 + RESULT_BYTES[op]).u8(Status.done);
   writeResult(writer, result);
@@ -155,7 +155,7 @@ type Branches = Pick<TransactionCommand, "success" | "failure">;
 
 const Found = { nothing: 0, entry: 1 } as const;
 
-/** The operations are not encoded, because the client knows them. */
+/** Encodes the results of a transaction without their types, because the client knows its own operations. */
 export function encodeTransactionOutcome({ succeeded, revision, results }: TransactionOutcome): Uint8Array {
   const writer = new ByteWriter(64)
     .u8(Status.done)
@@ -188,7 +188,7 @@ function readOperationOutcome(reader: ByteReader, op: Operation["op"]): Operatio
   return found === Found.entry ? readEntry(reader) : null;
 }
 
-/** The last field is 0 if the key does not expire, 1 if it has a lease, and otherwise 1 more than its time to live. */
+/** Writes an entry. Its last field encodes the expiry: 0 for none, 1 for a lease, and otherwise `ttlMs + 1`. */
 function writeEntry(writer: ByteWriter, { key, value, revision, ttlMs, isLeased }: KeyValueEntry): void {
   writeValue(writer.text(key), value);
   writer.u53(revision).count(ttlMs === undefined ? Number(isLeased === true) : ttlMs + 1);
@@ -201,7 +201,7 @@ function readEntry(reader: ByteReader): KeyValueEntry {
 }
 
 export function encodePage({ entries, more, revision }: KeyValuePage): Uint8Array {
-  // The exact size for ASCII without a time to live.
+  // This initial capacity is exact for ASCII text and short expiries, which saves a copy.
   const writer = new ByteWriter(entries.reduce((sum, { key, value }) => sum + 18 + key.length + value.length, 13))
     .u8(more ? 1 : 0)
     .u53(revision)
@@ -222,7 +222,7 @@ export function decodePage(bytes: Uint8Array): KeyValuePage {
   return { entries, more, revision };
 }
 
-/** The flag for `more`, in the byte with the kind of value. */
+/** The bit that encodes `more` of a change. It shares a byte with the `Tag` of the value. */
 const MORE = 0x80;
 
 export function writeChange(writer: ByteWriter, change: Change): void {

@@ -1,4 +1,4 @@
-/** Checks of commands: of the arguments in a client, and of the sizes on the leader. */
+/** Checks of key-value commands. The client checks the arguments, and the leader checks the sizes again. */
 
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import { ByteReader } from "../../platform/codec/bytes.ts";
@@ -25,7 +25,10 @@ type SizeLimits = Pick<Limits, "maxKeyBytes" | "maxValueBytes">;
 const MIN_KEY_BYTES = 8 * 1024;
 const MIN_VALUE_BYTES = 64 * 1024;
 
-/** Returns the limits of a space. Features add to the keys that they get, and have to work with low settings, too. */
+/**
+ * Returns the size limits of a key space. The spaces of features have minimum limits, because features add prefixes to
+ * their keys, and must work even if the user's limits are low.
+ */
 const limitsOf = (space: string, limits: SizeLimits): SizeLimits =>
   space === ""
     ? limits
@@ -37,7 +40,7 @@ const limitsOf = (space: string, limits: SizeLimits): SizeLimits =>
 type ExpectedFields = { readonly value?: Value; readonly revision?: number };
 const EXPECTED_FIELDS: OptionTypes<ExpectedFields> = { value: "string or object?", revision: "number?" };
 
-/** The checks throw `INVALID_ARGUMENT` or `TOO_LARGE`. */
+/** The client's checks of arguments. Each method throws `INVALID_ARGUMENT` or `TOO_LARGE`. */
 export class Checks {
   readonly maxKeyBytes: number;
   readonly maxValueBytes: number;
@@ -61,7 +64,7 @@ export class Checks {
   key(key: string): void {
     if (typeof key !== "string" || !key.isWellFormed())
       throw invalidArgument("A key must be a string without lone surrogates.");
-    // A UTF-16 unit has at most three bytes in UTF-8, so the exact size of short keys is not needed.
+    // A UTF-16 unit takes at most three bytes in UTF-8, so a short key needs no exact measuring.
     if (key.length * 3 > this.maxKeyBytes) checkSize("key", valueBytes(key), this.maxKeyBytes);
   }
 
@@ -114,11 +117,11 @@ export class Checks {
   }
 }
 
-/** Lets a key expire. At most one of the two can be set. */
+/** The options that let a key expire. Pass either `ttlMs` or `lease`, but not both. */
 export interface ExpiryOptions {
-  /** The time to live: the key is deleted after this many milliseconds. Longer times than 100 years count as that. */
+  /** The key is deleted after this many milliseconds. Times above 100 years are treated as 100 years. */
   readonly ttlMs?: number | undefined;
-  /** A lease of this client: the key is deleted when that is released or expires. */
+  /** A lease of this client. The key is deleted when the lease is released or expires. */
   readonly lease?: Lease | undefined;
 }
 
@@ -132,7 +135,7 @@ export function expiryOf({ ttlMs, lease }: ExpiryOptions): Expiry | undefined {
   throw invalidArgument(`ttlMs must be a positive number of milliseconds, not ${String(ttlMs)}.`);
 }
 
-/** Skips keys and values, and checks only their sizes. */
+/** A reader that checks the sizes of keys and values, and skips their bytes instead of decoding them. */
 class SizeReader extends ByteReader {
   readonly #limits: SizeLimits;
 
@@ -162,13 +165,14 @@ class SizeReader extends ByteReader {
 }
 
 const NO_BYTES = new Uint8Array(0);
-/** The length of the names "put" and "cas" in the target of a command. */
+/** The length of the command names "put" and "cas". The third byte of an encoded command is the length of its name. */
 const SHORT_NAME = 3;
 
 /** Checks the keys and values of a command without decoding them. @throws ConclaveError `TOO_LARGE` */
 export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""): void {
   const limits = limitsOf(space, settings);
-  // Almost all commands are short, and have no limit of their own for later appends.
+  // A fast path for short `put` and `cas` commands. Other commands may carry a size limit for appends, which has to be
+  // checked even if the command is short.
   if (command.byteLength <= Math.min(limits.maxKeyBytes, limits.maxValueBytes) && command[2] === SHORT_NAME) return;
   let decoded: Command;
   try {

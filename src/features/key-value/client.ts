@@ -100,7 +100,8 @@ export class KeyValueClient implements KeySpace {
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change> = {
-      // The answer contains the revision of the store, and the secret of the client may only allow the prefix.
+      // Uses `get` only for the store's revision in its answer. The key is the prefix, because the client's secret may
+      // allow no other key.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
       newest: (answer) => decodePage(answer).revision,
       query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }, this.#space),
@@ -143,7 +144,7 @@ export class KeyValueClient implements KeySpace {
     this.#checks.transaction(bytes);
     const decode = decoder((answer) => decodeTransactionOutcome(command, answer));
     const outcome = await this.#client.submit(bytes, decode, { ...options, lease: leaseOf(transaction) });
-    // The results have the types of the operations: one for each that was encoded.
+    // The cast is safe, because the decoder has read one result of the right type for each operation.
     return outcome as TransactionResult<Then, Else>;
   }
 

@@ -52,27 +52,30 @@ import { topicsOf } from "./spaces.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
 import type { Group, Replacement, SpaceKind } from "./usage.ts";
 
-/** Finding and deleting a key takes as long as copying this many bytes. */
+/** The `Work` of finding and deleting one key, expressed as the bytes that could be copied in the same time. */
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const MAX_PAGE_BYTES = 2 * 1024 * 1024;
-/** The most keys that caches evict after one entry of the log, unless it takes more to make up for what it has added. */
+/**
+ * The most cached keys that are evicted after one log entry. More are evicted only to offset that entry's own growth.
+ */
 const MAX_EVICTED = 10_000;
 /** A service with about a hundred keys. */
 const SMALL_NAME_BYTES = 64 * 1024;
-/** How many changes the users' store keeps for watches. */
+/** The limits of the change history that the user's store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 1024 };
 
 /**
- * Reads and replaces keys of one group in a single command, like a script in Redis. It must be deterministic.
+ * A function that reads and writes keys of one `Group` within a single command, like a script in Redis. It runs on
+ * every node, so it must be deterministic.
  *
- * @param args come from a client, and have to be checked
+ * @param args come from a client, so the function has to check them
  * @returns the result for the client
- * @throws before it writes, to reject the command with `INVALID_ARGUMENT`
+ * @throws to reject the command with `INVALID_ARGUMENT`. It may throw only before its first write
  */
 export type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
 
-/** The access of an update to its space. */
+/** The view of a key space that an `Update` function gets. */
 export interface UpdateContext {
   /** The elapsed time of the cluster. */
   readonly nowMs: number;
@@ -100,7 +103,7 @@ export class KeyValueMachine implements NamedMachine {
   #work = new Work(0);
   /** `cacheBytes` before the entry that is being applied. */
   #cacheBytesBefore = 0;
-  /** Null if watches do not wait for topics. */
+  /** Notifies the node of each changed topic. Null if this space has no topics, see `onChange`. */
   #onChange: ChangeListener | null = null;
 
   /** @param feedBounds must be the same on all nodes */
@@ -157,7 +160,7 @@ export class KeyValueMachine implements NamedMachine {
         const write = planWrite(command, present, maxValueBytes, { nowMs: context.elapsedMs, work: this.#work });
         if ("code" in write) return encodeRejected(write);
         this.#put(write, present, context);
-        // The plan has the other fields of the result.
+        // `write.result` has all fields of the result except the revision.
         return encodeResult(command.op, { ...write.result, revision: this.#revision } as KeyValueResults["append"]);
       }
       case "deletePrefix":
@@ -170,7 +173,7 @@ export class KeyValueMachine implements NamedMachine {
     }
   }
 
-  /** Deletes a key whose time to live or lease has ended. */
+  /** Deletes a key. The replica calls this when the key's timer has fired, or its lease has ended. */
   fire(key: string, _data: unknown, context: ApplyContext): void {
     const entry = this.#entries.get(key);
     if (entry !== undefined) this.#delete(entry, context);
@@ -193,11 +196,15 @@ export class KeyValueMachine implements NamedMachine {
       case "changes":
         return encodeChanges(this.#state.changes.read(feedQueryOf(query)));
       case undefined:
-        return encodePage({ entries: [], more: false, revision: 0 }); // The caller may have no right to this space.
+        // Answers an invalid query with revision 0, because the caller's right to this space has not been checked.
+        return encodePage({ entries: [], more: false, revision: 0 });
     }
   }
 
-  /** Returns null if there are no changes yet. @throws ConclaveError `BAD_MESSAGE` for other queries */
+  /**
+   * Answers a query for changes, or returns null if there are none yet. @throws ConclaveError `BAD_MESSAGE` for other
+   * queries
+   */
   poll(bytes: Uint8Array): Uint8Array | null {
     const query = this.#tryDecodeQuery(bytes);
     if (query?.op !== "changes") throw new ConclaveError("BAD_MESSAGE", "Only a query for changes can wait.");
@@ -210,7 +217,10 @@ export class KeyValueMachine implements NamedMachine {
     return query?.op === "changes" ? (topicsOf(query.prefix).at(-1) ?? null) : null;
   }
 
-  /** The users' store has no topics: its keys have no structure. */
+  /**
+   * Registers a listener for changed topics. Only the spaces of features have topics, because only their keys have a
+   * known structure.
+   */
   onChange(listener: ChangeListener): void {
     if (this.#space.name !== "" && this.#feedBounds.maxCount > 0) this.#onChange = listener;
   }
@@ -225,7 +235,8 @@ export class KeyValueMachine implements NamedMachine {
       add: (piece) => reader.add(piece),
       finish: () => {
         this.#state = reader.finish();
-        this.#work = new Work(0); // The snapshot may be older, so that the last entry is applied again.
+        // Resets the work, because after an older snapshot the same log entry is applied again.
+        this.#work = new Work(0);
         this.#cacheBytesBefore = this.cacheBytes;
       },
     };
@@ -237,7 +248,10 @@ export class KeyValueMachine implements NamedMachine {
     loader.finish();
   }
 
-  /** Skips revisions, so that the revision of a lost change is not used again. Watches fail with `COMPACTED`. */
+  /**
+   * Advances the revision after a restore, so that no revision of a lost change is used again. This drops the history,
+   * so watches fail with `COMPACTED`.
+   */
   skipNumbers(lastUsed: number): void {
     this.#state = { ...this.#state, changes: newFeed(this.#feedBounds, Math.max(this.#revision, lastUsed)) };
   }
@@ -251,7 +265,7 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.changes.lastRevision;
   }
 
-  /** Returns the entry of a key. Deletes it if it has expired, and its timer has not fired yet. */
+  /** Returns the entry of a key. If the key has expired but its timer has not fired yet, deletes the key instead. */
   #find(key: string, context: ApplyContext): StoredEntry | undefined {
     const entry = this.#entries.get(key);
     if (entry === undefined || !isExpired(entry, context)) return entry;
@@ -267,7 +281,7 @@ export class KeyValueMachine implements NamedMachine {
     return this.#revision;
   }
 
-  /** Makes all changes of a transaction, or none. Their growth counts for the name of the key that grows most. */
+  /** Makes all changes of a transaction, or none. The quota charges their total growth to the key that grows most. */
   #putAll(
     writes: readonly Write[],
     entries: PlanContext["entries"],
@@ -293,13 +307,17 @@ export class KeyValueMachine implements NamedMachine {
     }
   }
 
-  /** @param position the number of changes that come before it in its transaction */
+  /**
+   * Builds the new entry of a key, and measures its growth, without storing it.
+   *
+   * @param position the number of earlier changes in the same transaction
+   */
   #prepare(write: Write, present: StoredEntry | undefined, { elapsedMs }: ApplyContext, position = 0): Replacement {
     const { key, value, expiry, bytes, isTwoByte } = write;
     if (value === null) return this.#state.usage.measure(key, present, undefined);
     const revision = this.#revision + 1 + position;
     const due = dueAfter(expiry, present, elapsedMs);
-    // An entry without an expiry is stored as its change, too, to save memory.
+    // To save memory, one object serves as both the entry and its change in the history, unless the key expires.
     const put = { type: "put", key, value: copyValue(value), revision } as const;
     const entry = due === undefined ? put : { key, value: put.value, revision, due };
     if (bytes !== undefined) rememberValueBytes(entry, bytes, isTwoByte);
@@ -335,7 +353,12 @@ export class KeyValueMachine implements NamedMachine {
     if (this.#onChange !== null) for (const topic of topicsOf(change.key)) this.#onChange(topic);
   }
 
-  /** @param isPartial deletes the first keys if there are too many */
+  /**
+   * Deletes the keys with a prefix.
+   *
+   * @param isPartial if there are more than `MAX_DELETED_KEYS` keys, true deletes that many, and false rejects the
+   * command
+   */
   #deletePrefix(prefix: string, isPartial: boolean, context: ApplyContext): Uint8Array {
     const found: StoredEntry[] = [];
     for (const [key, entry] of this.#entries.entries(prefix)) {
@@ -412,8 +435,9 @@ export class KeyValueMachine implements NamedMachine {
 }
 
 /**
- * Only a bounded number of timers fire in each entry, so a key can outlast its time. Commands and queries ignore it
- * from then on. They use the time in the log, and no clock, so that all replicas agree and reads stay linearizable.
+ * Returns true if a key's time to live has passed. An expired key can still be stored, because each log entry fires
+ * only a bounded number of timers. Commands and queries must ignore such a key. The time comes from the log instead of
+ * a clock, so that all replicas agree, and reads stay linearizable.
  */
 const isExpired = ({ due }: StoredEntry, { elapsedMs }: Pick<ApplyContext, "elapsedMs">): boolean =>
   typeof due === "number" && due < elapsedMs;

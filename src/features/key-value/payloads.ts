@@ -49,17 +49,17 @@ type Relation = (typeof RELATIONS)[number];
 export type Condition = { readonly key: string; readonly relation: Relation } & Expected;
 
 /**
- * The fields have the names of etcd. The limits are part of the command, so that nodes with different settings get the
- * same result.
+ * A transaction as it is sent. `compare`, `success` and `failure` are etcd's names for `if`, `then` and `else`. The
+ * size limits are part of the command, so that nodes with different settings get the same result.
  */
 export interface TransactionCommand {
   readonly op: "transaction";
   readonly compare: readonly Condition[];
   readonly success: readonly Operation[];
   readonly failure: readonly Operation[];
-  /** The limit for values that an operation appends to. */
+  /** The largest size of a value after an `append`. */
   readonly maxValueBytes: number;
-  /** The limit for all keys and values that are written, and for all that are read. */
+  /** The most bytes of keys and values that the transaction may write. The same limit applies to what it reads. */
   readonly maxBytes: number;
 }
 
@@ -75,14 +75,14 @@ export type KeyValueQuery =
 export const MAX_DELETED_KEYS = 10_000;
 /** The most entries or changes of a page. */
 export const MAX_LIST_LIMIT = 10_000;
-/** The limits for the conditions, for the operations if they hold, and for the operations if not. As in etcd. */
+/** The most items in each of a transaction's lists `compare`, `success` and `failure`. etcd has the same limit. */
 export const MAX_TRANSACTION_LENGTH = 128;
 /** The upper bound of `maxBytes`. */
 export const MAX_TRANSACTION_BYTES = 16 * 1024 * 1024;
 /** The longest time to live of a key: 100 years. */
 export const MAX_KEY_TTL_MS = 36_525 * 24 * 60 * 60 * 1_000;
 
-/** The first byte of a value, of what replaces it, or of an expiry before it. */
+/** The byte that says what follows in an encoding: a value, a revision, nothing, or an expiry before a value. */
 export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5 } as const;
 
 /** Returns the size of a value, for text in UTF-8. */
@@ -109,10 +109,12 @@ export function readInteger(reader: ByteReader, sign: number = reader.u8()): num
   return sign === 1 && size !== 0 ? -size : size;
 }
 
-/** The size of a target with a short name and a short key, without these two. */
+/** The fixed bytes of an encoded `Target`, which is the header of a command, if its name and key are short. */
 const TARGET_BYTES = 5;
 
-/** Returns the keys that a command reads or changes, in order, or its prefix. They are encoded in the target. */
+/**
+ * Returns the keys that a command reads or changes, or its prefix. They go into the header, where nodes check rights.
+ */
 export function keysOf(command: Command): string[] {
   if (command.op !== "transaction") return ["prefix" in command ? command.prefix : command.key];
   return [...command.compare, ...command.success, ...command.failure].map(({ key }) => key);
@@ -124,7 +126,7 @@ export function keysOf(command: Command): string[] {
  */
 export function encodeCommand(command: Command, space = ""): Uint8Array {
   const keys = keysOf(command);
-  // The exact size of a plain put, which saves a copy. For longer commands, the writer grows.
+  // This initial capacity is exact for a plain `put`, which saves a copy. The writer grows for longer commands.
   const rest = command.op === "transaction" ? 256 : "value" in command ? 5 + command.value.length : 9;
   const writer = new ByteWriter(TARGET_BYTES + space.length + command.op.length + (keys[0]?.length ?? 0) + rest);
   writeTarget(writer, { type: "command", machine: space, name: command.op, keys });
@@ -243,7 +245,7 @@ function readExpected(reader: ByteReader): Expected {
   return tag === Tag.revision ? { revision: reader.u53() } : { value: readValue(reader, tag) };
 }
 
-/** @param keys the keys in the target */
+/** Reads the body of a transaction. @param keys the keys from the command's header, in the order of `keysOf` */
 function readTransaction(reader: ByteReader, keys: readonly string[]): TransactionCommand {
   const maxValueBytes = reader.u53();
   const maxBytes = reader.u53();
@@ -266,7 +268,7 @@ function readCondition(reader: ByteReader, key: string): Condition {
   return { key, relation, ...readExpected(reader) };
 }
 
-/** An operation begins with its index in this list. */
+/** An encoded operation starts with its index in this list. */
 const OPERATIONS = ["get", "put", "delete", "increment", "append"] as const satisfies readonly Operation["op"][];
 
 function writeOperation(writer: ByteWriter, operation: Operation): void {

@@ -1,6 +1,6 @@
 /**
- * Computes the changes of commands and transactions without making them, so that one that fails changes nothing. The
- * machine and the backend for etcd share these rules.
+ * Computes the changes of a command or transaction without making them, so that a command that fails changes nothing.
+ * The state machine and the backend for etcd both use this code.
  */
 
 import { isTwoByteText } from "../../machine/size.ts";
@@ -20,11 +20,11 @@ export interface StoredEntry {
   readonly key: string;
   readonly value: Value;
   readonly revision: number;
-  /** The key expires after this elapsed time of the cluster, or at the end of a lease. */
+  /** The cluster's elapsed time at which the key expires, or "lease" if it ends with a lease. Undefined for never. */
   readonly due?: number | "lease" | undefined;
 }
 
-/** Returns the time until a key expires, at least 1 ms; nothing if it has no time to live. */
+/** Returns `{ ttlMs }` with the time until a key expires, at least 1 ms. Returns `{}` if it has no time to live. */
 const ttlOf = (due: StoredEntry["due"], nowMs: number): { readonly ttlMs?: number } =>
   typeof due === "number" ? { ttlMs: Math.max(1, Math.ceil(due - nowMs)) } : {};
 
@@ -39,7 +39,7 @@ export interface Write {
   readonly key: string;
   /** Null deletes the key. */
   readonly value: Value | null;
-  /** Replaces the expiry of the key, unless it is "keep". */
+  /** The new expiry of the key. "keep" leaves the current expiry, and undefined removes it. */
   readonly expiry?: Expiry | "keep" | undefined;
   /** The size of the value, if it is known. */
   readonly bytes?: number;
@@ -56,7 +56,7 @@ export const dueAfter = (
 
 /** The state of the store before a command. */
 export interface PlanContext {
-  /** Has the keys of the command, unless they have expired. */
+  /** The current entries of the command's keys, without expired keys. */
   readonly entries: { get(key: string): StoredEntry | undefined };
   readonly revision: number;
   /** The present time, on the scale of `StoredEntry.due`. */
@@ -114,7 +114,10 @@ export class TransactionPlan {
     this.#maxBytes = Math.min(command.maxBytes, MAX_TRANSACTION_BYTES);
   }
 
-  /** Fills `writes`. If the transaction is rejected, they must not be made. Can be called only once. */
+  /**
+   * Runs the transaction, and collects its changes in `writes`. If it is rejected, the caller must discard `writes`.
+   * Call this only once.
+   */
   run(): TransactionOutcome | Rejected {
     const { compare, success, failure } = this.#command;
     const succeeded = compare.every((condition) => holds(condition, this.#context.entries.get(condition.key)));
@@ -137,7 +140,7 @@ export class TransactionPlan {
 
   #change(operation: ChangingOperation): OperationOutcome | Rejected {
     const { key } = operation;
-    // Like etcd: only watches could see the first of two changes.
+    // etcd has the same rule. The first of two changes would be visible only to watches.
     if (this.#changed.has(key)) {
       const message = `A transaction can change a key only once, but this one changes ${quoteKey(key)} twice.`;
       return { code: "INVALID_ARGUMENT", message };
@@ -159,7 +162,7 @@ export class TransactionPlan {
     return { ...result, revision: this.#revision };
   }
 
-  /** Returns the entry as the operations before have left it. */
+  /** Returns the entry of a key, including the changes of earlier operations in this transaction. */
   #entry(key: string): StoredEntry | null {
     const changed = this.#changed.get(key);
     return changed === undefined ? (this.#context.entries.get(key) ?? null) : changed;
@@ -196,12 +199,14 @@ const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write"
   message: `The transaction would ${verb} more than ${maxBytes} bytes.`,
 });
 
-/** Longer texts are measured only once. */
+/** The size of a text with at least this length is cached, because measuring it is slow. */
 const MIN_MEASURED_LENGTH = 1_024;
 const textSizes = new WeakMap<StoredEntry, number>();
 const twoByteTexts = new WeakMap<StoredEntry, boolean>();
 
-/** Returns the size of the value. Measuring a long text takes milliseconds, so that of each entry is remembered. */
+/**
+ * Returns the size of an entry's value in bytes. Caches the size of a long text, which takes milliseconds to measure.
+ */
 export function entryValueBytes(entry: StoredEntry): number {
   const { value } = entry;
   if (typeof value !== "string" || value.length < MIN_MEASURED_LENGTH) return valueBytes(value);
@@ -210,14 +215,17 @@ export function entryValueBytes(entry: StoredEntry): number {
   return bytes;
 }
 
-/** Whether the value takes two bytes of memory for each character. Reading it after an append would copy it. */
+/**
+ * Returns true if the value is a string that takes two bytes for each character. Uses a cached answer if there is one,
+ * because scanning a string that `append` has built makes the engine copy it.
+ */
 export function hasTwoByteText(entry: StoredEntry): boolean {
   const { value } = entry;
   const known = value.length < MIN_MEASURED_LENGTH ? undefined : twoByteTexts.get(entry);
   return known ?? (typeof value === "string" && isTwoByteText(value));
 }
 
-/** Remembers what is known about the value of an entry. */
+/** Caches the size of a long value, and whether it is two-byte text. */
 export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
   if (entry.value.length < MIN_MEASURED_LENGTH) return;
   textSizes.set(entry, bytes);
@@ -256,14 +264,17 @@ function addToValue(key: string, value: Value | undefined, by: number): number |
   return { code: "NOT_A_NUMBER", message: `${quoteKey(key)} plus ${by} is not a safe integer.` };
 }
 
-/** Returns NaN if the value is not an integer. Does not read all of a long text. */
+/** Parses an integer, or returns NaN. The pattern has a length limit, so that it does not scan a long text. */
 const parseValue = (value: Value): number =>
   typeof value === "string" && /^-?\d{1,100}$/.test(value) ? Number(value) : Number.NaN;
 
-/** The most work that the commands of one log entry can cause. It blocks the event loop of the node. */
+/** The most bytes that the commands of one log entry may copy, because that blocks the node's event loop. */
 const MAX_WORK_BYTES = 64 * 1024 * 1024;
 
-/** The work of the commands in a log entry that is out of proportion to their size: the bytes that they copy. */
+/**
+ * Counts the work that the commands of one log entry cause, as bytes copied. A small command can cause much work:
+ * appending one byte to a large binary value copies the whole value.
+ */
 export class Work {
   /** The index of the log entry. */
   readonly index: number;
@@ -273,7 +284,7 @@ export class Work {
     this.index = index;
   }
 
-  /** Returns false if the limit is reached: the command has to be rejected with `TOO_MUCH_WORK`. */
+  /** Adds work. Returns false if it would exceed the limit, and the caller must then reject with `TOO_MUCH_WORK`. */
   add(bytes: number): boolean {
     if (this.#bytes + bytes > MAX_WORK_BYTES) return false;
     this.#bytes += bytes;
@@ -286,7 +297,7 @@ export const TOO_MUCH_WORK: Rejected = {
   message: "Too many commands that concern large values or many keys were sent at the same time.",
 };
 
-/** Returns the longer value with its size. A key that does not exist counts as empty. */
+/** Returns the value after an append, with its size. A key that does not exist counts as empty. */
 function appendToValue(
   key: string,
   entry: StoredEntry | undefined,
@@ -302,7 +313,7 @@ function appendToValue(
   if (bytes <= maxValueBytes) {
     if (entry === undefined) return { value: suffix, bytes };
     if (typeof suffix !== "string" && !work.add(bytes)) return TOO_MUCH_WORK;
-    // If the command is rejected, the entry stays, and the next one must not scan its text again.
+    // Caches the measurements on the old entry too. It stays if the command is rejected, and must not be scanned again.
     rememberValueBytes(entry, entryValueBytes(entry), hasTwoByteText(entry));
     const isTwoByte = typeof suffix === "string" && (hasTwoByteText(entry) || isTwoByteText(suffix));
     return { value: concatenate(entry.value, suffix), bytes, isTwoByte };
@@ -311,7 +322,10 @@ function appendToValue(
   return { code: "TOO_LARGE", message };
 }
 
-/** Engines keep the parts of `a + b`, at 60 bytes each. So a text is copied whenever it has grown by about a 64th. */
+/**
+ * Concatenates two strings. Engines represent `a + b` as a link to both parts, which costs 60 bytes for each append. To
+ * bound that waste, `join` makes a flat copy whenever the text has grown by about a 64th.
+ */
 function concatenateText(a: string, b: string): string {
   const shift = Math.max(0, 25 - Math.clz32(a.length));
   return a.length >> shift === (a.length + b.length) >> shift ? a + b : [a, b].join("");

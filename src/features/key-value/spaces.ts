@@ -1,7 +1,7 @@
 /**
- * Key spaces. The users' store is the space without a name. Each feature that is built on the store has a space of its
- * own: another instance of the machine, with its own keys, revisions and history of changes. A space is addressed like
- * a machine with its name, so the rights of a caller apply to each space separately.
+ * Key spaces. The store that users see is the space with the name "". Each feature that is built on keys has a space of
+ * its own: another instance of `KeyValueMachine`, with its own keys, revisions and history of changes. Commands address
+ * a space by its name, as they address a machine, so rights apply to each space separately.
  */
 
 import type { Leases } from "../../client/leases.ts";
@@ -39,12 +39,14 @@ export function prefixOf(name: string): string {
   throw invalidArgument("A name must not contain lone surrogates.");
 }
 
-/** Returns a key up to its last separator, such as the prefix of one of the rate limiters with a name. */
+/**
+ * Returns a key up to and including its last separator. For example, all keys of one rate limiter have the same group.
+ */
 export const groupOf = (key: string): string => key.slice(0, key.lastIndexOf(SEPARATOR) + 1);
 
 /**
- * Returns the prefixes of a key that end with its first and its second separator, such as those of a service and of an
- * instance. A change wakes only the watches of these.
+ * Returns the topics that a change of this key notifies: the key's prefixes up to its first and its second separator.
+ * For the registry, these are the service and the instance. Only watches of these topics are woken.
  */
 export function topicsOf(key: string): string[] {
   const first = key.indexOf(SEPARATOR) + 1;

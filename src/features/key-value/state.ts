@@ -10,7 +10,7 @@ import type { StoredEntry } from "./plan.ts";
 import { type SpaceKind, SpaceUsage } from "./usage.ts";
 
 export interface KeyValueState {
-  /** In a tree, because it keeps the keys in order, and is cheap to clone for snapshots. */
+  /** The entries by key. A tree keeps the keys sorted for lists, and is cheap to clone for a snapshot. */
   readonly entries: Tree<string, StoredEntry>;
   readonly changes: ChangeFeed<Change>;
   readonly usage: SpaceUsage;
@@ -23,7 +23,7 @@ export const emptyState = (bounds: FeedBounds, space: SpaceKind, lastRevision = 
   usage: new SpaceUsage(space),
 });
 
-/** Estimates the size of a change: in UTF-16 units for text, to avoid encoding it. */
+/** Estimates the size of a change. Counts text in UTF-16 units, to avoid encoding it. */
 const bytesOf = (change: Change): number => 32 + change.key.length + (change.type === "put" ? change.value.length : 0);
 
 /** @param lastRevision the revision before that of the first change */
@@ -33,7 +33,7 @@ export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change
 /** The first byte of a piece: the type of its items. */
 const PieceKind = { entries: 1, changes: 2 } as const;
 
-/** Later changes of the state do not affect the snapshot. */
+/** Returns the pieces of a snapshot. The state is cloned first, so later changes do not affect the snapshot. */
 export function writeSnapshot({ entries, changes }: KeyValueState): Iterable<Uint8Array> {
   return writePieces(entries.clone(), changes.all(), changes.firstRevision, changes.lastRevision);
 }
@@ -117,6 +117,8 @@ function readChanges(reader: ByteReader, changes: ChangeFeed<Change>): void {
   }
 }
 
-/** Copies bytes: a decoded value is a slice, which would keep its whole message or piece in memory. */
+/**
+ * Copies a binary value if it is a slice of a larger buffer, because the slice would keep that whole buffer in memory.
+ */
 export const copyValue = (value: Value): Value =>
   typeof value === "string" || value.byteLength === value.buffer.byteLength ? value : new Uint8Array(value);

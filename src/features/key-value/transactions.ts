@@ -13,19 +13,19 @@ import {
   type Value,
 } from "./payloads.ts";
 
-/** Relations between the value or revision of a key, and the given ones. All of them must hold. */
+/** Compares the key's value or revision with other values, such as `{ lessThan: 5 }`. All given relations must hold. */
 export interface Relations<T> {
   readonly not?: T;
   readonly lessThan?: T;
   readonly greaterThan?: T;
 }
 
-/** Compares a key. All fields that are set must hold. */
+/** A condition of a transaction about one key. All fields that are set must hold. */
 export interface Comparison {
   readonly key: string;
   /**
-   * Text is compared by UTF-16 units, like strings in JavaScript. Text and bytes are never equal, less or greater. If the key
-   * does not exist, no relation holds, not even `not`.
+   * The value that the key must have, or relations to other values. Text is compared like strings in JavaScript. Text
+   * is never equal to, less than or greater than bytes. If the key does not exist, no relation holds, not even `not`.
    */
   readonly value?: Value | Relations<Value>;
   /** The revision of the key's last change; 0 if the key does not exist. */
@@ -34,7 +34,7 @@ export interface Comparison {
 }
 
 type OperationName = "get" | "put" | "delete" | "increment" | "append";
-/** An object with the key under the name of the operation, and without the names of other operations. */
+/** The type of one operation, such as `{ put: key }`. It forbids the names of the other operations. */
 type KeyUnder<Name extends OperationName, Arguments = unknown> = { readonly [_ in Name]: string } & {
   readonly [_ in Exclude<OperationName, Name>]?: never;
 } & Arguments;
@@ -60,7 +60,9 @@ export interface Transaction<
   readonly else?: Else;
 }
 
-/** The result of an operation: the same as that of the method with its name. */
+/**
+ * The result of an operation in a transaction. It has the same type as the result of the client's method of that name.
+ */
 export type OperationResult<Of> = Of extends { readonly get: string }
   ? KeyValueEntry | null
   : Of extends { readonly put: string }
@@ -77,8 +79,8 @@ export type OperationResults<Of extends readonly TransactionOperation[]> = {
 };
 
 /**
- * The result of a transaction. `succeeded` is true if all comparisons held, and the results are those of `then`. `revision` is
- * that of the store after the transaction.
+ * The result of a transaction. If all comparisons held, `succeeded` is true, and `results` are those of `then`.
+ * Otherwise they are those of `else`. `revision` is the store's revision after the transaction.
  */
 export type TransactionResult<
   Then extends readonly TransactionOperation[],
@@ -109,7 +111,10 @@ export function leaseOf(transaction: Transaction): Lease | undefined {
 const RELATIONS = { not: "not", lessThan: "less", greaterThan: "greater" } as const;
 type RelationName = keyof typeof RELATIONS;
 
-/** Rejects unknown fields: a comparison that is misspelt and ignored would let a transaction succeed that must not. */
+/**
+ * Converts a comparison to conditions. Rejects unknown fields, because ignoring a misspelt field could let a
+ * transaction succeed that should fail.
+ */
 function toConditions(comparison: Comparison, checks: Checks): Condition[] {
   const rule = "A comparison must have a key, and value, revision or exists";
   checkFields(comparison, ["key", "value", "revision", "exists"], rule);
@@ -180,7 +185,7 @@ function toOperation(given: TransactionOperation, checks: Checks): Operation {
   const op = typeof given === "object" && given !== null ? OPERATION_NAMES.find((name) => name in given) : undefined;
   if (op === undefined) throw invalidArgument(`${OPERATION_RULE}.`);
   checkFields(given, [op, ...ARGUMENTS[op]], OPERATION_RULE);
-  // The checks below find missing arguments.
+  // The cast claims that all arguments exist. The checks below reject those that are missing.
   const {
     [op]: key,
     value,

@@ -8,9 +8,9 @@ import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
 import { groupOf } from "./spaces.ts";
 
-/** The object of an entry, and its place in the tree. */
+/** The memory of an entry's object, and of its slot in the tree. */
 const ENTRY_BYTES = 96;
-/** A name, and for a cache its tree, and the place of an entry in that. */
+/** Memory estimates: the record of a name, the eviction tree of a cache, and one entry's slot in that tree. */
 const NAME_BYTES = 192;
 const CACHE_BYTES = 384;
 const CACHE_ENTRY_BYTES = 40;
@@ -18,9 +18,9 @@ const CACHE_ENTRY_BYTES = 40;
 export interface SpaceKind {
   /** "" for the users' store. */
   readonly name: string;
-  /** Its keys are evicted when there is no room, instead of rejecting new ones. */
+  /** If true, old keys are evicted when there is no room, and new keys are never rejected. */
   readonly isCache?: boolean;
-  /** Set if the space bounds each group of keys by itself, see `groupOf`. */
+  /** Set if the space bounds each `Group` of keys by itself. Returns true for an entry that may be evicted. */
   readonly isEvictable?: (entry: StoredEntry) => boolean;
 }
 
@@ -37,7 +37,7 @@ export interface Replacement {
   readonly key: string;
   readonly before: StoredEntry | undefined;
   readonly after: StoredEntry | undefined;
-  /** The change of the size, and the part of it that belongs to a timer or attachment. */
+  /** The bytes by which the memory grows. `expiryGrowth` is the part that the key's timer or lease attachment takes. */
   readonly growth: number;
   readonly expiryGrowth: number;
 }
@@ -52,9 +52,9 @@ export class SpaceUsage {
   readonly #space: SpaceKind;
   #bytes = 0;
   #expiryBytes = 0;
-  /** Null in the users' store, whose keys have no names. */
+  /** The memory of each name, such as a service. Null in the user's store, whose keys do not start with names. */
   readonly #names: Map<string, Name> | null;
-  /** In a space of caches: the names, the largest last. */
+  /** The caches, sorted by size with the largest last. Null unless this is the space of caches. */
   readonly #caches: Tree<Name, undefined> | null;
   readonly #groups = new Map<string, Group>();
 
@@ -64,7 +64,7 @@ export class SpaceUsage {
     this.#caches = space.isCache === true ? emptyTree(compareNames) : null;
   }
 
-  /** The size of all entries. The replica counts their timers and attachments. */
+  /** The memory of all entries, without their timers and lease attachments, which the replica counts. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -74,7 +74,7 @@ export class SpaceUsage {
     return this.#caches === null ? 0 : this.#bytes + this.#expiryBytes;
   }
 
-  /** The next entry to evict: that of the largest cache which was written longest ago. */
+  /** The next entry to evict, which is the least recently written entry of the largest cache. */
   get oldestCached(): StoredEntry | undefined {
     const entries = this.#caches?.maxKey()?.entries;
     return entries?.get(entries.minKey() ?? 0);

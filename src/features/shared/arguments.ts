@@ -1,6 +1,7 @@
 /**
- * The parts from which the machines of the features declare their arguments. Only nodes check these schemas. Their
- * messages are part of results, so they never contain the value: its text may differ between replicas.
+ * The building blocks for the argument schemas of the built-in machines. Error messages are part of a command's result,
+ * so they must be equal on all replicas. For this reason they never quote the invalid value, whose text could differ
+ * between runtimes.
  */
 
 import * as v from "valibot";
@@ -12,11 +13,11 @@ import { isName, MAX_NAME_LENGTH, NAME_RULE } from "./checks.ts";
 type Schema<T> = v.GenericSchema<T>;
 type Fields<Entries extends v.ObjectEntries> = v.InferInput<v.StrictObjectSchema<Entries, undefined>>;
 
-/** Each issue takes memory, and a message can have a million. */
+/** Stops at the first invalid field, because a hostile message could have a million, and each issue takes memory. */
 const FIRST_ISSUE_ONLY = { abortEarly: true };
 
 export interface DeclaredSchema<T = unknown> extends StandardSchema<T> {
-  /** The simulator derives extreme arguments from it. */
+  /** The underlying valibot schema. The simulator derives extreme arguments from it. */
   readonly source: Schema<T>;
 }
 
@@ -66,7 +67,7 @@ export const text = (maxLength: number): Schema<string> =>
   );
 
 export const NAME: Schema<string> = matching(isName, NAME_RULE);
-/** The start of names, or "" for all. */
+/** A prefix of names. "" matches all names. */
 export const PREFIX: Schema<string> = text(MAX_NAME_LENGTH);
 /** The `processName` of a client, if it has one. */
 export const PROCESS: v.OptionalSchema<Schema<string>, undefined> = v.optional(NAME);

@@ -1,6 +1,6 @@
 /**
- * Checks of arguments, for the machines of the features. Their rejections have codes of `ERROR_CODES`: clients throw a
- * `ConclaveError` with the same code and message. The messages are part of results, so they must be the same on all replicas.
+ * Checks of arguments for the built-in machines. Their rejections use codes of `ERROR_CODES`, and the client turns each
+ * into a `ConclaveError`. The messages are part of a command's result, so they must be equal on all replicas.
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
@@ -26,16 +26,23 @@ export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, with
 export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is string =>
   typeof name === "string" && name !== "" && name.length <= maxLength && !name.includes("\0");
 
-/** Checks a name that a user has chosen, or a feature has derived from one. @throws Rejection `INVALID_ARGUMENT` */
+/**
+ * Checks a name that a user has chosen. It may be a little longer if a feature has added a suffix.
+ *
+ * @throws Rejection `INVALID_ARGUMENT`
+ */
 export function checkName(name: unknown): void {
   if (isName(name, Number.POSITIVE_INFINITY) && fitsWithSuffix(name, MAX_NAME_LENGTH)) return;
   throw invalid(`A name must be ${NAME_RULE}.`);
 }
 
-/** Ends the name at the start of a key or topic. No name contains it. */
+/** Separates the name at the start of a key or topic from the rest. No name may contain this character. */
 export const SEPARATOR = "\0";
 
-/** Returns a key or topic for something within a name. The rights to the name apply to it. */
+/**
+ * Returns the key or topic of something that belongs to a name, such as a job of a queue. The name's rights apply to
+ * it.
+ */
 export const joinNames = (outer: string, inner: string): string => outer + SEPARATOR + inner;
 
 /** Returns the name at the start of a key or topic. */

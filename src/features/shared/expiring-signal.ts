@@ -1,4 +1,7 @@
-/** Abort signals that are aborted at a certain time, and never appear to be valid after it. */
+/**
+ * Abort signals that expire at a certain time. `signal.aborted` is never false after that time, even if timers are
+ * late.
+ */
 
 import { exposeSignal, linkAbort } from "../../platform/runtime/abort.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
@@ -34,7 +37,7 @@ export class ExpiringSignal {
     this.#setTimer();
   }
 
-  /** Created on first use, because most functions of workers never read it. */
+  /** Created on first use, because signals are costly, and most job functions never read theirs. */
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
@@ -53,13 +56,13 @@ export class ExpiringSignal {
     return this.#expiresAtMs - this.#clock.nowMs();
   }
 
-  /** Postpones the expiry. Has no effect after it. */
+  /** Postpones the expiry. Has no effect if the signal has already expired. */
   extend(expiresAtMs: number): void {
     this.#check();
     if (expiresAtMs > this.#expiresAtMs) this.#expiresAtMs = expiresAtMs;
   }
 
-  /** Moves the expiry, also to an earlier time. Has no effect after it. */
+  /** Moves the expiry to an earlier or later time. Has no effect if the signal has already expired. */
   expireAt(expiresAtMs: number): void {
     this.#check();
     if (this.#hasEnded) return;
@@ -71,13 +74,13 @@ export class ExpiringSignal {
   /** Aborts the signal before it expires. */
   abort(createReason: () => Error): void {
     if (this.#hasEnded) return;
-    this.stop(); // First, because some runtimes read `signal.aborted` while they abort it.
+    this.stop(); // Stops first, because some runtimes read `signal.aborted` during the abort, which calls this again.
     this.#createReason = createReason;
     this.#onEnd?.();
     this.#controller?.abort(createReason());
   }
 
-  /** Prevents the expiry. The signal stays as it is. */
+  /** Cancels the expiry, without aborting the signal. */
   stop(): void {
     this.#hasEnded = true;
     this.#timer?.cancel();
@@ -95,7 +98,9 @@ export class ExpiringSignal {
   }
 }
 
-/** A signal that is aborted with either of two signals. Reading it checks the clock for `expiring`. */
+/**
+ * Returns a signal that is aborted when either signal is. Reading its `aborted` also checks the expiry of `expiring`.
+ */
 export function linkExpiringSignal(expiring: AbortSignal, other: AbortSignal | undefined): AbortSignal {
   if (other === undefined) return expiring;
   const controller = new AbortController();

@@ -1,11 +1,11 @@
-/** Errors that a function of the program throws after its signal has fired. No caller gets them. */
+/** Reports errors that a function of the program throws after its signal was aborted. No caller gets such an error. */
 
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 
-/** Causes can form a cycle. */
+/** The most `cause` links to follow, because causes can form a cycle. */
 const MAX_CAUSES = 8;
 
 function isCausedByAbort(thrown: unknown, signal: AbortSignal): boolean {
@@ -19,7 +19,11 @@ function isCausedByAbort(thrown: unknown, signal: AbortSignal): boolean {
   return false;
 }
 
-/** Warns of the error, unless the signal is its cause. @param what the beginning of a sentence, such as "The job" */
+/**
+ * Emits a warning for an error, unless the abort of the signal has caused it.
+ *
+ * @param what the subject of the message, such as "The job"
+ */
 export function warnOfLateError(
   environment: Pick<ClientEnvironment, "warn">,
   what: string,
@@ -35,6 +39,6 @@ export function warnOfLateError(
       stack,
     );
   } catch {
-    // A thrown value may be anything, also one whose getters throw.
+    // Inspecting the thrown value can itself throw, for example in a getter. A warning is not worth a crash.
   }
 }

@@ -16,7 +16,7 @@ export interface PageRequest {
 /** The fields of a `PageRequest`. */
 export const PAGE = { after: PREFIX, limit: integer(1, MAX_PAGE_SIZE) };
 
-/** Describes those whose names start with `prefix` and follow `after`, in order. */
+/** Returns one page of a list: the items whose names start with `prefix` and sort after `after`, in order. */
 export function pageOf<State, Item>(
   all: { keys(): Iterable<string>; get(name: string): State | undefined },
   prefix: string,
@@ -35,7 +35,9 @@ export function pageOf<State, Item>(
   return { items, more: items.length < found.length };
 }
 
-/** Returns the first `count` matching names, in order. Never keeps or sorts more than twice as many. */
+/**
+ * Returns the first `count` matching names, sorted. Holds at most twice that many at a time, however many names exist.
+ */
 function firstNames(names: Iterable<string>, prefix: string, after: string, count: number): readonly string[] {
   let found: string[] = [];
   let last: string | undefined;

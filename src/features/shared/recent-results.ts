@@ -1,11 +1,14 @@
-/** The tokens of recent grants. A client that retries a command whose answer was lost gets the same token again. */
+/** A bounded record of recently granted tokens, so that a client whose answer was lost can get the same token again. */
 
 import { sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 
 export interface RecentTokens {
   readonly tokens: Map<string, number>;
-  /** The keys of `tokens`, by consecutive numbers. Finding the first entry of a Map would pass over all deleted ones. */
+  /**
+   * The keys of `tokens` by consecutive numbers, to find the oldest key. Taking the first entry of `tokens` would be
+   * slow, because a Map's iterator has to skip its deleted entries.
+   */
   readonly order: Map<number, string>;
   /** The number of the oldest key. */
   first: number;
@@ -20,7 +23,7 @@ const ITEM_BYTES = 128;
 export const maxRecentCount = (maxCount: number, key: string, context: CommandContext<never>): number =>
   Math.max(1, Math.min(maxCount, context.historyBytes / (ITEM_BYTES + 2 * sizeOfText(key))));
 
-/** @param maxCount if there are more, the oldest are forgotten */
+/** Records a token. @param maxCount beyond this number of tokens, the oldest are forgotten */
 export function rememberToken(
   recent: RecentTokens,
   key: string,

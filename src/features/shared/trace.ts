@@ -1,10 +1,10 @@
-/** Tracing of locks and jobs, which a client has until their signal is aborted. */
+/** Traces the time for which a client holds a lock or a job. */
 
 import { hasCode } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { TracingChannel } from "../../platform/runtime/tracing.ts";
 
-/** Traces the time until the signal of a holder is aborted. The operation fails unless the reason is `RELEASED`. */
+/** Traces a span that ends when the holder's signal is aborted. The span has failed unless the reason is `RELEASED`. */
 export function traceUntilAborted<Context extends object>(
   channel: TracingChannel<Context>,
   context: Context,

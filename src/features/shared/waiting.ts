@@ -11,9 +11,10 @@ interface WaitOptions {
 }
 
 /**
- * Runs a function that waits until its signal is aborted, and then undoes its request.
+ * Runs a function that waits, such as for a lock, and aborts its signal at the timeout. The function must then undo its
+ * request.
  *
- * @param what continues "Timed out while waiting for"
+ * @param what completes the message "Timed out while waiting for …"
  * @throws ConclaveError `TIMEOUT`, `INVALID_ARGUMENT`; errors of the function
  */
 export function withTimeout<T>(

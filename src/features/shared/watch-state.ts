@@ -39,7 +39,7 @@ export async function readPages<Entry extends WithKey>(
   page: (after: string) => Promise<EntryPage<Entry>>,
 ): Promise<{
   readonly entries: readonly Entry[];
-  /** The revision of the page that includes the key, or would. */
+  /** Returns the revision at which the page was read whose range of keys covers this key. */
   readonly revisionOf: (key: string) => number;
   /** The revision of the first page. */
   readonly revision: number;
@@ -76,7 +76,7 @@ export async function* watchState<Entry extends WithKey, Change extends WithKey>
     yield { type: "current", entries: current.entries };
     try {
       for await (const { revision, change } of changes(current.revision + 1)) {
-        // Skips changes that a later page already included.
+        // The pages were read at different revisions. Skips a change that its key's page already included.
         if (revision > current.revisionOf(change.key)) yield { type: "changed", change };
       }
     } catch (error) {
@@ -126,13 +126,13 @@ export function watchPrefix(
   });
 }
 
-/** The limit of a first page, whose values may be large. */
+/** The number of keys in a first page. It is small because the sizes of the values are not known yet. */
 export const FIRST_PAGE_LIMIT = 100;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
 /**
- * Returns the limit of the page after one with these entries, so that it has about 4 MiB. Etcd limits only the number
- * of keys in a page, and for each page looks at all keys after it.
+ * Returns the number of keys to request for the next page, so that it has about 4 MiB, judging by these entries. etcd
+ * can't limit a page by bytes. Small pages are no solution, because etcd scans all remaining keys for each page.
  */
 export function nextPageLimit(entries: readonly KeyValueEntry[]): number {
   const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
