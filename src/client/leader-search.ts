@@ -217,9 +217,11 @@ function handle(step: Step, event: SearchEvent): void {
     case "link-failed": {
       const { url, closing } = event;
       const source = sources.get(url);
-      if (source?.isWanted !== true || source.failure?.reason === closing.reason) return;
+      if (source?.isWanted !== true) return;
+      // The code may differ for the same reason: an expired token first ends its link, and is then rejected.
+      const isRepeated = source.failure?.reason === closing.reason;
       source.failure = closing;
-      step.effects.push({ type: "link-failed", failure: { url, reason: closing.reason } });
+      if (!isRepeated) step.effects.push({ type: "link-failed", failure: { url, reason: closing.reason } });
       return;
     }
     case "link-lost":
