@@ -95,6 +95,11 @@ export class Leases {
     return this.#isClosing;
   }
 
+  /** Whether this client renews the lease with this id. */
+  isRenewing(id: string): boolean {
+    return [...this.#open].some((lease) => lease.id === id);
+  }
+
   /** Returns a handle without asking the cluster. @throws ConclaveError `CLOSED`, `INVALID_ARGUMENT` */
   create(requestedTtlMs = this.defaultTtlMs, what = "The lease"): LeaseHandle {
     const { backend } = this.#context;

@@ -49,8 +49,9 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
 export function securityOf(options: Omit<EnvironmentOptions, "id">, read?: SecretReader): Environment["security"] {
-  const existing = options.environment?.security;
-  return hasSecurityOptions(options, existing) || !existing ? createSecurity(options, read) : existing;
+  const { security: existing, clock } = options.environment ?? {};
+  if (!hasSecurityOptions(options, existing) && existing) return existing;
+  return createSecurity(options, read, clock && (() => clock.timeMs()));
 }
 
 const EMPTY_SECRETS =

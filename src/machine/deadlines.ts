@@ -100,6 +100,11 @@ export class Deadlines {
     return deadline === undefined ? 0 : deadline.dueMs - this.#nowMs(deadline.kind);
   }
 
+  /** Returns the deadlines of one kind, in the order in which they fall due. */
+  list(kind: DeadlineKind): Iterable<Deadline> {
+    return this.#orders[kind].keys();
+  }
+
   /** Sets or replaces a deadline. It stays tied to its process. @throws like `checkTimer` */
   set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array, account: string | null = null): void {
     checkTimer(id, delayMs);

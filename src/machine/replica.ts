@@ -63,6 +63,8 @@ export class Replica {
   /** The time of day of the last backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
   readonly outcomes = new Outcomes();
+  /** Only a test cluster sets this. It may change the time of an entry, before the entry is applied. */
+  adjustTime: ((deadlines: Deadlines, last: ClusterTime) => void) | null = null;
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
   readonly #runner: CommandRunner;
@@ -102,7 +104,7 @@ export class Replica {
     return this.#deadlines.time;
   }
 
-  get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs" | "dueInMs"> {
+  get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs" | "dueInMs" | "list"> {
     return this.#deadlines;
   }
 
@@ -219,7 +221,9 @@ export class Replica {
     this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
     this.#deadlines.sender = decoded.type === "commands" ? processOf(decoded.secret ?? "") : "";
     const tick = decoded.type === "tick" ? decoded : null;
-    this.#deadlines.time = advanceTime(this.time, term, times, tick?.readings ?? [], tick?.downtime);
+    const last = this.time;
+    this.#deadlines.time = advanceTime(last, term, times, tick?.readings ?? [], tick?.downtime);
+    this.adjustTime?.(this.#deadlines, last);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
     this.#leases.beginEntry(this.#quota.bytes);
     const applied = shareChecks(() => this.#applyPayload(index, decoded, times.timeMs));

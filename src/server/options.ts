@@ -1,6 +1,6 @@
 /** The options of a node. */
 
-import type { ReplayOptions, StateMachine } from "../machine/index.ts";
+import type { ReplayOptions, Replica, StateMachine } from "../machine/index.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import type { Disk, Environment } from "../platform/runtime/environment.ts";
@@ -125,8 +125,8 @@ export interface NodeOptions extends ReplayOptions {
    * appended or flushed do not count.
    */
   readonly onTurn?: (() => void) | undefined;
-  /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
-  readonly onStart?: ((raft: Raft) => void) | undefined;
+  /** @internal Receives the core and the replica before the first step, for checkers and test clusters. */
+  readonly onStart?: ((raft: Raft, replica: Replica) => void) | undefined;
   /** @internal Called when the node has locked its data, before it reads it. An error ends the start. */
   readonly checkData?: ((disk: Disk, folder: string) => Promise<void>) | undefined;
   /** @internal False if no client of an earlier generation can exist, so that new leases need not wait for theirs. */

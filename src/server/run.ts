@@ -138,7 +138,7 @@ async function startActor(
   const state = { ...recovered, isAdmitted, loneStartDelayMs: isAlone ? 0 : getLoneStartDelayMs(options.timing) };
   const seed = Math.floor(random.next() * 2 ** 32);
   const raft = createRaft(getRaftConfig(options, identity), state, clock.nowMs(), seed);
-  options.onStart?.(raft);
+  options.onStart?.(raft, replica);
   const { term, commitIndex } = hardState;
   onEvent({
     type: "recovered",

@@ -30,6 +30,7 @@ export class Ticker {
     this.#proposals = proposals;
     this.#leaderClocks = leaderClocks;
     this.#alarm = new Alarm(context.timers, context.requestAdvance);
+    context.clock.test?.onSkip(context.requestAdvance);
   }
 
   /** Called when entries were applied, at its alarm, and after an election before anything else is proposed. */

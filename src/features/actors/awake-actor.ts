@@ -401,6 +401,7 @@ export class AwakeActor {
       id,
       caller,
       token,
+      now: environment.clock.timeMs(),
       state,
       timers,
       methods: definition.methods,

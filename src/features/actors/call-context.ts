@@ -26,6 +26,7 @@ export interface CallContextOptions {
   readonly id: string;
   readonly caller: string | null;
   readonly token: number;
+  readonly now: number;
   readonly state: object;
   /** Null if the method can't schedule calls. */
   readonly timers: readonly ActorTimer[] | null;
@@ -67,6 +68,7 @@ export class CallContext implements ActorContext<object> {
   readonly id: string;
   readonly caller: string | null;
   readonly fencingToken: number;
+  readonly now: number;
   state: object;
   readonly #options: CallContextOptions;
   readonly #broadcasts: Uint8Array[] = [];
@@ -84,6 +86,7 @@ export class CallContext implements ActorContext<object> {
     this.id = options.id;
     this.caller = options.caller;
     this.fencingToken = options.token;
+    this.now = options.now;
     this.state = options.state;
     this.#timers = options.timers ?? [];
   }

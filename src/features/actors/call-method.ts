@@ -56,7 +56,9 @@ export async function callMethod(
   };
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
-    const value = await withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
+    const running = withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
+    environment.clock.test?.trackHandler(running);
+    const value = await running;
     const result = encode("result", value, MAX_ANSWER_BYTES);
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };

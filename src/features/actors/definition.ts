@@ -175,6 +175,11 @@ export interface ActorContext<State = unknown> {
    * that the service can reject late requests from those processes.
    */
   readonly fencingToken: number;
+  /**
+   * The time of day at which this call has started, in milliseconds since 1970. Use it in place of `Date.now()`, because
+   * it follows `advanceTime` of a test cluster.
+   */
+  readonly now: number;
   /** Sends a message to the subscribers of this actor, once the state is saved. */
   broadcast(message: unknown): void;
   /**

@@ -147,7 +147,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = this.#closing;
     if (signal.aborted) return null;
     try {
-      if (typeof this.#run !== "function") await this.#run.ready(signal);
+      if (typeof this.#run !== "function") await this.#track(this.#run.ready(signal));
       const job = await this.#source.take(signal);
       this.#running.add(job);
       job.keep();
@@ -171,7 +171,8 @@ export class FunctionWorker<T> implements QueueWorker {
       if (job.hasEnded) await this.#returnUnstarted(job);
       else {
         const run = this.#run;
-        const returned = typeof run === "function" ? encodeResult(await run(job)) : await run.run(job);
+        const returned =
+          typeof run === "function" ? encodeResult(await this.#track(run(job))) : await this.#track(run.run(job));
         if ("error" in returned) {
           threadStack = returned.stack;
           throw toError(returned);
@@ -187,6 +188,15 @@ export class FunctionWorker<T> implements QueueWorker {
     }
     this.#running.delete(job);
     return next ?? this.#take();
+  }
+
+  /** Lets `advanceTime` of a test cluster wait for a result. */
+  #track<R>(result: R): R | Promise<Awaited<R>> {
+    const { test } = this.#source.environment.clock;
+    if (test === undefined) return result;
+    const promise = Promise.resolve(result); // Calls `then` only once: a query builder would run its query again.
+    test.trackHandler(promise);
+    return promise;
   }
 
   /** Completes a job. If its result can't be stored, completes it without the result, so that it does not run again. */

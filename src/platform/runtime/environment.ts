@@ -65,6 +65,16 @@ export interface Clock {
   setTimer(delayMs: number, fire: () => void): Timer;
   /** Calls `run` once, after the data that has already arrived on sockets was delivered, like `setImmediate`. */
   defer(run: () => void): void;
+  /** @internal Only the clock of a test cluster has this. */
+  readonly test?: TestClockHooks;
+}
+
+/** @internal The parts of a cluster tell `advanceTime` through these functions what it has to wait for, and to call. */
+export interface TestClockHooks {
+  /** The handler of a job, or the method of an actor, runs until this promise is settled. */
+  trackHandler(ended: Promise<unknown>): void;
+  /** Calls a listener each time after the time of day has jumped. */
+  onSkip(listener: () => void): void;
 }
 
 export interface Timer {

@@ -190,7 +190,12 @@ export class MemoryNetwork {
   readonly #cuts = new Set<string>();
   readonly #stopped = new Set<ProcessId>();
   readonly #connections = new Set<OpenConnection>();
+  readonly #clock: Clock;
   #lastPort = 0;
+
+  constructor(clock: Clock = standardClock) {
+    this.#clock = clock;
+  }
 
   /** The network as one process uses it. */
   at(process: ProcessId): Network {
@@ -246,7 +251,7 @@ export class MemoryNetwork {
     };
     const isReachable = !isCut() && !this.#stopped.has(process);
     const connection = connectInMemory(
-      standardClock,
+      this.#clock,
       options,
       { ...handlers, onClose },
       isReachable ? listener : null,

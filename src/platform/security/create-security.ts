@@ -63,9 +63,14 @@ export async function loadSecurityFiles(options: SecurityOptions): Promise<Secre
 /**
  * Returns undefined if there is no secret, and no other option.
  *
+ * @param timeMs returns the time of day by which tokens expire. Default: that of the system
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT`
  */
-export function createSecurity(options: SecurityOptions, read = readSecretFile): Security | undefined {
+export function createSecurity(
+  options: SecurityOptions,
+  read = readSecretFile,
+  timeMs?: () => number,
+): Security | undefined {
   const problem = findProblem(options);
   if (problem !== null) throw invalidArgument(problem);
   const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
@@ -91,7 +96,7 @@ export function createSecurity(options: SecurityOptions, read = readSecretFile):
   const allowsNoSecret = texts.includes(NO_SECRET);
   if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
   const revokedSecrets = new Set<string>();
-  const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, authenticate });
+  const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, authenticate, timeMs });
   // Only the cluster's own secret can verify peers. With a derived secret, this process would treat every other holder
   // of that secret as a node.
   const isNode = secrets.every(({ grants }) => grants.length === 0);

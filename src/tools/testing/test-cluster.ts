@@ -8,20 +8,24 @@ import type { ClusterNode, JoinOptions } from "../../join/index.ts";
 import { joinWithHooks } from "../../join/join.ts";
 import { JOIN_OPTIONS } from "../../join/options.ts";
 import { warnOfFailures } from "../../join/warnings.ts";
+import type { Replica } from "../../machine/index.ts";
 import { parseConfig } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { bindCallbacks } from "../../platform/runtime/async-context.ts";
-import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
+import { standardRandom } from "../../platform/runtime/clock.ts";
 import { disk } from "../../platform/runtime/disk.ts";
 import { MemoryDisk } from "../../platform/runtime/memory-disk.ts";
 import { MemoryNetwork } from "../../platform/runtime/memory-network.ts";
 import { createSecurity } from "../../platform/security/create-security.ts";
 import { NO_SECRET } from "../../platform/security/secret-variables.ts";
+import type { Raft } from "../../raft/index.ts";
 import { startDirectory } from "../../server/directory/index.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { readFile, toDiskError } from "../../storage/index.ts";
+import { type AdvancedCluster, countSkip, TimeAdvance } from "./advance-time.ts";
+import { TestClock } from "./test-clock.ts";
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "actors" | "ttlMs" | "checkDeterminism"> {
@@ -36,6 +40,8 @@ export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "acto
    * another `secret` or an `accessToken`. By default there is none, whatever CONCLAVE_SECRET says.
    */
   readonly secret?: string;
+  /** The time of day at which the cluster's clock starts: a `Date`, or milliseconds since 1970. Default: the real time. */
+  readonly startAt?: number | { getTime(): number };
   /** Fields of the configuration file, such as `electionTimeoutMinMs`. */
   readonly config?: Readonly<Record<string, unknown>>;
   /** Called with each event of a node. By default, errors of state machines are printed as warnings. */
@@ -51,6 +57,7 @@ const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
   restore: "string?",
   secret: "string?",
   ttlMs: "number?",
+  startAt: "number or object?",
   config: "object?",
   checkDeterminism: "boolean?",
   onEvent: "function?",
@@ -86,6 +93,31 @@ export interface TestCluster {
   partition(...groups: readonly (readonly string[])[]): void;
   /** Restores all connections. */
   heal(): void;
+  /** Returns the cluster's time of day, in milliseconds since 1970. It runs with the real time, and with `advanceTime`. */
+  now(): number;
+  /**
+   * Moves the cluster's time forward by `ms` milliseconds, without waiting for that time. Delayed jobs, retries, schedules,
+   * scheduled calls of actors, timers of machines and expiries happen in their order. Resolves when they have run.
+   *
+   * Running nodes and clients keep their locks, leases and jobs. Those of a killed or partitioned node expire as in
+   * production. `Date.now()` and the timers of your program do not move.
+   *
+   * @example
+   * ```ts
+   * import { testCluster } from "conclave/testing";
+   *
+   * await using cluster = await testCluster();
+   * await cluster.client.put("cart/ann", "2 books", { ttlMs: 3_600_000 });
+   * await cluster.advanceTime(3_600_000);
+   * console.log(await cluster.client.get("cart/ann")); // null
+   * ```
+   *
+   * @param options `maxWaitMs` is the real time for which this waits for each running handler of a job, and each running
+   * method of an actor. Default: 1,000 ms. A slower handler goes on while the time advances.
+   * @throws ConclaveError `INVALID_ARGUMENT`, also while another call runs; `CLOSED`; `TIMEOUT` if the cluster never
+   * gets idle, because a loop calls it without a pause
+   */
+  advanceTime(ms: number, options?: { readonly maxWaitMs?: number }): Promise<void>;
   /** Closes all nodes and clients. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -99,14 +131,17 @@ const BACKUP = "/restore.backup";
 const PORT = 7_000;
 /** The maximum for a configuration. */
 const MAX_NODES = 31;
+/** The start of the year 2200. A node takes a later time for a wrong clock. */
+const MAX_TIME_MS = 7_258_118_400_000;
+const DEFAULT_MAX_WAIT_MS = 1_000;
 const WITHOUT_SECRET =
   "This test cluster has no secret to check that of a client with. Use `testCluster({ secret: createSecret() })`.";
 
 const getUrl = (host: string): string => `ws://${host}:${PORT}`;
 
 /**
- * Starts a cluster in the memory of this process. Resolves when it has a leader, and can lose any minority of its nodes. It
- * uses the real clock, even if the test has installed fake timers.
+ * Starts a cluster in the memory of this process. Resolves when it has a leader, and can lose any minority of its nodes. Its
+ * clock runs in real time, even if the test has installed fake timers. Only `advanceTime` moves it faster.
  *
  * @example
  * ```ts
@@ -126,11 +161,19 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   if (!(Number.isInteger(count) && count >= 1 && count <= MAX_NODES)) {
     throw invalidArgument(`A test cluster has 1 to ${MAX_NODES} nodes, not ${count}.`);
   }
+  const clock = new TestClock(options.startAt === undefined ? undefined : toStartMs(options.startAt));
   const ids = Array.from({ length: count }, (_, i) => `n${i + 1}`);
   const hosts = new Map<string, TestHost>(
     ids.map((id) => [
       id,
-      { disk: new MemoryDisk(), program: { machines, actors: options.actors }, node: null, kills: 0, restarting: null },
+      {
+        disk: new MemoryDisk(),
+        program: { machines, actors: options.actors },
+        node: null,
+        core: null,
+        kills: 0,
+        restarting: null,
+      },
     ]),
   );
   const { restore } = options;
@@ -145,10 +188,13 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     { cluster: CLUSTER, nodes: members, directories: [{ url: getUrl(DIRECTORY) }], ...options.config },
     "config",
   );
-  const network = new MemoryNetwork();
+  const network = new MemoryNetwork(clock);
   const clients: Client[] = [];
   let closing: Promise<void> | null = null;
   let isPartitioned = false;
+  let isAdvancing = false;
+  let hasTokens = false;
+  let faultMs = Number.NEGATIVE_INFINITY;
 
   const checkOpen = (): void => {
     if (closing !== null) throw new ConclaveError("CLOSED", "The test cluster is closed.");
@@ -200,10 +246,14 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
         if (["leader-elected", "admitted", "configuration-changed"].includes(event.type)) resume();
         onEvent(id, event);
       },
-      environment: { clock: standardClock, random: standardRandom, network: network.at(address), disk: host.disk },
+      environment: { clock, random: standardRandom, network: network.at(address), disk: host.disk },
     };
     const awaitsReadiness = (): boolean => host.restarting !== null && canBecomeReady();
-    host.node = await joinWithHooks(joinOptions, { awaitsReadiness, hasGracePeriod: false });
+    const onStart = (raft: Raft, replica: Replica): void => {
+      replica.adjustTime = countSkip;
+      host.core = { raft, replica };
+    };
+    host.node = await joinWithHooks(joinOptions, { awaitsReadiness, onStart, hasGracePeriod: false });
     resume();
     return host.node;
   };
@@ -212,6 +262,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const host = getHost(id);
     const { node } = host;
     if (node === null) return;
+    faultMs = clock.nowMs();
     network.breakOff(`${id}#${host.kills}`);
     Object.assign(host, { node: null, disk: host.disk.crash(), kills: host.kills + 1 });
     void node.close().catch(() => {}); // Frees its timers. It is disconnected, and its disk is no longer used.
@@ -222,6 +273,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const host = getHost(id);
     if (host.restarting !== null) return host.restarting;
     kill(id);
+    faultMs = clock.nowMs();
     host.restarting = startNode(id, changes).finally(() => {
       host.restarting = null;
     });
@@ -231,14 +283,45 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const { nodes: _nodes, directories: _directories, environment: _environment, ...types } = CONNECT_OPTIONS;
     checkOptions("the connect of a test cluster", given, types);
     checkOpen();
-    const environment = { clock: standardClock, random: standardRandom, network: network.at(CLIENT) };
+    const environment = { clock, random: standardRandom, network: network.at(CLIENT) };
     const urls = { directories: [getUrl(DIRECTORY)], nodes: members.map(({ url }) => url) };
     const hasCredentials = given.accessToken !== undefined || given.secret !== undefined;
     if (hasCredentials && secret === NO_SECRET) throw new ConclaveError("SECRET_REQUIRED", WITHOUT_SECRET);
+    hasTokens ||= hasCredentials;
     const credentials = hasCredentials || secret === NO_SECRET ? {} : { secret };
     const client = await connect({ ttlMs: options.ttlMs, ...given, ...credentials, ...urls, environment });
     clients.push(client);
     return client;
+  };
+
+  const findReplica: AdvancedCluster["findReplica"] = () => {
+    const cores = [...hosts.values()].flatMap(({ node, core }) => (node === null ? [] : (core ?? [])));
+    const leader = cores.find(({ raft }) => raft.role.name === "leader");
+    const core = leader ?? cores[0];
+    return core === undefined ? null : { replica: core.replica, isLeader: core === leader };
+  };
+  const isRenewed = (lease: string): boolean =>
+    !isPartitioned &&
+    [...clients, ...getRunning().map(({ client }) => client)].some(({ leases }) => leases.isRenewing(lease));
+  const advanceTime: TestCluster["advanceTime"] = async (ms, given = {}) => {
+    checkOptions("advanceTime", given, { maxWaitMs: "number?" });
+    const { maxWaitMs = DEFAULT_MAX_WAIT_MS } = given;
+    checkOpen();
+    if (!(typeof ms === "number" && ms >= 0 && clock.timeMs() + ms < MAX_TIME_MS)) {
+      const shown = typeof ms === "number" ? ms : `a value of the type ${typeof ms}`;
+      throw invalidArgument(`advanceTime needs milliseconds from 0 on that end before the year 2200, not ${shown}.`);
+    }
+    if (!(maxWaitMs >= 0)) throw invalidArgument(`maxWaitMs must be a number from 0 on, not ${maxWaitMs}.`);
+    if (isAdvancing) throw invalidArgument("Another call of advanceTime is still running. Await each call.");
+    isAdvancing = true;
+    try {
+      await new TimeAdvance(
+        { clock, hasTokens, getFaultMs: () => faultMs, findReplica, isRenewed, checkOpen },
+        maxWaitMs,
+      ).run(ms);
+    } finally {
+      isAdvancing = false;
+    }
   };
 
   const closeAll = async (): Promise<void> => {
@@ -254,9 +337,9 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     return closing;
   };
 
-  const security = createSecurity({ secret });
+  const security = createSecurity({ secret }, undefined, clock.timeMs);
   const directory = await startDirectory({
-    environment: { clock: standardClock, random: standardRandom, network: network.at(DIRECTORY), security },
+    environment: { clock, random: standardRandom, network: network.at(DIRECTORY), security },
     cluster: CLUSTER,
     url: getUrl(DIRECTORY),
     host: DIRECTORY,
@@ -295,6 +378,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       checkOpen();
       checkGroups(groups, [...ids, CLIENT]);
       isPartitioned = true;
+      faultMs = clock.nowMs();
       for (const [i, group] of groups.entries()) {
         for (const other of groups.slice(i + 1).flat()) for (const one of group) network.cut(one, other);
       }
@@ -302,8 +386,11 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     heal: () => {
       checkOpen();
       isPartitioned = false;
+      faultMs = clock.nowMs();
       network.heal();
     },
+    now: clock.timeMs,
+    advanceTime,
     close,
     [Symbol.asyncDispose]: close,
   };
@@ -319,9 +406,17 @@ interface TestHost {
   program: Program;
   /** Null while the node is down. */
   node: ClusterNode | null;
+  /** The inner state of the last start, which `advanceTime` reads. */
+  core: { readonly raft: Raft; readonly replica: Replica } | null;
   kills: number;
   /** Set while `restart` is running. */
   restarting: Promise<ClusterNode> | null;
+}
+
+function toStartMs(startAt: NonNullable<TestClusterOptions["startAt"]>): number {
+  const startMs: unknown = startAt.valueOf();
+  if (typeof startMs === "number" && startMs >= 1 && startMs < MAX_TIME_MS) return startMs;
+  throw invalidArgument("startAt must be a Date or milliseconds since 1970, after the start of 1970 and before 2200.");
 }
 
 function checkGroups(groups: readonly unknown[], names: readonly string[]): void {

@@ -69,6 +69,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "saveBackup(given)": (o) => conclave.saveBackup(client, "/backup", o),
     "testCluster(options)": testing.testCluster,
     "TestCluster.connect(options)": cluster.connect,
+    "TestCluster.advanceTime(options)": (o) => cluster.advanceTime(1, o),
     "TestCluster.restart(options)": (o) => cluster.restart("n1", o),
     "simulate(options)": simulate,
     "shrink(options)": (o) => shrink(o, UNUSED),

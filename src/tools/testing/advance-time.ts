@@ -1,0 +1,175 @@
+/**
+ * Advances the time of a test cluster. Thirty days have 26 million heartbeats, so the time passes in two ways:
+ *
+ * - A **step** moves all clocks to the next timer. The cluster does all that it does in production.
+ * - A **skip** moves only the time of day, up to the next timer of a state machine. The replicas count a skip as they
+ *   count downtime: delayed jobs and keys age, and leases do not. So a skip can't take anything from its holder.
+ *
+ * A lease that is no longer renewed must expire, though. So the time passes in steps as long as the cluster may be
+ * about to detect a failure, and in skips otherwise.
+ */
+
+import { BUILT_IN_MACHINES } from "../../features/machines.ts";
+import type { ClusterTime } from "../../machine/cluster-time.ts";
+import type { Deadline, Deadlines } from "../../machine/deadlines.ts";
+import { COLON } from "../../machine/deferred-sizes.ts";
+import type { Replica } from "../../machine/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import { standardClock } from "../../platform/runtime/clock.ts";
+import type { TestClock } from "./test-clock.ts";
+
+/** After a fault, nothing is skipped for this time, in which leaders are elected, calls time out and clients reconnect. */
+const RECOVERY_MS = 60_000;
+/** If clients have tokens, an advance ends with steps for this time: a token that has expired in a skip ends leases. */
+const TOKEN_STEPS_MS = 15_000;
+/** A leader notices that the time of day has jumped if the jump is longer than this, see `server/ticker.ts`. */
+const MIN_SKIP_MS = 1_000;
+/** A deadline fires a few milliseconds after its time, so an advance goes this much further than it was asked to. */
+const EXTRA_MS = 10;
+/** The real time for which a cluster may work without a break, besides the wait for one handler. */
+const MAX_BUSY_MS = 10_000;
+
+const NEVER_IDLE =
+  `advanceTime has stopped, because the cluster has been busy for over ${MAX_BUSY_MS / 1_000} s of real time without ` +
+  "a break. End loops that call the cluster without a pause before you advance the time, or raise `maxWaitMs`.";
+
+/** The parts of a test cluster that an advance uses. */
+export interface AdvancedCluster {
+  readonly clock: TestClock;
+  /** The `nowMs` of the last kill, restart, partition or repair of the network. */
+  getFaultMs(): number;
+  /** Whether a client was created with a token, or with a secret of its own. */
+  readonly hasTokens: boolean;
+  /** Returns the replica of the leader; without a leader, that of any running node. Null if no node runs. */
+  findReplica(): { readonly replica: Replica; readonly isLeader: boolean } | null;
+  /** Whether a client renews this lease, and no partition can be in its way. */
+  isRenewed(lease: string): boolean;
+  /** @throws ConclaveError `CLOSED` */
+  checkOpen(): void;
+}
+
+/** A lease, or the deadline of a running job or of a lock, as an advance has seen it last. */
+interface Expiry {
+  readonly dueMs: number;
+  /** The `nowMs` by which it ends. Null once it was renewed, which shows that its holder lives. */
+  readonly endsByMs: number | null;
+}
+
+/** One call of `advanceTime`. */
+export class TimeAdvance {
+  readonly #cluster: AdvancedCluster;
+  readonly #maxWaitMs: number;
+  #expiries = new Map<string, Expiry>();
+
+  /** @param maxWaitMs the real time for which the advance waits for each handler */
+  constructor(cluster: AdvancedCluster, maxWaitMs: number) {
+    this.#cluster = cluster;
+    this.#maxWaitMs = maxWaitMs;
+  }
+
+  /** @throws ConclaveError `CLOSED`, `TIMEOUT` */
+  async run(ms: number): Promise<void> {
+    const { clock, hasTokens } = this.#cluster;
+    const lastStepsMs = hasTokens ? TOKEN_STEPS_MS : EXTRA_MS;
+    clock.pause();
+    try {
+      const endMs = clock.timeMs() + ms + EXTRA_MS;
+      for (await this.#waitUntilIdle(); clock.timeMs() < endMs; await this.#waitUntilIdle()) {
+        const leftMs = endMs - clock.timeMs();
+        const skipMs = Math.min(this.#getSkippableMs(), leftMs - lastStepsMs);
+        if (skipMs > 2 * MIN_SKIP_MS) clock.skip(skipMs);
+        else clock.step(leftMs);
+      }
+    } finally {
+      clock.resume();
+    }
+  }
+
+  /** Waits until no message is on its way and no handler runs. While a handler runs, the time passes at its real speed. */
+  async #waitUntilIdle(): Promise<void> {
+    const { clock, checkOpen } = this.#cluster;
+    const startMs = standardClock.nowMs();
+    /** The real time at which the wait for each handler has begun. */
+    const waits = new Map<object, number>();
+    for (;;) {
+      await new Promise<void>((resolve) => standardClock.defer(resolve));
+      checkOpen();
+      const realMs = standardClock.nowMs();
+      if (!clock.isBusy) {
+        for (const handler of clock.handlers) {
+          if (!waits.has(handler)) waits.set(handler, realMs);
+          if (realMs - (waits.get(handler) ?? realMs) >= this.#maxWaitMs) clock.handlers.delete(handler);
+        }
+        if (clock.handlers.size === 0) return;
+        await sleep(standardClock, 1);
+        clock.step(standardClock.nowMs() - realMs);
+      }
+      if (realMs - startMs > MAX_BUSY_MS + this.#maxWaitMs) throw new ConclaveError("TIMEOUT", NEVER_IDLE);
+    }
+  }
+
+  /** Returns the time until the next timer of a state machine, or 0 if the cluster may be about to detect a failure. */
+  #getSkippableMs(): number {
+    const { clock, getFaultMs, findReplica } = this.#cluster;
+    if (clock.nowMs() < getFaultMs() + RECOVERY_MS) return 0;
+    const found = findReplica();
+    if (found === null) return Number.POSITIVE_INFINITY;
+    const { deadlines } = found.replica;
+    // Without a leader nothing fires, but the holders still notice that their leases end.
+    const lastEndMs = this.#watchExpiries(deadlines, found.isLeader);
+    if (lastEndMs !== null && (found.isLeader || clock.nowMs() <= lastEndMs)) return 0;
+    if (!found.isLeader) return Number.POSITIVE_INFINITY;
+    const [timer] = deadlines.list("timer");
+    const monotonic = [...deadlines.list("monotonic")].find(isOfProgram);
+    const { timeMs, elapsedMs, uptimeMs } = deadlines.time;
+    const dueInMs = Math.min(
+      (timer?.dueMs ?? Number.POSITIVE_INFINITY) - elapsedMs,
+      (monotonic?.dueMs ?? Number.POSITIVE_INFINITY) - uptimeMs,
+    );
+    return timeMs + dueInMs + 1 - clock.timeMs();
+  }
+
+  /** Returns the `nowMs` by which all expiries end that were not renewed during this advance; null if there are none. */
+  #watchExpiries(deadlines: Replica["deadlines"], hasLeader: boolean): number | null {
+    const { uptimeMs } = deadlines.time;
+    const before = this.#expiries;
+    this.#expiries = new Map();
+    let lastEndMs: number | null = null;
+    for (const deadline of [...deadlines.list("lease"), ...deadlines.list("monotonic")]) {
+      const { id, dueMs } = deadline;
+      // This saves the steps until the next renewal, which take 12 minutes for a lease of an hour.
+      if (isOfProgram(deadline) || (hasLeader && this.#cluster.isRenewed(id))) continue;
+      let expiry = before.get(id);
+      if (expiry?.dueMs !== dueMs) {
+        // After an expiry, the same id belongs to the next attempt of a job.
+        const isRenewed = expiry !== undefined && expiry.dueMs >= uptimeMs;
+        expiry = { dueMs, endsByMs: isRenewed ? null : this.#cluster.clock.nowMs() + dueMs - uptimeMs };
+      }
+      this.#expiries.set(id, expiry);
+      if (expiry.endsByMs !== null) lastEndMs = Math.max(lastEndMs ?? 0, expiry.endsByMs);
+    }
+    return lastEndMs;
+  }
+}
+
+/**
+ * Lets a replica count a skip, which it sees as a jump of the time of day between two entries. This depends only on the
+ * log, so all replicas agree, also after a restart.
+ *
+ * @param last the time at the entry before the present one
+ */
+export function countSkip(deadlines: Deadlines, last: ClusterTime): void {
+  const { time } = deadlines;
+  const skippedMs = time.timeMs - last.timeMs - (time.elapsedMs - last.elapsedMs);
+  if (last.timeMs === 0 || skippedMs <= MIN_SKIP_MS) return;
+  deadlines.time = { ...time, elapsedMs: time.elapsedMs + skippedMs };
+  // A monotonic timer counts the uptime, which a skip does not change.
+  for (const { kind, id, dueMs, data, account } of [...deadlines.list("monotonic")].filter(isOfProgram)) {
+    deadlines.set(kind, id, Math.max(0, dueMs - time.uptimeMs - skippedMs), data, account);
+  }
+}
+
+/** Returns false for leases, and for the timers of built-in machines. */
+const isOfProgram = ({ kind, id }: Deadline): boolean =>
+  kind !== "lease" && !BUILT_IN_MACHINES.some(({ name }) => id.startsWith(name + COLON));

@@ -1,0 +1,309 @@
+/** `advanceTime` of a test cluster runs all that falls due, and takes nothing from holders that live. */
+
+import * as assert from "uvu/assert";
+import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
+import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("testing: advanceTime");
+
+const SECOND = 1_000;
+const MINUTE = 60 * SECOND;
+const HOUR = 60 * MINUTE;
+const DAY = 24 * HOUR;
+const START = Date.UTC(2030, 0, 1, 8);
+
+const cart = defineActor({
+  name: "cart",
+  state: () => ({ items: 0, expiredAt: 0 }),
+  methods: {
+    add({ state, schedule, now }) {
+      state.items++;
+      schedule(now + HOUR, "expire");
+    },
+    async expire({ state, now }) {
+      await sleep(20); // As a database does.
+      Object.assign(state, { items: 0, expiredAt: now });
+    },
+    get: ({ state }) => state,
+  },
+});
+
+const alarms = defineMachine({
+  name: "alarms",
+  version: 1,
+  state: () => ({ rung: new Map<string, number>() }),
+  commands: {
+    set(_state, { id, delayMs, monotonic = false }: { id: string; delayMs: number; monotonic?: boolean }, context) {
+      context.setTimer(id, delayMs, "ring", id, { monotonic });
+    },
+    ring: ({ rung }, id: string, context) => void rung.set(id, context.loggedAt),
+  },
+  queries: { rung: ({ rung }) => [...rung] },
+});
+
+/** Rounds to whole seconds, because the clock also runs between the calls of `advanceTime`. */
+const toSeconds = (ms: number): number => Math.round(ms / SECOND);
+
+const never = (): Promise<never> => new Promise(() => {});
+
+async function findFollower(cluster: TestCluster): Promise<string> {
+  const { id } = await cluster.leader();
+  return cluster.ids.find((other) => other !== id) ?? "";
+}
+
+for (const nodes of [1, 3]) {
+  test(`with ${nodes} nodes, all that is due after an hour happens then, and not a second earlier`, async () => {
+    await using cluster = await testCluster({ nodes, actors: [cart], machines: [alarms] });
+    const { client } = cluster;
+    const limiter = client.rateLimiter("api", { limit: 1, windowMs: HOUR });
+    const jobs: unknown[] = [];
+    client.queue("mails").work(({ data }) => void jobs.push(data));
+    const observe = async () => ({
+      jobs: jobs.length,
+      items: (await client.actor(cart, "ann").get()).items,
+      rung: (await client.machine(alarms).rung()).length,
+      hasKey: (await client.get("code")) !== null,
+      isAllowed: (await limiter.take()).allowed,
+    });
+    // The second round starts with a clock that is ahead of the real one.
+    for (const round of [0, 1]) {
+      await client.actor(cart, "ann").add();
+      await client.queue("mails").push("reminder", { delayMs: HOUR });
+      await client.put("code", "1234", { ttlMs: HOUR });
+      await client.machine(alarms).set({ id: `wall ${round}`, delayMs: HOUR });
+      await client.machine(alarms).set({ id: `monotonic ${round}`, delayMs: HOUR, monotonic: true });
+      await limiter.take();
+      await cluster.advanceTime(HOUR - SECOND);
+      assert.equal(await observe(), { jobs: round, items: 1, rung: 2 * round, hasKey: true, isAllowed: false });
+      await cluster.advanceTime(SECOND);
+      assert.equal(await observe(), { jobs: round + 1, items: 0, rung: 2 * round + 2, hasKey: false, isAllowed: true });
+    }
+  });
+}
+
+test("what is due at the very end of an advance has run when it resolves", async () => {
+  await using cluster = await testCluster({ actors: [cart] });
+  await cluster.client.actor(cart, "ann").add();
+  await cluster.advanceTime(HOUR);
+  assert.is((await cluster.client.actor(cart, "ann").get()).items, 0);
+});
+
+test("things happen in their order, and see the time at which they were due", async () => {
+  await using cluster = await testCluster({ actors: [cart], machines: [alarms], startAt: new Date(START) });
+  const { client } = cluster;
+  const startMs = cluster.now();
+  assert.ok(startMs >= START && startMs < START + 5 * SECOND);
+  const runs: number[][] = [];
+  const queue = client.queue<number>("mails");
+  queue.work(({ data }) => void runs.push([data, toSeconds(cluster.now() - startMs)]));
+  for (const seconds of [86_400, 1, 7_200, 30]) await queue.push(seconds, { delayMs: seconds * SECOND });
+  await client.actor(cart, "ann").add();
+  await client.machine(alarms).set({ id: "late", delayMs: 20 * DAY });
+  await client.machine(alarms).set({ id: "early", delayMs: 10 * DAY, monotonic: true });
+  await cluster.advanceTime(30 * DAY);
+  assert.equal(
+    runs,
+    [1, 30, 7_200, 86_400].map((seconds) => [seconds, seconds]),
+  );
+  assert.is(toSeconds((await client.actor(cart, "ann").get()).expiredAt - startMs), 3_600);
+  assert.equal(
+    (await client.machine(alarms).rung()).map(([id, loggedAt]) => [id, toSeconds(loggedAt - startMs)]),
+    [
+      ["early", toSeconds(10 * DAY)],
+      ["late", toSeconds(20 * DAY)],
+    ],
+  );
+  assert.is(toSeconds(cluster.now() - startMs), toSeconds(30 * DAY));
+});
+
+test("a schedule adds its job on each day, and a failed job is repeated after its back-off", async () => {
+  await using cluster = await testCluster({ startAt: START });
+  const runs: string[] = [];
+  const queue = cluster.client.queue("reports");
+  const run = ({ attempt }: { attempt: number }): void => {
+    runs.push(new Date(cluster.now()).toISOString().slice(5, 16));
+    if (attempt < 3) throw new Error("not yet");
+  };
+  queue.work(run, { backoffMs: 10 * MINUTE });
+  await queue.schedule("daily", null, { cron: "0 9 * * *", timeZone: "UTC" });
+  await cluster.advanceTime(2 * DAY);
+  assert.equal(runs, ["01-01T09:00", "01-01T09:10", "01-01T09:30", "01-02T09:00", "01-02T09:10", "01-02T09:30"]);
+});
+
+test("reads show the advanced time, also if nothing was due", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  await cluster.client.put("code", "1234", { ttlMs: HOUR });
+  for (const leftSeconds of [3_597, 3_594, 3_591]) {
+    await cluster.advanceTime(3 * SECOND);
+    assert.is(toSeconds((await cluster.client.get("code"))?.ttlMs ?? 0), leftSeconds);
+  }
+});
+
+test("living holders keep their locks, leases, singletons and jobs for 30 days, under the same leader", async () => {
+  const events: string[] = [];
+  await using cluster = await testCluster({ onEvent: (_id, { type }) => void events.push(type) });
+  const { client } = cluster;
+  const signals = [(await client.lock("door")).signal, (await cluster.node("n2").client.lease({ ttlMs: DAY })).signal];
+  const hold = (signal: AbortSignal): Promise<void> => {
+    signals.push(signal);
+    return new Promise((resolve) => signal.addEventListener("abort", () => resolve()));
+  };
+  client.runSingleton("poller", ({ signal }) => hold(signal)).catch(() => {});
+  client.queue("videos").work(({ signal }) => hold(signal));
+  await client.queue("videos").push("long");
+  events.length = 0;
+  await cluster.advanceTime(30 * DAY);
+  assert.equal(
+    signals.map(({ aborted }) => aborted),
+    [false, false, false, false],
+  );
+  assert.is(await cluster.node("n1").client.tryLock("door"), null);
+  assert.equal(
+    events.filter((type) => /elect|stalled|expired|diverged|link/.test(type)),
+    [],
+  );
+});
+
+for (const fault of ["kill", "partition"] as const) {
+  test(`after a ${fault}, the lock and the job of the leader's process expire as in production`, async () => {
+    await using cluster = await testCluster();
+    const { id, client } = await cluster.leader();
+    const lock = await client.lock("door");
+    await client.lock("gate", { ttlMs: 70 * SECOND });
+    await client.queue("videos").push("long");
+    await client.queue("videos").take();
+    await cluster.client.queue("videos").push("later", { delayMs: HOUR });
+    const runs: unknown[] = [];
+    cluster.client.queue("videos").work(({ data }) => void runs.push(data));
+    if (fault === "kill") cluster.kill(id);
+    else cluster.partition([id], [...cluster.ids.filter((other) => other !== id), "client"]);
+    await cluster.advanceTime(7 * SECOND);
+    assert.is(await cluster.client.tryLock("door"), null);
+    await cluster.advanceTime(HOUR);
+    assert.ok(lock.signal.aborted);
+    for (const name of ["door", "gate"]) assert.ok(await cluster.client.tryLock(name), name);
+    assert.equal(runs, ["long", "later"]);
+  });
+}
+
+test("a job that is taken and not acknowledged comes back, and a wait for a lock times out", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("videos");
+  await queue.push("long");
+  const job = await queue.take();
+  await cluster.client.lock("door");
+  const waiting = codeOf(cluster.client.lock("door", { timeoutMs: 10 * MINUTE }));
+  await cluster.advanceTime(HOUR);
+  assert.ok(job.signal.aborted);
+  assert.is((await queue.take()).attempt, 2);
+  assert.is(await Promise.race([waiting, "waiting"]), "TIMEOUT");
+});
+
+test("a restarted node replays the advanced time, and timers fire that fell due without a majority", async () => {
+  const events: string[] = [];
+  await using cluster = await testCluster({ machines: [alarms], onEvent: (_id, { type }) => void events.push(type) });
+  const { set, rung } = cluster.client.machine(alarms);
+  for (const days of [1, 3, 5]) await set({ id: `day ${days}`, delayMs: days * DAY, monotonic: days === 1 });
+  const follower = await findFollower(cluster);
+  cluster.kill(follower);
+  await cluster.advanceTime(2 * DAY);
+  const restarted = await cluster.restart(follower);
+  assert.is((await restarted.client.machine(alarms).rung()).length, 1);
+  const lock = await cluster.client.lock("door");
+  for (const id of ["n1", "n2"]) cluster.kill(id);
+  await cluster.advanceTime(2 * DAY);
+  assert.ok(lock.signal.aborted);
+  await Promise.all(["n1", "n2"].map((id) => cluster.restart(id)));
+  assert.is((await rung()).length, 2);
+  for (const id of cluster.ids) cluster.kill(id);
+  await cluster.advanceTime(2 * DAY);
+  await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+  assert.is((await rung()).length, 3);
+  assert.not.match(events.join(), /diverged/);
+});
+
+test("an advance waits for a handler up to maxWaitMs, and a slower handler keeps its job", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("videos");
+  const ended: number[][] = [];
+  const worker = queue.work(async ({ data, attempt }) => {
+    await sleep(data);
+    ended.push([data, attempt]);
+  });
+  await queue.push(900, { delayMs: HOUR });
+  await cluster.advanceTime(HOUR);
+  await queue.push(3_000, { delayMs: HOUR });
+  await cluster.advanceTime(HOUR, { maxWaitMs: 4_000 });
+  await queue.push(5_000, { delayMs: HOUR });
+  await cluster.advanceTime(DAY);
+  assert.is(ended.length, 2);
+  await worker.close();
+  assert.equal(
+    ended,
+    [900, 3_000, 5_000].map((ms) => [ms, 1]),
+  );
+});
+
+test("a token expires, also for a new connection, and its client loses its lock", async () => {
+  await using cluster = await testCluster({ nodes: 1, secret: createSecret(), startAt: Date.UTC(2021, 0, 1) });
+  const accessToken = cluster.client.accessToken({ allow: { keys: ["a"], locks: ["door"] }, expiresInMs: HOUR });
+  const ann = await cluster.connect({ accessToken });
+  await ann.lock("door");
+  await cluster.advanceTime(HOUR - SECOND);
+  await ann.put("a", "1");
+  await cluster.advanceTime(HOUR);
+  assert.ok(await cluster.client.tryLock("door"));
+  assert.is(await codeOf(ann.put("a", "2")), "SECRET_EXPIRED");
+  assert.is(await codeOf((await cluster.connect({ accessToken })).get("a")), "SECRET_EXPIRED");
+});
+
+test("wrong arguments, overlapping calls and a closed cluster are errors", async () => {
+  for (const startAt of [new Date(Number.NaN), -1, 1e16, "2030-01-01", {}]) {
+    assert.is(await codeOf(testCluster({ startAt } as never)), "INVALID_ARGUMENT");
+  }
+  await using cluster = await testCluster({ nodes: 1 });
+  for (const ms of [-1, Number.NaN, Number.POSITIVE_INFINITY, Date.now() * 10, "1000", new Date(), undefined]) {
+    assert.is(await codeOf(cluster.advanceTime(ms as never)), "INVALID_ARGUMENT");
+  }
+  assert.is(await codeOf(cluster.advanceTime(1, { maxWaitMs: -1 })), "INVALID_ARGUMENT");
+  cluster.client.queue("videos").work(never);
+  await cluster.client.queue("videos").push("long");
+  const first = codeOf(cluster.advanceTime(HOUR));
+  assert.is(await codeOf(cluster.advanceTime(HOUR)), "INVALID_ARGUMENT");
+  await cluster.close();
+  assert.is(await first, "CLOSED");
+  assert.is(await codeOf(cluster.advanceTime(HOUR)), "CLOSED");
+});
+
+test("an advance fails if a loop never lets the cluster get idle, and the cluster works on", async (host) => {
+  await using cluster = await testCluster({ nodes: 1 });
+  let isLooping = true;
+  const loop = (async () => {
+    for (; isLooping; host.block(100)) await cluster.client.get("a");
+  })();
+  assert.is(await codeOf(cluster.advanceTime(HOUR)), "TIMEOUT");
+  isLooping = false;
+  await loop;
+  await cluster.advanceTime(HOUR);
+});
+
+test.real("an advance moves neither the real clock nor another cluster, and waits for real timers", async () => {
+  await using one = await testCluster({ nodes: 1 });
+  await using other = await testCluster({ nodes: 1 });
+  for (const { client } of [one, other]) await client.put("code", "1234", { ttlMs: HOUR });
+  one.client.queue("mails").work(async () => {
+    await new Promise((resolve) => setTimeout(resolve, 20));
+    await one.client.put("sent", "yes");
+  });
+  await one.client.queue("mails").push("reminder", { delayMs: DAY });
+  await one.advanceTime(DAY, { maxWaitMs: MINUTE });
+  assert.is((await one.client.get("sent"))?.value, "yes");
+  assert.is(await one.client.get("code"), null);
+  assert.ok(await other.client.get("code"));
+  assert.ok(one.now() - Date.now() > 23 * HOUR && Math.abs(other.now() - Date.now()) < HOUR);
+});
+
+test.run();
