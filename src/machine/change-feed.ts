@@ -14,14 +14,14 @@ export interface FeedChange {
   readonly more?: true;
 }
 
-/** How many changes are kept. Not a setting of a node, because the states of replicas would differ. */
+/** Limits the changes that are kept. This can't be a setting of each node, because their states would then differ. */
 export interface FeedBounds {
   readonly maxCount: number;
   readonly maxBytes: number;
 }
 
 export interface FeedOptions<Change> extends FeedBounds {
-  /** Whether a watch gets the changes whose keys start with its own, or those with the same key. */
+  /** With `prefix`, a watch gets the changes whose keys start with its key. With `exact`, the keys have to be equal. */
   readonly match: "prefix" | "exact";
   readonly bytesOf: (change: Change) => number;
 }
@@ -38,22 +38,22 @@ export interface FeedQuery {
 /** A page ends at these limits, so that reading it does not block the node. */
 const MAX_PAGE_BYTES = 256 * 1024;
 const MAX_PAGE_SCANNED = 10_000;
-/** A watch that has no news continues at a later revision after this many changes of other keys. */
+/** After this many changes of other keys, a waiting watch gets an empty page, and continues from a later revision. */
 const MAX_BEHIND = 1_000;
 /** The memory of a change beside its bytes and its key. */
 const CHANGE_BYTES = 256;
 
 export class ChangeFeed<Change extends FeedChange> {
   readonly #options: FeedOptions<Change>;
-  /** In order of their revision. Those before `#first` were dropped. */
+  /** The changes in the order of their revisions. The elements before `#first` were dropped. */
   #changes: (Change | undefined)[] = [];
   /** For each change, `#addedBytes` before it was added. */
   #offsets: number[] = [];
   #first = 0;
-  /** The bytes of all changes, with those that were dropped. */
+  /** The bytes of all changes ever added, including the dropped changes. */
   #addedBytes = 0;
   #memoryBytes = 0;
-  /** The last argument of `trim`. Only for watches, because snapshots do not have it. */
+  /** The last argument of `trim`. It may influence watches but not the state, because snapshots do not contain it. */
   #maxMemoryBytes = Number.POSITIVE_INFINITY;
   /** For exact matches: the last revision of each key that still has changes. */
   readonly #lastOfKey: Map<string, number> | null;
@@ -135,12 +135,16 @@ export class ChangeFeed<Change extends FeedChange> {
   poll(query: FeedQuery): ChangesPage<Change> | null {
     const page = this.read(query);
     if (page.type === "compacted" || page.changes.length > 0) return page;
-    // The watch would scan the same changes again, and never get to those after a full page.
+    // After a long scan, returns an empty page with a later revision. Otherwise the watch would scan the same changes
+    // again and again, and never reach the changes behind them.
     const hasScannedMany = this.#mayHaveChanges(query) && page.nextRevision - query.fromRevision >= MAX_BEHIND;
     return hasScannedMany || this.isOutdated(query.fromRevision) ? page : null;
   }
 
-  /** Whether a watch has to continue from a later revision soon, because changes from this one on will be dropped. */
+  /**
+   * Whether a waiting watch should move on to a later revision, because the changes from `fromRevision` on will soon be
+   * dropped.
+   */
   isOutdated(fromRevision: number): boolean {
     const maxCount = Math.min(this.#options.maxCount, this.#maxMemoryBytes / (2 * CHANGE_BYTES));
     const maxBytes = Math.min(this.#options.maxBytes, this.#maxMemoryBytes / 2);
@@ -148,7 +152,7 @@ export class ChangeFeed<Change extends FeedChange> {
     if (behind <= 0) return false;
     const isHalfFull = this.count * 2 > maxCount || this.bytes * 2 > maxBytes;
     if (behind * 2 >= this.count && (isHalfFull || behind >= MAX_BEHIND)) return true;
-    // A few large changes can take the place of many small ones.
+    // Also checks the bytes, because a few large changes can push out many small changes at once.
     return this.#bytesFrom(Math.max(fromRevision, this.firstRevision)) * 8 > maxBytes;
   }
 
@@ -210,7 +214,10 @@ export class ChangeFeed<Change extends FeedChange> {
 
 const overheadOf = ({ key }: FeedChange): number => CHANGE_BYTES + key.length;
 
-/** Marks the last change of a page as the end of its transaction, whose later changes are of other keys. */
+/**
+ * Marks the last change of a page as the end of its transaction, because the transaction's later changes have keys that
+ * the watch does not get.
+ */
 function endTransaction<Change extends FeedChange>(changes: Change[]): void {
   const last = changes.at(-1);
   if (last?.more !== true) return;

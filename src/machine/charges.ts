@@ -1,9 +1,11 @@
 /**
- * The bytes that each account has added to the state, so that it can't take the room of others (`shares.ts`).
+ * The bytes that each account has added to the state, so that one account can't take the room of other accounts
+ * (`shares.ts`). An account is the holder of a limited secret, such as a user with an access token.
  *
- * They are kept by the key of the command, such as a key of the store or the name of a queue. When the data of a key
- * shrinks, that counts first for the caller, then for unlimited secrets, and then for the accounts with the fewest bytes
- * there. So a producer gets its room back when a worker deletes its jobs, and not by the traffic of others.
+ * A charge is kept for each account and each key of a command, such as a key of the store or the name of a queue. When
+ * the data of a key shrinks, the freed bytes are refunded first to the caller, then to unlimited secrets, and then to
+ * the accounts with the smallest charges on that key. A producer therefore gets its room back when a worker deletes its
+ * jobs, but not through the traffic of other producers.
  */
 
 import type { ByteReader } from "../platform/codec/bytes.ts";
@@ -14,20 +16,20 @@ import { sizeOfText } from "./size.ts";
 
 interface Charge {
   readonly machine: string;
-  /** "" for commands without a key. What these free counts for all keys of the machine. */
+  /** "" for commands without a key. The bytes that such a command frees are refunded across all keys of the machine. */
   readonly key: string;
-  /** `UNLIMITED` for what unlimited secrets have added beside the data of accounts. */
+  /** `UNLIMITED` for the bytes that unlimited secrets have added to a key on which accounts have charges too. */
   readonly account: string;
   readonly bytes: number;
 }
 
 const UNLIMITED = "";
-/** A charge with its places in the tree and the Map. */
+/** The memory of one charge, including its entries in the tree and the Map. */
 const CHARGE_BYTES = 192;
 
 const compareTexts = (a: string, b: string): number => (a < b ? -1 : Number(a > b));
 
-/** The charges of one key are in the order in which they shrink. */
+/** Sorts the charges of one key in the order in which they are refunded. */
 const compare = (a: Charge, b: Charge): number =>
   compareTexts(a.machine, b.machine) ||
   compareTexts(a.key, b.key) ||
@@ -93,7 +95,7 @@ export class Charges {
     return next?.machine === machine && (isWholeMachine || next.key === key) ? next : undefined;
   }
 
-  /** Returns how many of the bytes the charge had. */
+  /** Reduces a charge by up to `bytes`. Returns the amount of the reduction. */
   #free(charge: Charge | undefined, bytes: number): number {
     if (charge === undefined) return 0;
     const freed = Math.min(bytes, charge.bytes);

@@ -1,4 +1,4 @@
-/** The sessions of all clients, which are a part of the replicated state. See `session.ts` for one of them. */
+/** The sessions of all clients, which are part of the replicated state. `session.ts` describes a single session. */
 
 import { emptyTree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
@@ -21,7 +21,7 @@ export class ClientSessions {
   readonly #sessions: SessionTree;
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
-  /** The size of the sessions without their stored results, and the size of these. */
+  /** The size of the sessions without their stored results. `#storedBytes` is the size of these results. */
   #ownBytes = 0;
   #storedBytes = 0;
   readonly #countShares = new Shares();
@@ -66,20 +66,20 @@ export class ClientSessions {
     this.#sessions.delete(id);
   }
 
-  /** Ends the sessions of a secret that is revoked, and of those that are derived from it. */
+  /** Ends the sessions that were opened with a revoked secret, or with a secret derived from it. */
   endAllOf(secretId: string): void {
     for (const [id, { principal }] of this.#sessions.toArray())
       if (principal.secretIds.includes(secretId)) this.end(id);
   }
 
-  /** Ends the sessions of these processes. So none of their commands that are still on their way takes effect. */
+  /** Ends the sessions of ended processes, so that none of their commands that are still in transit takes effect. */
   endProcesses(processes: ReadonlySet<string>): void {
     for (const [id, { secret }] of this.#sessions.toArray()) if (processes.has(processOf(secret))) this.end(id);
   }
 
   /**
-   * Applies those commands of a batch that are next in its session. Returns the outcomes of all; null without the
-   * session.
+   * Applies the commands of a batch that are next in its session. Returns an outcome for every command of the batch,
+   * including repeated commands, or null if the session does not exist.
    */
   applyBatch(batch: CommandBatch, quotaBytes: number, apply: (position: number) => Outcome): Outcome[] | null {
     const session = this.#getWritable(batch.session);

@@ -1,27 +1,32 @@
 /**
  * The time of the cluster, which every replica computes from the log.
  *
- * Each entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known.
- * Clocks of different leaders can't be compared. So the first entry of a leader says how long ago the clock of its
- * predecessor showed a certain value, see `server/leader-clocks.ts`. That is unknown only if each node that elected it
- * has restarted since, or has missed that term. Only then do the two leaders' wall clocks say how much time has passed.
+ * Each entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known. The
+ * monotonic clocks of different leaders can't be compared. The first entry of a new leader therefore says how long ago
+ * the previous leader's clock showed a certain value: see `server/leader-clocks.ts`. The new leader lacks this reading
+ * only if every node that voted for it has restarted since, or has missed the previous term. Only then is the time
+ * taken from the wall clocks of the two leaders.
  *
- * A wall clock can be set, so that time does not count for leases. But where processes take turns to run the only node,
- * each of them may end before a lease does. There the time counts as far as a second clock confirms it, see
- * `confirmedMs`.
+ * A wall clock can be set, so time that only wall clocks show does not count for leases. That is a problem on one host
+ * and with PostgreSQL, where processes take turns to run the only node, and each of them may end before a lease
+ * expires. There, the time between two leaders counts as far as a second clock confirms it: see `confirmedMs`.
  */
 
 import type { ClockReading, Downtime, EntryTimes, HostClock } from "../transport/protocol/entry.ts";
 
 /** The times at the last applied entry. */
 export interface ClusterTime extends EntryTimes {
-  /** The term of the leader whose clocks `timeMs` and `clockMs` are from; 0 if there was none. */
+  /** The term of the leader from whose clocks `timeMs` and `clockMs` come; 0 if there was no leader yet. */
   readonly term: number;
   /** The time since the first entry, including downtime. It never decreases. */
   readonly elapsedMs: number;
-  /** The part of `elapsedMs` that does not rest on wall clocks alone. At least that much has really passed. */
+  /**
+   * The part of `elapsedMs` that a clock other than a wall clock confirms. At least this much time has really passed.
+   */
   readonly uptimeMs: number;
-  /** The host of that leader. Null unless the downtime after its last entry may count for `uptimeMs`. */
+  /**
+   * The clock of that leader's host. Null if the downtime after the leader's last entry must not count for `uptimeMs`.
+   */
   readonly host: HostClock | null;
 }
 
@@ -42,7 +47,8 @@ export function advanceTime(
   const reading = term === last.term ? { clockMs, ageMs: 0 } : readings.find((one) => one.term === last.term);
   const wallMs = last.timeMs === 0 ? 0 : timeMs - last.timeMs;
   const passedMs = Math.max(0, reading === undefined ? wallMs : reading.clockMs + reading.ageMs - last.clockMs);
-  // The age of a reading from before the last entry includes the drift of another clock, over any length of time.
+  // A reading from before the last entry may be very old. Another node's clock has measured its age, and the drift of
+  // that clock could make the result too large.
   const isCertain = reading !== undefined && reading.clockMs >= last.clockMs;
   const downMs = reading === undefined ? Math.min(passedMs, confirmedMs(last, clockMs, downtime)) : 0;
   const uptimeMs = last.uptimeMs + (isCertain ? passedMs : downMs);
@@ -51,15 +57,16 @@ export function advanceTime(
 }
 
 /**
- * Returns the time since the last entry by the clock of the host if both leaders have run there, and otherwise by that
- * of the storage. If the host has restarted in between, its clock shows less than has passed.
+ * Returns the time since the last entry, as a second clock confirms it. That is the host's monotonic clock if both
+ * leaders have run on the same host, and otherwise the storage's clock. If the host has restarted in between, its clock
+ * shows less time than has passed, which is safe.
  */
 function confirmedMs(last: ClusterTime, clockMs: number, downtime: Downtime | undefined): number {
   if (last.host === null || downtime === undefined) return 0;
   const { host, idleMs } = downtime;
   const hostMs = host.originMs + clockMs - (last.host.originMs + last.clockMs);
   const errorMs = host.errorMs + last.host.errorMs;
-  // The clones of a virtual machine have one id, and different clocks.
+  // Also checks that the clock has not gone back, because clones of a virtual machine have one id but different clocks.
   const isSameClock = host.id !== "" && host.id === last.host.id && hostMs >= -errorMs;
   return isSameClock ? Math.max(0, hostMs - errorMs) : idleMs;
 }

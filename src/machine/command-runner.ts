@@ -13,11 +13,14 @@ import { type ApplyContext, callFor, type DeferredKind, type Sender, type StateM
 import type { Outcomes } from "./outcomes.ts";
 import { OverQuota, type Quota, type ReplicaQuota } from "./quota.ts";
 
-/** The traced commands for which a replica publishes `conclave.apply`. */
+/** Decides for which traced commands a replica publishes `conclave.apply`. */
 export interface ReplicaTracer {
   /** The id of the node. */
   readonly node: string;
-  /** The last entry in the log when the node started. The node may have applied the entries up to this one before. */
+  /**
+   * The last entry in the log when the node started. Entries up to this index are not traced, because the node may have
+   * applied them before its restart.
+   */
   readonly afterIndex: number;
 }
 
@@ -44,7 +47,10 @@ export class CommandRunner {
     this.#onFailure = onFailure;
   }
 
-  /** Must precede all other calls for an entry. A snapshot may have replaced the deadlines and leases. */
+  /**
+   * Must precede all other calls for an entry. The deadlines and leases are passed each time, because a snapshot may
+   * have replaced them.
+   */
   beginEntry(index: number, deadlines: Deadlines, leases: Leases, revokedSecrets: ReadonlySet<string>): void {
     this.#index = index;
     this.#position = 0;
@@ -76,12 +82,15 @@ export class CommandRunner {
     };
   }
 
-  /** Unlike an attachment, a timer can set itself again, and so grow without end. */
+  /**
+   * Fires a timer, or postpones it if the quota has no room. Timers need this limit because, unlike an attachment, a
+   * timer can set itself again, and so grow the state without end.
+   */
   fireTimer({ kind, id, data, account }: Deadline): void {
     if (!this.fire(id, data, account, "timer")) this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
   }
 
-  /** Returns false if the quota has no room. */
+  /** Passes a timer or an attachment to the machine. Returns false if the quota has no room for its changes. */
   readonly fire = (
     id: string,
     data: Uint8Array,

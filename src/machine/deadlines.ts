@@ -1,7 +1,7 @@
 /**
- * The deadlines of all machines and leases, in the order in which they fall due. They are a part of the replicated
- * state, so a new leader has nothing to restart: it waits for the first one, and proposes a tick. Applying that fires
- * those that are due.
+ * The deadlines of all timers and leases, in the order in which they fall due. They are part of the replicated state,
+ * so a new leader has no timers to restart. The leader waits for the first deadline, and then proposes an entry called
+ * a tick. Applying a tick fires the deadlines that are due.
  */
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -14,12 +14,15 @@ import type { Timers } from "./machine.ts";
 import { packPieces } from "./pieces.ts";
 
 /**
- * A `timer` counts the elapsed time. A `lease` and a `monotonic` timer count the uptime. Each kind has its own share of
- * a tick, so that no number of timers delays the end of a lease.
+ * A `timer` counts `ClusterTime.elapsedMs`. A `lease` and a `monotonic` timer count `uptimeMs`. A tick has a separate
+ * limit for each kind, so that no number of timers can delay the end of a lease.
  */
 const KINDS = ["lease", "monotonic", "timer"] as const;
 export type DeadlineKind = (typeof KINDS)[number];
-/** In a snapshot, these take the place of the kind in the pieces with the ties, and with `ClusterTime.host`. */
+/**
+ * In a snapshot, each piece has the code of a kind. These two further codes mark the pieces with `#ties`, and with
+ * `ClusterTime.host`.
+ */
 const [TIES, HOST] = [KINDS.length, KINDS.length + 1];
 
 export interface Deadline {
@@ -28,7 +31,7 @@ export interface Deadline {
   readonly data: Uint8Array;
   /** The account for which the memory of a timer counts. */
   readonly account: string | null;
-  /** In the time that its kind counts. */
+  /** The due time, as `elapsedMs` or `uptimeMs`, depending on the kind. */
   readonly dueMs: number;
   /** Deadlines with the same `dueMs` fire in the order in which they were set. */
   readonly sequence: number;
@@ -48,7 +51,7 @@ const newOrder = (): Order => emptyTree((a, b) => a.dueMs - b.dueMs || a.sequenc
 export class Deadlines {
   /** Delays count from this time. */
   time: ClusterTime = NO_TIME;
-  /** The process that has sent the commands of the present entry; "" if the node can't see its end. */
+  /** The process that has sent the commands of the present entry; "" if the node would not notice when it ends. */
   sender = "";
   /** The interface for the machine. */
   readonly timers: Timers = {
@@ -65,7 +68,7 @@ export class Deadlines {
   /** By id. Timers of both kinds share their ids. */
   readonly #timers = new Map<string, Deadline>();
   readonly #leases = new Map<string, Deadline>();
-  /** The processes at whose end deadlines fall due, by `tieKey`. */
+  /** The process to which a deadline is tied, by `tieKey`. The deadline falls due at once when that process ends. */
   readonly #ties: Tree<string, string> = emptyTree();
   readonly #accountBytes: Shares;
   #sequence = 0;
@@ -94,7 +97,7 @@ export class Deadlines {
     return leftMs;
   }
 
-  /** Returns how long after `time` a tick would not fire a deadline yet; 0 if it is not set. */
+  /** Returns the time from `time` until a deadline is due; 0 if the deadline is not set. */
   dueInMs(kind: DeadlineKind, id: string): number {
     const deadline = this.#byId(kind).get(id);
     return deadline === undefined ? 0 : deadline.dueMs - this.#nowMs(deadline.kind);
@@ -117,7 +120,7 @@ export class Deadlines {
     this.#untie(kind, id);
   }
 
-  /** Lets a deadline that is set also fall due at the end of the `sender`. */
+  /** Ties an existing deadline to `sender`, so that it also falls due when that process ends. */
   tie(kind: DeadlineKind, id: string): void {
     if (this.sender === "") this.#untie(kind, id);
     else this.#ties.set(tieKey(kind, id), this.sender);

@@ -5,7 +5,7 @@ import { BINARY_BYTES, sizeOfText } from "./size.ts";
 /** Separates the name of a machine from the id of its timer or the topic of its change. Names do not contain it. */
 export const COLON = ":";
 
-/** An item with its places in the indexes. */
+/** The memory of a timer or an attachment, including its entries in the indexes. */
 const ITEM_BYTES = 192;
 
 /** Returns the size of a timer or an attachment. */

@@ -1,4 +1,7 @@
-/** Limits the reports of a machine's errors: a client that has found a bug can cause any number, with texts of its own. */
+/**
+ * Limits how often a machine's errors are reported. A client that has found a bug could otherwise flood the log with
+ * text of its own choice.
+ */
 
 import { shorten } from "../platform/errors.ts";
 

@@ -1,10 +1,10 @@
 /**
- * The leases of all clients, and what machines have attached to them. They are a part of the replicated state. A lease
- * ends by its client's command, or by its deadline, which each renewal postpones, and which is tied to the client's
- * process. Then its attachments fire like timers.
+ * The leases of all clients, and what machines have attached to them. Both are part of the replicated state. A lease
+ * ends when its client releases it, or at its deadline. Each renewal postpones the deadline, and the deadline falls due
+ * at once if the client's process is known to have ended. When a lease ends, its attachments fire like timers.
  *
- * A client has one lease for each time to live. Its users share that through handles: an attachment belongs to one
- * handle, which can be released alone.
+ * A client has one lease for each time to live, which its locks and other features share. Each of these has a handle on
+ * the lease. An attachment belongs to one handle, and a handle can be released without ending the lease.
  */
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -21,12 +21,21 @@ import { packPieces } from "./pieces.ts";
 import { maxCountOf } from "./quota.ts";
 import { sizeOfPrincipal } from "./session.ts";
 
-/** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
+/**
+ * Bounds the work of one entry. Once this many attachments have fired in an entry, each further command or deadline
+ * fires only one attachment.
+ */
 export const MAX_FIRED_PER_ENTRY = 500;
 const Item = { lease: 0, attachment: 1, holder: 2, attachmentWithHolder: 3 } as const;
-/** The time to live of a lease that has ended, and exists only until its attachments have fired. */
+/**
+ * A special time to live. It marks a lease that has ended, and that exists only until all of its attachments have
+ * fired.
+ */
 const ENDED = 0;
-/** The time to live of a lease of an earlier generation, which ends only by its deadline. */
+/**
+ * A special time to live. It marks a lease from before a restore, which can't be used and ends only at its deadline.
+ * See `revokeAll`.
+ */
 const REVOKED = 1;
 /** The deadline until which new leases may have to wait, see `revokeAll`. No lease can have this id. */
 const GRACE_PERIOD = "grace period";
@@ -43,7 +52,10 @@ interface AttachmentKey {
 
 interface Attachment extends AttachmentKey {
   readonly data: Uint8Array;
-  /** The client that has attached it. Others that know the id of the lease can use it, too. It counts for its account. */
+  /**
+   * The client that has made the attachment, and whose account is charged for it. It may differ from the lease's owner,
+   * because any client that knows the id of a lease can use it.
+   */
   readonly holder: Principal;
 }
 
@@ -53,7 +65,7 @@ const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1
 const compare = (a: AttachmentKey, b: AttachmentKey): number =>
   compareTexts(a.lease, b.lease) || a.handle - b.handle || compareTexts(a.id, b.id);
 
-/** Stands for all handles of a lease, and comes before them. */
+/** Stands for all handles of a lease. It sorts before every real handle. */
 const ANY_HANDLE = -1;
 
 type Apply = (call: Uint8Array) => Uint8Array;
@@ -77,7 +89,7 @@ export class Leases {
   readonly #deadlines: Pick<Deadlines, "set" | "clear" | "tie" | "dueInMs">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
-  /** The client that has used a lease last, if it has a derived secret. */
+  /** By the id of the lease: the client that has used it last, if that client has a derived secret. */
   readonly #holders: Tree<string, Principal> = emptyTree();
   #holderBytes = 0;
   readonly #shares = new Shares();
@@ -87,7 +99,7 @@ export class Leases {
   /** The handle with which the running command was sent, and its sender. */
   #running: Pick<Attachment, "lease" | "handle" | "holder"> | null = null;
   #lastToken = 0;
-  /** Of all leases so far, also those that have ended. */
+  /** The longest time to live of all leases so far, including leases that have ended. */
   #longestTtlMs = 0;
   #firedInEntry = 0;
   #maxLeases = MAX_LEASES;
@@ -137,7 +149,8 @@ export class Leases {
         return encodeLeaseResult("empty");
       case "call":
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
-        // The client may have a new token. Another account would have to have room for the lease.
+        // Updates the holder, because the client may have a renewed token. The lease never passes to another account,
+        // which might have no room for it.
         if (this.#holders.get(id)?.account === principal.account) this.#setHolder(id, principal);
         return this.#call(id, command.handle, principal, command.call, apply);
       case "release":
@@ -170,8 +183,8 @@ export class Leases {
   }
 
   /**
-   * Ends the leases that a revoked secret, or one that is derived from it, has used last or has attached something to.
-   * Returns false if attachments are left.
+   * Ends every lease that was last used with a revoked secret, or that has an attachment made with that secret. The
+   * same goes for secrets derived from it. Returns false if attachments are left to fire.
    */
   endAllOf(secretId: string, fire: Fire): boolean {
     const ids = new Set<string>();
@@ -183,11 +196,13 @@ export class Leases {
   }
 
   /**
-   * Later entries are lost, so clients may hold things that this state does not show. No lease can be renewed any more,
-   * which tells them. But a lost entry may have renewed it, so its attachments stay for one more time to live.
+   * Revokes all leases after a restore or a forced new cluster. The entries after this state are lost, so clients may
+   * hold things that this state does not show. No lease can be renewed any longer, and that is how its client learns of
+   * the loss. A lost entry may have renewed a lease, so its attachments stay for one more time to live.
    *
-   * A lost entry may also have opened a lease, whose holder has not noticed the loss yet. So a new lease opens only
-   * when its own time to live and the longest one so far have passed, or the grace period.
+   * A lost entry may also have opened a lease whose holder has not noticed the loss yet. A new lease therefore has to
+   * wait for its own time to live or the longest time to live so far, whichever is longer. It waits for at most the
+   * grace period.
    */
   revokeAll(firstToken: number, hasGracePeriod: boolean): void {
     if (hasGracePeriod) this.#deadlines.set("lease", GRACE_PERIOD, GRACE_PERIOD_MS);
@@ -252,7 +267,7 @@ export class Leases {
     }
   }
 
-  /** Fires the attachments of a handle, as far as this entry allows. Returns false if some are left. */
+  /** Fires the attachments of a handle, up to the limit for this entry. Returns false if attachments are left. */
   #fire(lease: string, handle: number, fire: Fire): boolean {
     for (let count = 0; ; count++) {
       const next = this.#first(lease, handle);

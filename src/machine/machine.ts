@@ -49,15 +49,16 @@ export interface StateMachine {
    */
   readonly readsTargets?: true;
   /**
-   * The memory of the state in bytes, for the quota; see also `ApplyContext.quota`. It is read for every command, so keep
-   * it up to date instead of computing it. Equal states must have equal sizes, also after `restore`. Default: 0.
+   * The memory of the state in bytes, for the quota; see also `ApplyContext.quota`. It is read for every command, so
+   * keep a running total instead of measuring the state. Equal states must have equal sizes, also after `restore`.
+   * Default: 0.
    */
   readonly bytes?: number;
-  /** @internal The memory that evicting all caches would free, with that of their timers. */
+  /** @internal The memory that evicting all cache entries would free, including the memory of their timers. */
   readonly cacheBytes?: number;
-  /** @internal Whether it has machines that use `ApplyContext.outcomes`. */
+  /** @internal Whether this machine contains users' machines, which report to `ApplyContext.outcomes`. */
   readonly hasOutcomes?: boolean;
-  /** @internal Drops old changes, and evicts from caches, until they fit. Called after every entry. */
+  /** @internal Drops old changes and evicts cache entries until they fit into `room`. Called after every entry. */
   trim?(room: Room, getContext: (machine: string) => ApplyContext): void;
   /** Applies one command and returns its result. Must not throw: return a result that describes the error instead. */
   apply(command: Uint8Array, context: ApplyContext): Uint8Array;
@@ -88,9 +89,10 @@ export interface StateMachine {
   /** Sets the listener to which the machine reports the topic of every change. */
   onChange?(listener: ChangeListener): void;
   /**
-   * Returns the state at the moment of the call, in pieces of bounded size. The first piece is read immediately, the
-   * others one by one, while `apply` continues. This may be a generator that copies the state before its first `yield`,
-   * and then reads only the copy. Equal states must give equal pieces, because replicas compare digests of them.
+   * Returns the state at the moment of the call, in pieces of bounded size. The first piece is read immediately. The
+   * other pieces are read one by one while `apply` continues, so they must come from a copy. A generator works if it
+   * copies the state before its first `yield`. Equal states must give equal pieces, because replicas compare hashes of
+   * the pieces.
    */
   snapshot(): Iterable<Uint8Array>;
   /**
@@ -106,14 +108,14 @@ export interface StateMachine {
    */
   restore(pieces: AsyncIterable<Uint8Array>): Promise<void>;
   /**
-   * Called when a backup is restored or a new cluster is forced: later entries are lost, whose results clients may have
-   * seen. Numbers that must stay unique, such as revisions and fencing tokens, have to continue after `lastUsed`. That
-   * holds as long as they grow by less than a million per second.
+   * Called when a backup is restored or a new cluster is forced. The entries after this state are then lost, although
+   * clients may have seen their results. Numbers that must stay unique, such as revisions and fencing tokens, have to
+   * continue after `lastUsed`. That keeps them unique if they have grown by less than a million per second.
    */
   skipNumbers?(lastUsed: number): void;
   /**
-   * Handles a timer that is due, or an attachment whose lease has ended, like a command. It is removed before, so it
-   * fires once even if this throws.
+   * Handles a timer that is due, or an attachment whose lease has ended. It may change the state like a command. The
+   * timer or attachment is removed first, so it fires once even if this method throws.
    */
   fire?(id: string, data: Uint8Array, context: ApplyContext, kind?: DeferredKind): void;
   /** @internal Returns metrics of the state. */
@@ -142,9 +144,14 @@ export type DeferredKind = "timer" | "attachment";
 
 /** Passed to `query`, for a state with things that expire. */
 export interface QueryTime {
-  /** `ApplyContext.elapsedMs` of the last applied entry. Timers that were due before it may not have fired yet. */
+  /**
+   * `ApplyContext.elapsedMs` of the last applied entry. Timers that were due before that time may not have fired yet.
+   */
   readonly elapsedMs: number;
-  /** The present time on the same scale, by the clock of this node. Only for information: nodes differ. */
+  /**
+   * The present time on the scale of `elapsedMs`, by the clock of this node. Use it only for display, because it
+   * differs between nodes.
+   */
   readonly nowMs: number;
   /** @internal The memory of the timers that are set. */
   readonly timerSizes?: Pick<DeferredSizes, "bytesOf">;
@@ -155,8 +162,8 @@ export interface QueryTime {
 /** The sender of a command or query, as the node has verified it. */
 export interface Sender {
   /**
-   * The subject of the sender's secret; for a limited secret without one, its id. Null for other secrets, and for the commands of
-   * timers and leases.
+   * The subject of the sender's access token or secret. For a secret with limited rights and no subject, this is the
+   * secret's id. It is null for other secrets, and for the commands of timers and leases.
    */
   readonly caller: string | null;
   /** @internal See `Principal.account`. For the command of a timer or an attachment, the account that has set it. */
@@ -181,7 +188,7 @@ export interface ApplyContext extends Sender {
    * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
    */
   readonly elapsedMs: number;
-  /** A machine that reports its `bytes` asks the quota before it grows. */
+  /** The memory quota. A machine that reports its `bytes` calls `quota.admit` before it grows. */
   readonly quota: Quota;
   /** Sets and clears the timers of the machine. */
   readonly timers: Timers;
@@ -200,10 +207,14 @@ export interface ApplyContext extends Sender {
  * `StateMachine.fire` for each when its lease is released or expires.
  */
 export interface Attachments {
-  /** Whether the client has sent the running command with a lease. If that had ended, the command would not run. */
+  /**
+   * Whether the client has sent the running command with a lease. That lease is valid, because a command with an ended
+   * lease never reaches the machine.
+   */
   hasLease(): boolean;
   /**
-   * Attaches an id to the lease of the running command, also if it was attached to another one.
+   * Attaches an id to the lease of the running command. If the id was attached to another lease, it moves to this
+   * lease.
    *
    * @throws TypeError if the command has no lease, or the id is not a well-formed string
    */
@@ -227,7 +238,7 @@ export interface Timers {
     delayMs: number,
     options?: TimerOptions & {
       readonly data?: Uint8Array;
-      /** @internal The account for which the timer counts, and the growth that its command causes. */
+      /** @internal The account that is charged for the timer, and for the growth that the timer's command causes. */
       readonly account?: string | null;
     },
   ): void;
@@ -238,12 +249,12 @@ export interface Timers {
 /** The options of a timer. */
 export interface TimerOptions {
   /**
-   * If true, the timer counts time as a lease does, so no wall clock can make it fire early. In a cluster of several
-   * nodes, a restart of all then delays it by the time since the last write. For timers that take something from a
+   * If true, a wrong wall clock can't make the timer fire early. In return, a restart of all nodes of a cluster with
+   * several nodes delays the timer by the time since the last write. Use this if the timer takes something away from a
    * client that relies on it until then. Default false.
    */
   readonly monotonic?: boolean;
-  /** @internal The timer also fires as soon as the process that has sent the command has provably ended. */
+  /** @internal The timer also fires early if the process that has sent the command is known to have ended. */
   readonly endsWithProcess?: boolean;
 }
 
@@ -269,7 +280,7 @@ export interface SupportedMachine {
   readonly isPinned?: boolean;
 }
 
-/** Returns the scope of a call that its machine has not declared: it may read or change all of that. */
+/** Returns the scope of a call that has no entry in `access`. Such a call may read or change the whole machine. */
 export const undeclaredScope = ({ type, machine }: Target): Scope =>
   scopeOf(
     machine || KEY_VALUE_STORE,

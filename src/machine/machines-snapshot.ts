@@ -62,7 +62,10 @@ function* taggedPieces(
   for (const piece of root) yield new ByteWriter(1 + piece.byteLength).u8(Piece.root).raw(piece).finish();
 }
 
-/** Yields the pieces of the root machine. Passes all others to `reader`, and checks that they are complete. */
+/**
+ * Yields the pieces of the root machine. Passes the pieces of the named machines to `reader`, and checks that they are
+ * complete.
+ */
 export async function* rootPieces(
   pieces: AsyncIterable<Uint8Array>,
   reader: NamedMachinesReader,

@@ -50,7 +50,10 @@ export interface BuiltInMachine {
 }
 
 interface MachinesOptions extends TypedMachineOptions {
-  /** Machines whose determinism and outcomes are not checked, because that takes much of the time of their commands. */
+  /**
+   * Conclave's own machines. Their determinism and outcomes are not checked, because the checks would take much of the
+   * time of each command.
+   */
   readonly trusted?: readonly unknown[];
 }
 
@@ -64,9 +67,12 @@ export class Machines implements StateMachine {
   /** The active machines by name, in alphabetical order. */
   #active: ReadonlyMap<string, NamedMachine> = new Map();
   #pins = new Map<string, PinState>();
-  /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
+  /**
+   * The last argument of `skipNumbers`. It also applies to a machine that is activated later, because that machine may
+   * have been active in the entries that were lost.
+   */
   #lastUsed = 0;
-  /** By machine, so that commands need no closures of their own. */
+  /** A cache by the name of the machine, so that each command need not create these closures again. */
   readonly #namespaces = new Map<string, Namespace>();
   #listener: ChangeListener = () => {};
 
@@ -124,7 +130,8 @@ export class Machines implements StateMachine {
     const active = name === "" ? this.#root : this.#active.get(name);
     const newest = this.#definitions.get(name);
     if (newest !== undefined) return scopesOfCall(newest, active instanceof TypedMachine ? active.version : 0, target);
-    // Without the machine, a read only learns that it is not active. But other nodes could apply a command.
+    // If this program lacks the machine, a read only learns that it is not active, so any right to the machine is
+    // enough. A command needs the full right, because nodes that have the machine could apply it.
     const isMissing = name !== "" && !this.#builtIn.has(name);
     if (isMissing && (type === "query" || type === "changes")) return [anyNameOf(name)];
     return active?.scopesOf?.(target) ?? [undeclaredScope(target)];
@@ -179,7 +186,7 @@ export class Machines implements StateMachine {
     this.#active = reader.finish();
     this.#pins = reader.pins;
     this.#lastUsed = reader.lastUsed;
-    this.#namespaces.clear(); // They would keep the replaced timers in memory.
+    this.#namespaces.clear(); // The cached namespaces would keep the replaced timers in memory.
   }
 
   skipNumbers(lastUsed: number): void {
@@ -235,7 +242,7 @@ export class Machines implements StateMachine {
     const present = this.#active.get(name);
     let lastUsed = this.#pins.get(name)?.lastUsed ?? 0;
     if (version === NO_VERSION && present instanceof TypedMachine) {
-      // One revision is left out, so that no subscriber continues with the changes of another state.
+      // Skips one revision, so that an old subscriber fails instead of continuing with the changes of a new state.
       lastUsed = present.lastUsed + 1;
       this.#active = new Map([...this.#active].filter(([other]) => other !== name));
     } else if (version !== null && version < from) this.#switchTo(name, version, context);
@@ -269,8 +276,8 @@ export class Machines implements StateMachine {
   }
 
   /**
-   * Creates or converts a machine. That has an outcome like a command, also if it fails: the functions that create and
-   * convert a state can change, too.
+   * Creates or converts a machine. Like a command, this records an outcome, even if it fails. The nodes thereby notice
+   * if the code of `state`, `upgrade` or `downgrade` differs.
    */
   #switchTo(name: string, version: number, context: ApplyContext | undefined): void {
     let machine = this.#active.get(name);
@@ -338,7 +345,7 @@ export class Machines implements StateMachine {
   }
 }
 
-/** The scope of a call that shows none of the machine's data. */
+/** Returns the scope of a call that reveals none of the machine's data. Any right to the machine allows such a call. */
 const anyNameOf = (machine: string): Scope => scopeOf(machine, { verb: [], touches: "any" }, "");
 
 const NO_TARGET: Target = { type: "bytes", machine: "", name: "", keys: [] };
@@ -363,7 +370,7 @@ function machineIn(bytes: Uint8Array): string {
 
 /** The timers and attachments of one machine: their ids start with its name, which may be empty. */
 interface Namespace extends Pick<ApplyContext, "timers" | "attachments"> {
-  /** The context whose timers and attachments they pass their calls to. */
+  /** The replica's context, to which these timers and attachments forward their calls. */
   readonly outer: ApplyContext;
 }
 

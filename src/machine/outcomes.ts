@@ -1,11 +1,13 @@
 /**
- * Checks that the commands of users' machines have the same outcomes on every replica, and at every replay. A replica
- * hashes the outcome of each command: its result, the code of its rejection or its failure, and all that it changes. The
- * leader writes its hashes into the log soon after (`server/divergence/outcome-check.ts`). A replica keeps its own until it applies
- * that record, and then compares them.
+ * Checks that the commands of users' machines have the same outcomes on every replica, and at every replay of the log.
+ * A replica hashes the outcome of each command: its result or the code of its failure, and everything that it changes.
+ * Soon afterwards, the leader writes its own hashes into the log, in an entry called a record
+ * (`server/divergence/outcome-check.ts`). A replica keeps its hashes until it applies that record, and then compares
+ * them.
  *
- * A command without a record was not acknowledged. If the last process has hung or died in a
- * command, it is one of these. So they are reported before they run again, and an operator can skip one.
+ * A command is acknowledged only once it has a record. If a command has made the previous process hang or crash, it is
+ * among the commands without a record. A starting node therefore reports each such command before it runs it again, and
+ * an operator can skip it.
  */
 
 import type { ByteReader } from "../platform/codec/bytes.ts";
@@ -16,7 +18,7 @@ import { hashValue } from "./typed/change-hash.ts";
 
 /** The commands of one machine in one entry. */
 export interface EntryOutcomes extends OutcomeHash {
-  /** Their first names, for messages. None if the entry has created or converted the state. */
+  /** The names of the first few commands, for messages. Empty if the entry has created or converted the state. */
   readonly commands: readonly string[];
 }
 
@@ -31,14 +33,15 @@ export interface CommandRun {
 /** The decisions of an operator about the replay of the log. */
 export interface ReplayOptions {
   /**
-   * After `MACHINE_CHANGED`, whose message has the value: lets the node start although the log now gives other outcomes
-   * than before. The node copies the state of the leader. The only member of a cluster continues with the new outcomes
-   * instead, and only if they begin at this index or before it: the acknowledged ones are then lost.
+   * Lets a node start although replaying the log now gives other outcomes than before. Pass the index from the message
+   * of `MACHINE_CHANGED`. The node then copies the state of the leader. If the node is the cluster's only member, it
+   * continues with the new outcomes, and the acknowledged outcomes are lost. It does so only if the difference begins
+   * at this index or before it.
    */
   readonly acceptReplay?: number | undefined;
   /**
-   * Commands that never end, or that end the process, as the start of a node has named them: "bank.pay@1234.0". They
-   * fail with `MACHINE_FAILED` and do not run. Pass the same to all nodes.
+   * Calls that hang or crash the process, named as in the log of a starting node, such as "bank.pay@1234.0". These
+   * calls do not run, and fail with `MACHINE_FAILED`. Pass the same list to all nodes.
    */
   readonly skipCommands?: readonly string[] | undefined;
 }
@@ -60,28 +63,31 @@ const describeCommands = ({ machine, commands, index }: Omit<EntryOutcomes, "has
 };
 
 export class Outcomes {
-  /** The entries up to this index are a replay: the node has not seen a leader commit them. */
+  /** The entries up to this index count as a replay, because this process has not seen a leader commit them. */
   replayEnd = Number.POSITIVE_INFINITY;
   /** The last entry that the node knew of when it began the replay. */
   lastLogIndex = 0;
   /** Called before each command. */
   onRun: (run: CommandRun, isSkipped: boolean) => void = () => {};
-  /** Called if a command has another outcome than in its trial just before. Null if commands need no trials. */
+  /**
+   * Called if a command has another outcome than in its trial, which is an extra run just before it that changes
+   * nothing. Null if no trials are needed.
+   */
   onTrialDiffers: ((run: CommandRun) => void) | null = null;
   /** The commands that have had a trial since `resetTrials`. */
   readonly #tried = new Set<string>();
   /** The session of the running command; 0 for a timer. */
   session = 0;
   options: ReplayOptions = {};
-  /** The commands that a later record in the log names as skipped. They need no option. */
+  /** The calls that a later record in the log names as skipped. This node skips them too, without `skipCommands`. */
   skippedByLeader: Pick<ReadonlySet<string>, "size" | "has"> = new Set();
-  /** A replay with other outcomes does not stop the node, because the state is going to be replaced or adopted. */
+  /** If true, a replay with other outcomes does not stop the node, because its state will be replaced or adopted. */
   isReplayAccepted = false;
   /** The skipped commands without a record. */
   #skipped: CommandRun[] = [];
   /** The outcomes without a record, in the order of the log. This is the only part that is replicated. */
   #pending: EntryOutcomes[] = [];
-  /** The index of the snapshot from which the state comes. Other code may have computed the outcomes up to it. */
+  /** The index of the snapshot from which the state was restored. The outcomes up to it may come from other code. */
   #restoredIndex = 0;
   /** By session: the last entry without a record in which one of its commands has run. */
   readonly #sessions = new Map<number, number>();
@@ -91,13 +97,19 @@ export class Outcomes {
     return this.#pending[0]?.index ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Whether a replay may have rewritten the state of this machine, or of any: its record is still to come. */
+  /**
+   * Whether replayed commands of this machine, by default of any machine, still wait for their record. Until then,
+   * their outcomes may differ from the acknowledged outcomes.
+   */
   isUnchecked(machine?: string): boolean {
     if (this.firstPendingIndex > this.replayEnd) return false;
     return this.#pending.some((one) => this.#isReplayed(one) && (machine === undefined || one.machine === machine));
   }
 
-  /** Whether a command of the session may have an outcome without a record. A retry would be answered with it. */
+  /**
+   * Whether a command of the session may have an outcome without a record. Answers to the session then have to wait,
+   * because even a retry would return that outcome.
+   */
   awaitsRecord(session: number): boolean {
     return this.firstPendingIndex <= this.#restoredIndex || this.#sessions.has(session);
   }
@@ -112,14 +124,17 @@ export class Outcomes {
     return !isSkipped;
   }
 
-  /** The only member of a cluster has no others to compare with. So it runs a command twice now and then. */
+  /**
+   * Returns whether a command gets a trial now. The only member of a cluster has no other node to compare with, so it
+   * runs each command twice now and then.
+   */
   isTrialDue({ machine, command, index }: CommandRun): boolean {
     if (this.onTrialDiffers === null || index <= this.replayEnd || this.#tried.size >= MAX_TRIALS) return false;
     const { size } = this.#tried;
     return this.#tried.add(`${machine}.${command.slice(0, MAX_NAME_LENGTH)}`).size > size;
   }
 
-  /** Each command gets a trial again. */
+  /** Lets each command have another trial. */
   resetTrials(): void {
     this.#tried.clear();
   }
@@ -142,7 +157,9 @@ export class Outcomes {
     };
   }
 
-  /** Returns a record of the first pending outcomes: about `maxCount`, but all of an entry. */
+  /**
+   * Returns a record of the first `maxCount` pending outcomes, or a few more so that it does not end within an entry.
+   */
   getRecord(maxCount: number): OutcomeRecord {
     const through = this.#pending[Math.min(maxCount, this.#pending.length) - 1]?.index ?? 0;
     const skipped = this.#skipped.filter(({ index }) => index <= through).map(idOfRun);
@@ -168,7 +185,10 @@ export class Outcomes {
     return { type: "outcomes-compared", differing: differing[0] ?? null };
   }
 
-  /** Like `compare`, for a record that is not committed yet. It changes nothing, and leaves a refusal to `compare`. */
+  /**
+   * Like `compare`, but for a record that is not committed yet. It changes nothing, and never throws `MACHINE_CHANGED`,
+   * which `compare` does later.
+   */
   compareEarly(record: OutcomeRecord): EntryOutcomes | null {
     const [first] = this.#findDiffering(record);
     return first !== undefined && (this.isReplayAccepted || !this.#isReplayed(first)) ? first : null;

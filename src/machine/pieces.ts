@@ -1,4 +1,4 @@
-/** Splits a state into the pieces of a snapshot. They are small, so that none blocks the node. */
+/** Splits a state into the pieces of a snapshot. They are small, so that handling one piece does not block the node. */
 
 import { ByteWriter } from "../platform/codec/bytes.ts";
 
@@ -12,7 +12,7 @@ export function* packPieces<Item>(
   items: Iterable<Item>,
   write: (piece: ByteWriter, item: Item) => void,
 ): Generator<Uint8Array> {
-  let piece = new ByteWriter().raw(head); // Most lists are short.
+  let piece = new ByteWriter().raw(head); // The first buffer starts small, because most lists are short.
   for (const item of items) {
     if (piece.length >= MAX_PIECE_BYTES) {
       yield piece.finish();

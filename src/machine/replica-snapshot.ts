@@ -158,7 +158,7 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
 }
 
 /**
- * Returns the version.
+ * Checks that a node supports a protocol version, and returns that version.
  *
  * @param highest the highest version of the node that has to read it
  * @throws ConclaveError `DATA_TOO_NEW` if that node does not have the version
@@ -201,7 +201,7 @@ class SessionsReader {
     }
   }
 
-  /** Checks that the outcomes read end with that of the session's last command. */
+  /** Checks that the last outcome that was read belongs to the session's last command. */
   #endSession(): void {
     const session = this.#session;
     if (session === null || session.outcomes.length === 0 || this.#number === session.next) return;

@@ -1,7 +1,7 @@
 /**
  * The replica applies committed log entries to the state machine. It also holds the client sessions (thesis, 6.3), so
  * that a retried command takes effect only once, and the commands of one client take effect in order. Its state depends
- * on the log alone, so all replicas have the same.
+ * only on the log, so all replicas have the same state.
  */
 
 import { isSameText } from "../platform/codec/bytes.ts";
@@ -55,7 +55,10 @@ import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
 /** The replicated state after the entry at `index`. */
 export interface ReplicaSnapshot {
   readonly index: number;
-  /** Can be iterated once. The caller has to close it if it does not need all pieces: the machine may hold copies. */
+  /**
+   * Can be iterated once. A caller that stops early has to call `return`, so that the machine can free its copy of the
+   * state.
+   */
   readonly pieces: IterableIterator<Uint8Array>;
 }
 
@@ -112,7 +115,9 @@ export class Replica {
     return this.#leases;
   }
 
-  /** Publishes `conclave.apply` for traced commands. Without this, the replica publishes nothing. */
+  /**
+   * Makes the replica publish the tracing event `conclave.apply` for traced commands. By default, it publishes nothing.
+   */
   setTracer(tracer: ReplicaTracer): void {
     this.#runner.tracer = tracer;
   }
@@ -144,7 +149,10 @@ export class Replica {
     this.#machine.checkPin(pin);
   }
 
-  /** The active protocol version: all members read it, and later ones. Entries and snapshots must not need a higher one. */
+  /**
+   * The active protocol version. All members support this version or a later one. Entries and snapshots must not need a
+   * higher version.
+   */
   get protocolVersion(): number {
     return this.#protocolVersion;
   }
@@ -189,7 +197,10 @@ export class Replica {
     return this.#sessions.roomOf(account, maxSessions);
   }
 
-  /** False if the session has ended, or belongs to another client. One above the applied index may still be opened. */
+  /**
+   * False if the session has ended, or belongs to another client. True for an id above the applied index, because the
+   * entry that opens that session may not be applied yet.
+   */
   canUseSession(id: number, secret = ""): boolean {
     const session = this.#sessions.get(id);
     return session === undefined ? id > this.#appliedIndex : isSameText(session.secret, secret);
@@ -212,7 +223,8 @@ export class Replica {
     const decoded = this.#decode(index, payload);
     const times = timesOf(payload);
     if (decoded === null || times === null) return null;
-    // These may precede the first tick of their term, so they must not advance the time.
+    // The next two kinds of entries must not advance the time. They may come before the first tick of their term, which
+    // is the entry that relates the new leader's clock to the old leader's.
     if (decoded.type === "record-outcomes") return this.outcomes.compare(decoded, index);
     if (decoded.type === "adopt-state") {
       this.outcomes.restore(index, []);
@@ -286,7 +298,10 @@ export class Replica {
     return { type: "ticked" };
   }
 
-  /** A function of the machine that throws does so on every replica, so all go on. */
+  /**
+   * Activates, pins or removes a machine. If a function of the machine throws, it throws on every replica, so all
+   * replicas report the error and continue.
+   */
   #switchMachine(entry: MachineSwitch): Applied {
     const context = this.#runner.nextContext();
     let hasEffect = false;
@@ -341,8 +356,9 @@ export class Replica {
   }
 
   /**
-   * Continues from this state in a new generation of the cluster, because the entries after it are lost. All numbers
-   * continue after `index`. The sessions end: whether their last commands have taken effect is not known.
+   * Continues from this state in a new generation of the cluster, after a restore or a forced new cluster. The entries
+   * after this state are lost, so all numbers skip ahead to `index`. All sessions end, because it is unknown whether
+   * their last commands have taken effect.
    *
    * @param hasGracePeriod see `Leases.revokeAll`
    */
@@ -361,8 +377,8 @@ export class Replica {
   }
 
   /**
-   * Returns the current state, which may change while the pieces are read. The same log gives the same bytes on every
-   * replica.
+   * Returns a snapshot of the current state. Entries may be applied while its pieces are read. The same log gives the
+   * same bytes on every replica.
    */
   snapshot(): ReplicaSnapshot {
     this.#checkUsable();
@@ -425,7 +441,7 @@ export class Replica {
     if (this.#isRestoring) throw new RangeError("a snapshot is being restored");
   }
 
-  /** Returns null for an invalid payload, which every replica skips. Leaders do not propose any. */
+  /** Returns null for an invalid payload, which every replica then skips. A correct leader never proposes one. */
   #decode(index: number, payload: Uint8Array): Payload | null {
     try {
       return decodePayload(payload);
@@ -439,7 +455,8 @@ export class Replica {
     const { commands, traceparents, principal = UNRESTRICTED } = batch;
     const apply = (position: number): Outcome =>
       this.#runner.applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
-    // The leader may have proposed the batch before it had applied the revocation, in the session of another secret.
+    // Checks the secret again, because the leader may have proposed the batch before it applied the revocation. The
+    // revocation has not ended the session if another secret opened it.
     const isRevoked = principal.secretIds.some((id) => this.#revokedSecrets.has(id));
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
     const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;

@@ -9,7 +9,7 @@ import { BINARY_BYTES, sizeOfText } from "./size.ts";
 export interface Session {
   /** Proves that a command comes from the client that opened the session. */
   readonly secret: string;
-  /** The client that has opened it. */
+  /** The client that has opened the session. */
   readonly principal: Principal;
   /** The number of the next command to apply. */
   next: number;
@@ -18,8 +18,8 @@ export interface Session {
   /** The size of all results in `outcomes`. */
   outcomeBytes: number;
   /**
-   * The replica's number of snapshots when this object was created. Later snapshots may share the object, so it must be
-   * copied before it is changed.
+   * How many snapshots the replica had taken when this object was created. If it has taken another since, that snapshot
+   * shares this object, so the object must be copied before it is changed.
    */
   readonly snapshotCount: number;
 }
@@ -83,7 +83,7 @@ export function storeOutcome(session: Session, outcome: Outcome): void {
 export function dropBefore(session: Session, floor: number): void {
   const first = firstStoredNumber(session);
   if (floor > first) {
-    // All at once: a client can have 100,000, which would take seconds one by one.
+    // Uses one `splice`, because a client can have 100,000 outcomes, and removing them one by one would take seconds.
     for (const dropped of session.outcomes.splice(0, floor - first)) session.outcomeBytes -= bytesOf(dropped);
   }
   if (floor > session.next) session.next = floor;

@@ -9,9 +9,9 @@
 
 import { isLeaf, isObject, type PlainObject } from "../platform/codec/plain-value.ts";
 
-/** An object or array without its content. */
+/** The size of an object or array without its content. */
 const OBJECT_BYTES = 48;
-/** These include a number, so that no number is larger than another. */
+/** An element and a property include room for a number, so that changing a number never changes the size. */
 const ELEMENT_BYTES = 16;
 const PROPERTY_BYTES = 20;
 /** A Map or Set with its first hash table. */
@@ -20,10 +20,16 @@ const COLLECTION_BYTES = 192;
 const ENTRY_BYTES = 48;
 /** A typed array and its buffer, without the bytes. */
 export const BINARY_BYTES = 224;
-/** Objects share the keys that a program names. Keys from data, such as ids, are many or look different. */
+/**
+ * V8 shares the keys that a program's code names between all objects with the same keys. Keys that come from data, such
+ * as ids, are not shared. They are recognized by their count, their length and their characters.
+ */
 const MAX_SHARED_KEYS = 16;
 const MAX_SHARED_KEY_LENGTH = 32;
-/** A key that is not shared, in a hash table, or with a hidden class of its own. */
+/**
+ * The size of a key that is not shared: in an object with many keys, which is a hash table, and in a small object,
+ * which gets its own hidden class.
+ */
 const DICTIONARY_KEY_BYTES = 96;
 const OWN_KEY_BYTES = 160;
 /** Up to this length, a loop is faster than a regular expression. */
@@ -33,7 +39,7 @@ const MAX_STEPS = 64;
 
 /** The sizes of large containers. This only saves time: no size depends on it. */
 const knownSizes = new WeakMap<object, number>();
-/** How many values were measured, apart from those in containers whose size is now known. */
+/** Counts the measured values. The values in a container whose size was then remembered are subtracted again. */
 let steps = 0;
 
 /** Engines store a text in one byte for each character, unless it has one that needs two. */
@@ -112,13 +118,14 @@ function sizeOfContainer(container: object): number {
 }
 
 /**
- * Records that a container has changed in place, or one in it. Those in it come first. A changed copy has no known size.
+ * Updates the remembered size of a container after it, or a container inside it, has changed in place. Call it for the
+ * inner containers first. A changed copy needs no call, because no size is remembered for it.
  *
  * @param growth by how much its size has changed
  */
 export function updateSize(container: object, growth: number): void {
   const known = knownSizes.get(container);
   if (known !== undefined) knownSizes.set(container, known + growth);
-  // While that takes little time: later it may have millions of entries.
+  // Measures a growing collection now, while that is still fast. Later it may have millions of entries.
   else if ((container instanceof Map || container instanceof Set) && container.size >= MAX_STEPS) sizeOf(container);
 }

@@ -1,5 +1,6 @@
 /**
- * Iterators over the pieces of a snapshot, which a user's generator may produce: they are started and closed in time.
+ * Helpers that start and close the iterators of a snapshot at the right moment, because these may be generators of a
+ * user's machine.
  */
 
 /**
@@ -27,7 +28,7 @@ export function takeFirstPiece(pieces: Iterable<Uint8Array>): IterableIterator<U
   };
 }
 
-/** Yields the pieces, and finally closes the iterators that they are read from, even those that were not reached. */
+/** Yields the pieces. At the end, also closes all `sources`, even if the reader has stopped before it reached them. */
 export function* closeSourcesAfter(
   pieces: Iterable<Uint8Array>,
   sources: readonly Iterator<Uint8Array>[],

@@ -143,7 +143,7 @@ export class AwakeActor {
     return { name, running, waiting: this.#waiting.length, calls: this.#calls, lastError: this.#lastError };
   }
 
-  /** Created on first use, because at most actors no call of another actor ever has to wait. */
+  /** Created on first use, because most actors never keep a call from another actor waiting. */
   get deadlocks(): DeadlockDetector {
     this.#deadlocks ??= new DeadlockDetector({
       environment: this.#options.environment,

@@ -19,7 +19,7 @@ import {
 import { ABSENT, nodeOf } from "./draft-node.ts";
 import { mixBits } from "./seeded-random.ts";
 
-/** Part of the format of the log: other numbers give other hashes. */
+/** These numbers are part of the log's format, because changing them would change the recorded hashes. */
 const Kind = { constant: 1, number: 2, bigint: 3, text: 4, date: 5, bytes: 6, object: 7, array: 8, map: 9, set: 10 };
 const CONSTANTS: readonly unknown[] = [undefined, null, false, true, Number.NaN, ABSENT];
 
@@ -83,7 +83,7 @@ function kindOf(container: Container): number {
   return Array.isArray(container) ? Kind.array : Kind.object;
 }
 
-/** The value of each member of a Set is true. */
+/** Returns the keys and values of a container. Each member of a Set is a key with the value true. */
 function entriesOf(container: Container): Iterable<readonly [unknown, unknown]> {
   if (container instanceof Set) return Array.from(container, (member) => [member, true]);
   return container instanceof Map || Array.isArray(container) ? container.entries() : Object.entries(container);
@@ -121,7 +121,8 @@ function hashText(text: string, seed: number): number {
 
 function hashLeaf(leaf: Leaf, path: number): number {
   if (isDate(leaf)) return hashPrimitive(leaf.getTime(), mix(path, Kind.date));
-  const bytes = bytesOf(leaf instanceof Uint8Array ? leaf : (copyOfLeaf(leaf) as ArrayBuffer)); // A copy has one NaN.
+  // Hashes a copy, because copying gives all NaN values the same bits.
+  const bytes = bytesOf(leaf instanceof Uint8Array ? leaf : (copyOfLeaf(leaf) as ArrayBuffer));
   let hash = mix(mix(path, Kind.bytes), ArrayBuffer.isView(leaf) ? viewTypeIndex(leaf) : -1);
   for (let i = 0; i < bytes.length; i++) hash = Math.imul(hash ^ (bytes[i] ?? 0), FNV_PRIME);
   return mix(hash, bytes.length);

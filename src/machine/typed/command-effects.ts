@@ -15,7 +15,9 @@ import { seededRandom } from "./seeded-random.ts";
 
 const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?", endsWithProcess: "boolean?" };
 
-/** Begins the keys of the charges of groups. The names of features do not contain it. */
+/**
+ * The prefix that distinguishes a group from a key in `Charges`. The names of features never contain this character.
+ */
 const GROUP = "\0";
 
 interface CommandTimer extends TimerOptions {
@@ -110,7 +112,8 @@ export class CommandEffects implements CommandContext {
     if (options !== undefined) checkOptions("setTimer", options, TIMER_OPTIONS);
     checkTimer(id, delayMs);
     const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
-    this.timers.delete(id); // Timers are in the order in which they were set last.
+    // Moves the id to the end, because timers with the same delay fire in the order in which they were last set.
+    this.timers.delete(id);
     this.timers.set(id, options?.endsWithProcess ? { ...timer, endsWithProcess: true } : timer);
   }
 

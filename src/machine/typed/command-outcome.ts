@@ -1,4 +1,7 @@
-/** Computes the outcome of a command for `outcomes.ts`. Texts are not part of it: a program may reword its errors. */
+/**
+ * Computes the hash of a command's outcome for `outcomes.ts`. Error messages are not part of it, so that a program may
+ * reword them.
+ */
 
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { failureCodeOf } from "../../transport/protocol/machine-calls.ts";
@@ -11,14 +14,18 @@ import { countCryptoCalls } from "./determinism.ts";
 const FAILED = hashValue(false);
 
 export class CommandOutcome {
-  /** The command runs only for its hash, and changes nothing. */
+  /** If true, this run is a trial: the command runs only for its hash, and changes nothing. */
   readonly #isTrial: boolean;
-  /** That of a failure, until the command has ended in another way. */
+  /**
+   * The hash of the outcome. It starts as the hash of a failure, and is replaced if the command ends in another way.
+   */
   hash = FAILED;
   /** The hash of all that the command has done so far. */
   #partial = 0;
   readonly #cryptoCalls = countCryptoCalls();
-  /** The hash of the run before, if that has drawn cryptographic random bytes. */
+  /**
+   * The hash of the command's first run, if that has used cryptographic random bytes. This second run has to match it.
+   */
   readonly #expectedHash: number | null;
 
   constructor(isTrial: boolean, expectedHash: number | null = null) {
@@ -31,7 +38,10 @@ export class CommandOutcome {
     this.#partial = hashValue(value, this.#partial);
   }
 
-  /** Adds the hash of the state's change, the emitted changes in their order, and the timers and attachments in any. */
+  /**
+   * Adds the hash of the state's change, and the command's other effects. The order of emitted changes counts, while
+   * the order of timers and attachments does not.
+   */
   addChanges(stateHash: number, { emitted, timers, attachments }: CommandEffects): void {
     this.add(stateHash);
     for (const { key, bytes } of emitted) this.add([key, decodeState(bytes)]);
@@ -40,13 +50,14 @@ export class CommandOutcome {
       if (this.#partial === this.#expectedHash) return;
       throw new Error("Random bytes of crypto would give each replica another state: use context.id() or an argument.");
     }
-    // A command may log a random id, but not store or return it. A second run shows which of these it does.
+    // A command may log a random id, but not store or return it. If it has used random bytes, this run ends as a trial,
+    // and a second run shows whether the outcome depends on them.
     if (!this.#isTrial && countCryptoCalls() === this.#cryptoCalls) return;
     this.hash = this.#partial;
     throw END_OF_TRIAL;
   }
 
-  /** Returns the encoded result. */
+  /** Sets the final hash from the encoded result, and returns that result. */
   end(result: Uint8Array): Uint8Array {
     const code = failureCodeOf(result);
     this.hash = code === null ? this.#partial : hashValue(code);
@@ -57,7 +68,10 @@ export class CommandOutcome {
 const decodeCalls = (calls: CommandEffects["attachments"]): unknown =>
   new Map(Array.from(calls, ([id, call]) => [id, call && { ...call, data: decodeState(call.data) }]));
 
-/** May be called more than once, and needs new arguments each time: a command can change them. */
+/**
+ * Runs the command. It may be called more than once, and has to decode the arguments again each time, because a command
+ * can change them.
+ */
 type Run = (outcome: CommandOutcome) => Uint8Array;
 
 /** Ends a trial before it changes the state. */
@@ -81,7 +95,7 @@ export function runWithOutcome(outcomes: Outcomes, command: CommandRun, run: Run
       return outcome.end(run(outcome));
     }
   } catch (error) {
-    if (error instanceof OverQuota) trial = null; // A trial ends before it asks the quota.
+    if (error instanceof OverQuota) trial = null; // Not a difference, because a trial ends before the quota is checked.
     throw error;
   } finally {
     outcomes.add(command, outcome.hash);

@@ -25,16 +25,17 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * Returns a short text that is unique among all ids of this machine. It can be guessed, so do not use it as a secret.
    */
   id(): string;
-  /** Returns a number that is larger than every earlier one of this machine, for use as a fencing token. */
+  /**
+   * Returns a number that is larger than all that it has returned for this machine before, for use as a fencing token.
+   */
   fencingToken(): number;
   /** The revision of the last change before this command. Subscribe from `revision + 1` to receive all later ones. */
   readonly revision: number;
-  /** Sends a change to the subscribers of this topic, and to those of all topics, if the command succeeds. */
+  /** Reports a change to the subscribers of `topic`, and to the subscribers of all topics, if the command succeeds. */
   emit(change: Change, topic?: string): void;
   /**
-   * Applies a command of this machine once, when `elapsedMs` has grown by more than `delayMs`. Replaces a timer with
-   * the same id. Changes of the leader, restarts and downtime do not prolong the delay. If the command throws, the
-   * timer is gone all the same.
+   * Runs a command of this machine once, after `delayMs`. Replaces a timer with the same id. Changes of the leader,
+   * restarts and downtime do not extend the delay. If the timer's command throws, it is not repeated.
    */
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void;
   /** Clears a timer. Does nothing if it is not set. */
@@ -70,14 +71,14 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** @internal The W3C `traceparent` of the command, if it has one. */
   readonly traceparent?: string | undefined;
-  /** @internal Counts the growth of this command for another account than that of its caller. */
+  /** @internal Charges the growth of this command to this account, instead of the caller's account. */
   chargeTo(account: string | null): void;
   /**
-   * @internal Counts the growth of data outside of `partOf` for an account. The data belongs to a group, and not to a key.
-   * Does nothing for the account null.
+   * @internal Charges an account for data that is not in `partOf` of the command's key. Such data belongs to a named
+   * group instead. Does nothing if the account is null.
    */
   charge(group: string, account: string | null, growth: number): void;
-  /** @internal Gives all accounts their bytes in a group back. */
+  /** @internal Refunds everything that `charge` has charged for a group, to all accounts. */
   clearCharges(group: string): void;
   /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
   readonly historyBytes: number;
@@ -86,8 +87,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   /** @internal Lets this command pass without room. The machine has to bound what grows by it. */
   skipQuota(): void;
   /**
-   * Applies a command of this machine once, when the lease of the running command is released or expires. Replaces an
-   * attachment with the same id, also one of another lease.
+   * Runs a command of this machine once, when the lease of the running command is released or expires. Replaces an
+   * attachment with the same id, even if that belongs to another lease.
    *
    * @throws Rejection `INVALID_ARGUMENT` if the client has not passed the option `lease`
    */
@@ -99,8 +100,9 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
 /** The third argument of every query. */
 export interface QueryContext {
   /**
-   * The subject of the caller's secret, which the cluster has verified; for a limited secret without one, its id. Null for
-   * other secrets, and for the commands of timers and leases.
+   * The subject of the caller's access token or secret, as the cluster has verified it. For a secret with limited
+   * rights and no subject, this is the secret's id. It is null for other secrets, and for the commands of timers and
+   * leases.
    */
   readonly caller: string | null;
   /** @internal The account of the caller, if its secret is limited. */

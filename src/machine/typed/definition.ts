@@ -91,7 +91,7 @@ export function defineMachine<
 }
 
 export const MACHINE_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
-/** Names that a command or query can't have, because they mean something else on the client's object. */
+/** Names that a command or query can't have, because they have another meaning on the result of `client.machine`. */
 const RESERVED_NAMES = ["changes", "then", "constructor", "__proto__"];
 
 const ACCESS_OPTIONS: OptionTypes<Omit<Access, "verb"> & { readonly verb: readonly string[] }> = {
@@ -183,7 +183,10 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    * be synchronous and deterministic, and must keep the `key`. Calls by timers and leases are not validated.
    */
   readonly args?: A;
-  /** The name of the argument that `access` refers to, such as `"room"`. */
+  /**
+   * The name of the argument that says which part of the machine a call uses, such as `"room"`. `access` checks its
+   * value against the names in a user's token.
+   */
   readonly key?: string;
   /**
    * The name of an argument with further keys, for commands that touch several. `access` applies to each.
@@ -192,9 +195,10 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   readonly otherKeys?: string;
   /**
-   * Opens commands and queries to secrets that are limited to some names. `{ say: "write" }` declares that `say` requires
-   * the verb `write`, and touches nothing but the data of its `key`. `changes` declares the same for the changes whose
-   * topic is that name. Every other call requires `write` or `read` for the whole machine.
+   * Opens commands and queries to tokens and secrets that are limited to some names. `{ say: "write" }` declares that
+   * `say` touches only the data that its `key` names, and that the caller needs the verb `write` for that name. An
+   * entry `changes` does the same for subscriptions to the topic with that name. A call without an entry requires
+   * `write` or `read` for the whole machine.
    */
   readonly access?: { readonly [_ in keyof NoInfer<C> | keyof NoInfer<Q> | "changes"]?: AccessRule } | undefined;
   /** A custom format of the state in snapshots. By default, it is encoded as plain values. */
@@ -205,14 +209,14 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   readonly upgrade?: Upgrade<State, Old>;
   /**
-   * Returns the state for the previous version, and receives a copy of the present one. With it, `cluster.pinMachine` can
-   * take the cluster back to that version, so that a deployment can be rolled back. Unlike the other
-   * functions, it can be added and removed without a new `version`. Until it is removed, users' tokens need the `access`
-   * of both versions.
+   * Converts a copy of the state back for the previous version. It lets `cluster.pinMachine` take the cluster back to
+   * that version, so that a deployment can be rolled back. Unlike the other functions, it can be added and removed
+   * without a new `version`. As long as it exists, a user's token has to satisfy the `access` of both versions.
    */
   readonly downgrade?: ((state: NoInfer<State>) => object) | undefined;
   /**
-   * Returns metrics of the state for the page `/metrics`. It must be fast, and must not change the state, which is not a draft.
+   * Returns metrics of the state for the page `/metrics`. It must be fast. It gets the real state and not a draft, and
+   * must not change it.
    *
    * @internal
    */
@@ -232,7 +236,8 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   shareOf?(state: NoInfer<State>, key: string): StateShare;
   /**
-   * Promises that commands never change binary data or dates in place. Then they get and store them without a copy.
+   * Declares that commands never change binary data or dates in place. Commands can then read and store such values
+   * without a copy.
    *
    * @internal
    */
@@ -257,8 +262,9 @@ type CommandFunction<State, Change> = (state: State, args: never, context: Comma
 type QueryFunction<State> = (state: State, args: never, context: QueryContext) => unknown;
 
 /**
- * Thrown by a command to reject it. The state does not change, and the caller gets a `Rejection` with the same code,
- * details and message. Any other error that a command throws counts as a bug in the machine.
+ * Throw this in a command of a machine, or in a method of an actor, to refuse the call. The state does not change, and
+ * the caller gets a `Rejection` with the same code, details and message. An ordinary error counts as a bug, and reaches
+ * the caller as `MACHINE_FAILED` or `ACTOR_FAILED`.
  *
  * @example
  * ```ts
@@ -304,7 +310,7 @@ export class Rejection extends Error {
 export interface Changes<Change> {
   readonly maxCount: number;
   readonly maxBytes: number;
-  /** Carries only the type, and is never set. */
+  /** Never set. It only lets TypeScript infer the type of the changes. */
   readonly change?: Change;
 }
 
@@ -358,7 +364,7 @@ export interface Upgrade<State, Old = never> {
 export interface SnapshotFormat<State> {
   /** Encodes the state. Equal states must give equal bytes, because replicas compare them. */
   save(state: State): Uint8Array;
-  /** Decodes the state. It must equal the one that was saved, or replicas disagree about its size. */
+  /** Decodes the state. The result must equal the state that was saved, or the replicas disagree about its size. */
   load(bytes: Uint8Array): State;
 }
 
@@ -386,7 +392,7 @@ export interface SchemaIssue {
  * clients.
  */
 export interface Machine<State, Change, C, Q, A>
-  // Without the options that fit only one state, so that the next version can start with `...previous`.
+  // Omits the options that fit only this version's state, so that the next version can start with `...previous`.
   extends Omit<MachineOptions<State, Change, C, Q, A>, "snapshot" | "upgrade" | "downgrade"> {
   readonly queries: Q;
 }
@@ -446,7 +452,9 @@ type CommandFunctions<State, Change> = Readonly<Record<string, CommandFunction<S
 type QueryFunctions<State> = Readonly<Record<string, QueryFunction<State>>>;
 type Schemas = Readonly<Record<string, StandardSchema | undefined>>;
 
-/** `T`, or an empty object if that option was omitted: TypeScript then infers a record with any names. */
+/**
+ * `T`, or an empty object if the option was omitted. For an omitted option, TypeScript infers a record with any names.
+ */
 type OrEmpty<T> = string extends keyof T ? Record<never, never> : T;
 
 /** Allows schemas in `args` only for commands and queries that exist. */

@@ -2,8 +2,8 @@
  * Gives the functions of a machine the same clocks and `Math.random` on every replica, as Temporal does for workflows.
  * Nothing that a logger or tracer uses may throw: if only one node logs, the command would fail only on that node.
  *
- * The globals are replaced only while a function runs. So a copy that the program has made or imported by name before
- * is not replaced. `outcomes.ts` detects what gets through.
+ * The globals are replaced only while a function of the machine runs. A copy that the program has made or imported by
+ * name earlier is not replaced. `outcomes.ts` detects the differences that such a copy causes.
  */
 
 import { messageOf } from "../../platform/errors.ts";
@@ -40,7 +40,10 @@ export function runDeterministic<T>(point: LogPoint, run: () => T): T {
   }
 }
 
-/** Returns how often machines have drawn cryptographic random bytes. These are real, so they differ between replicas. */
+/**
+ * Returns how often machines have asked for cryptographic random bytes. These bytes are really random, so they differ
+ * between replicas.
+ */
 export const countCryptoCalls = (): number => cryptoCalls;
 
 type Methods = Record<string, unknown>;
@@ -51,7 +54,7 @@ function assign(owner: Methods, name: string, value: unknown): void {
   try {
     owner[name] = value;
   } catch {
-    // The program has frozen the owner.
+    // The program has frozen the object, so the function stays as it is.
   }
 }
 
@@ -64,16 +67,19 @@ interface Replacement {
 /** The behaviour of a global function while a machine runs. */
 type Behaviour = (run: Run, args: readonly unknown[], original: AnyFunction) => unknown;
 
-/** Leaves out the functions that this runtime does not have. */
+/**
+ * Returns the replacements for some functions of an object. Leaves out the functions that this runtime does not have.
+ */
 function replace(object: unknown, names: readonly string[], behaviour: Behaviour): Replacement[] {
   return names.flatMap((name) => {
-    // The prototype, if that has the method: adding and deleting a property of the object would be slow.
+    // Replaces an inherited method on its prototype, because adding and deleting an own property would be slow.
     let owner = object as Methods | null | undefined;
     while (owner != null && !Object.hasOwn(owner, name)) owner = Object.getPrototypeOf(owner);
     if (owner == null) return [];
     const original = owner[name] as AnyFunction;
     const bound = original.bind(object);
-    // A module that a command loads may keep the substitute, and call it later.
+    // Outside of a command, the substitute calls the original. A module that is loaded during a command may keep the
+    // substitute, and call it later.
     const substitute = new Proxy(original, {
       apply: (_target, _this, args) => (running === null ? bound(...args) : behaviour(running, args, bound)),
     });
@@ -82,7 +88,7 @@ function replace(object: unknown, names: readonly string[], behaviour: Behaviour
 }
 
 const drawSeeded: Behaviour = (run) => {
-  // Not the numbers of `context.random`, which must not depend on whether a tracer has drawn the id of a span.
+  // Uses another sequence than `context.random`, whose numbers must not depend on a tracer's calls of `Math.random`.
   run.random ??= seededRandom(run.point.index, -1 - run.point.position);
   return run.random();
 };
@@ -99,7 +105,10 @@ const readHrtime: Behaviour = ({ point }, [since = [0, 0]]) => {
   return ns < 0 ? [seconds - 1, ns + 1e9] : [seconds, ns];
 };
 
-/** Loggers write in timers. But a callback that uses the state throws, which would end every node, also at each replay. */
+/**
+ * Catches the errors of callbacks that a command schedules. Scheduling can't be forbidden, because loggers write in
+ * timers. But a callback that uses the state throws, and that error would crash every node, again at each replay.
+ */
 const catchLateError: Behaviour = (_run, [callback, ...rest], original) => {
   function guarded(this: unknown, ...args: unknown[]): void {
     const call = async (): Promise<unknown> => (callback as AnyFunction).apply(this, args);
@@ -139,7 +148,8 @@ const REPLACEMENTS: readonly Replacement[] = [
   ...replace(Math, ["random"], drawSeeded),
   ...replace(crypto, ["randomUUID", "getRandomValues"], drawReal),
   ...replace(nodeCrypto, ["randomUUID", "randomBytes"], drawReal),
-  // A second run can't show that a command depends on a small number, because it may draw the same one.
+  // `randomInt` is forbidden, because a second run of the command may draw the same small number, and so would not
+  // reveal that the command depends on it.
   ...replace(
     nodeCrypto,
     ["randomInt"],

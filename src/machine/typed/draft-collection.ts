@@ -3,9 +3,9 @@
 import { MAX_COLLECTION_SIZE, notStorable, type ValuePosition } from "../../platform/codec/plain-value.ts";
 
 /**
- * The only entry in the underlying Map or Set of a draft. `structuredClone` and `console.log` read that, and not the
- * draft's methods. Because of the symbol, cloning throws instead of returning an empty Map, and printing shows that
- * this is a draft.
+ * The only entry in the native Map or Set that a draft extends. `structuredClone` and `console.log` read that native
+ * content, and do not call the draft's methods. Because of this symbol, cloning throws instead of returning an empty
+ * Map, and printing shows that the object is a draft.
  */
 export const DRAFT_MARKER = Symbol("draft of the state");
 
@@ -33,8 +33,8 @@ export function checkSize(size: number, at: ValuePosition): void {
 }
 
 /**
- * Gives drafts the constructor of the native class. Methods that the native class has and the draft does not, as in
- * newer runtimes, throw: they would read the underlying Map or Set, which lacks the entries.
+ * Gives drafts the `constructor` of the native class. A newer runtime may have native methods that the draft does not
+ * override. These are made to throw, because they would read the native content, which lacks the draft's entries.
  */
 export function imitateNative(draft: { readonly prototype: object }, native: typeof Map | typeof Set): void {
   const define = (key: PropertyKey, value: unknown): void =>

@@ -7,7 +7,7 @@ import { ABSENT, type DraftNode, type DraftTransaction, type Finalizer, NODE } f
 
 /** Marks a deleted key in `#overrides`. */
 const DELETED = ABSENT;
-/** Stays empty. Most drafts need only one of their two Maps, or none. */
+/** A shared Map that stays empty. It saves allocations, because most drafts need at most one of their two Maps. */
 const NONE = new Map<unknown, unknown>();
 
 export class DraftMap extends Map<unknown, unknown> implements DraftNode {

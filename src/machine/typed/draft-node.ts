@@ -27,8 +27,8 @@ export interface DraftNode {
    */
   edits(): Iterable<readonly [key: unknown, value: unknown]> | null;
   /**
-   * Returns the container that the state will have here: the old one if nothing has changed, or if it is a Map or Set,
-   * which changes in place; otherwise a new one. Does not change the state yet.
+   * Returns the container that the new state has at this position. That is the old container if nothing has changed, or
+   * if it is a Map or Set, which changes in place. Otherwise it is a new container. The state does not change yet.
    */
   finalize(finalizer: Finalizer, at: ValuePosition | null): Container;
 }
@@ -59,7 +59,10 @@ export function nodeOf(value: object): DraftNode | null {
   return node?.draft === value ? node : null;
 }
 
-/** Returns the draft of a container, or a leaf that user code may have. */
+/**
+ * Returns what user code gets for an object in the state: a draft for a container. For a leaf, which is a `Date` or
+ * binary data, it is a copy, unless `sharesLeaves` is set.
+ */
 export type Opener = (transaction: DraftTransaction, value: object, depth: number) => object;
 
 export interface DraftOptions {

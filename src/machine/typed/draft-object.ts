@@ -47,7 +47,10 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   readonly #base: PlainObject;
   /** The base with the values that user code has written; null before the first change. */
   #copy: PlainObject | null = null;
-  /** The written values and the drafts of nested ones: only these can have changed. An array may end before them. */
+  /**
+   * The values that were written, and the drafts of nested values that were read. Only these can have changed. If an
+   * array was shortened, some keys may lie beyond its end.
+   */
   #touched: Map<PropertyKey, unknown> | null = null;
   /** False as long as the copy has the keys of the base. */
   #hasOtherKeys = false;
@@ -158,7 +161,10 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     return finalized;
   }
 
-  /** The draft may be used again at another position. It does not change: `#touched` hides what is written here. */
+  /**
+   * Writes the final value of a property into `#copy`. The draft still reads the same afterwards, because `#touched`
+   * hides `#copy`. That matters if user code has also put this draft at another position.
+   */
   #finalizeProperty(key: PropertyKey, value: unknown, finalizer: Finalizer, at: ValuePosition): void {
     const base = this.#base;
     at.key = key;

@@ -119,7 +119,7 @@ export class DraftSet extends Set<unknown> implements DraftNode {
     return either;
   }
 
-  // These iterate over the smaller of the two Sets, like the native ones, and do not copy any.
+  // Like the native methods, these iterate over the smaller of the two Sets, and copy neither.
 
   override intersection<U>(other: ReadonlySetLike<U>): Set<U> {
     const both = new Set<unknown>();

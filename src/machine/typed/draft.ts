@@ -3,11 +3,11 @@
  * The state itself changes only when the draft is committed. The cost depends on what was changed, not on the size of
  * the state.
  *
- * The state is a tree, in which no container occurs twice. Therefore values that user code adds are copied at the
- * commit. Parts of the state that were only moved are not.
+ * The state is a tree, in which no container occurs twice. Values that user code adds are therefore copied at the
+ * commit. Parts of the state that were only moved are not copied.
  *
- * Not immer 11 or mutative 2: they copy a Map to change one entry, which takes 30 ms for 100,000 entries, and 0.02 ms
- * here.
+ * The packages immer 11 and mutative 2 are not used, because they copy a whole Map to change one entry. With 100,000
+ * entries, that takes them 30 ms, and this code 0.02 ms.
  */
 
 import {
@@ -53,7 +53,7 @@ export interface Draft<S> {
    *
    * @param beforeChange is called for each Map and Set that is about to change in place
    * @param beforeCommit receives the growth of the state's size, see `size.ts`. It may throw to drop the changes
-   * @param onChecked is called before that, while the draft can still be read
+   * @param onChecked is called before `beforeCommit`, while the draft can still be read
    * @returns the new root of the state
    * @throws TypeError if the draft contains a value that can't be stored
    */
@@ -237,15 +237,18 @@ class Commit implements Finalizer {
     for (const { container, growth } of this.#resized) updateSize(container, growth);
   }
 
-  /** Counts a new value. The values in it were counted when they were copied. */
+  /**
+   * Counts the size of a new value in place of the old value. The values inside it were counted when they were copied.
+   */
   #replace(old: unknown, value: unknown): unknown {
     this.growth += shallowSizeOf(value) - sizeOf(old);
     return value;
   }
 
   /**
-   * Whether a container of the state can be used at this position without copying it. It must not be used twice, and
-   * not be nested deeper than before, because its own depth has not been checked.
+   * Whether a container of the state can move to this position without being copied. It must not be in the new state
+   * already. It must not be nested deeper than before either, because its content is not checked against the depth
+   * limit again.
    */
   #canMoveTo(node: DraftNode, at: ValuePosition | null): boolean {
     const depth = at === null ? 0 : at.depth;

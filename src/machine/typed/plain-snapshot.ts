@@ -1,15 +1,15 @@
 /**
- * Writes a plain state as pieces of bytes, and reads it again. The first value is the root, without the content of its
- * Maps and Sets. The content of each follows, in the order in which they were found: its size, then its entries or
- * members, again without the content of the Maps and Sets in them. A piece starts with its number. It has the text of
- * an object's key only once, see `WriteOptions.keyNumbers`.
+ * Writes a plain state as pieces of bytes, and reads it again. The first value is the root, with its Maps and Sets left
+ * empty. The content of each Map and Set follows, in the order in which they were found: first its size, and then its
+ * entries. Maps and Sets inside these entries are again left empty, and follow later. Each piece starts with its
+ * number, and contains the text of each object key only once: see `WriteOptions.keyNumbers`.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Collection, isObject } from "../../platform/codec/plain-value.ts";
 import { readValue, type SnapshotReading, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 
-/** The space for the last value of a piece, which may exceed its size. */
+/** Extra buffer space for the last value of a piece, which may go beyond the piece's size limit. */
 const LAST_VALUE_BYTES = 8 * 1024;
 
 /** The content of a Map or Set before it was changed, as arrays, because copying a Map takes ten times as long. */
@@ -31,12 +31,15 @@ export const copyCollection = (collection: Collection): CollectionCopy => ({
 export class PlainSnapshot implements IterableIterator<Uint8Array> {
   readonly #pieces: Generator<Uint8Array, undefined>;
   readonly #maxPieceBytes: number;
-  /** Copies of the Maps and Sets that have changed since; null for those that were written already. */
+  /**
+   * The old content of the Maps and Sets that have changed since the snapshot began. Null for a collection that is
+   * already written.
+   */
   readonly #copies = new Map<Collection, CollectionCopy | null>();
   readonly #onEnd: () => void;
   readonly #keyNumbers = new Map<string, number>();
   #pieceNumber = 0;
-  /** It starts small, because most states are far smaller than a piece. */
+  /** The first buffer starts small, because most states are far smaller than a piece. */
   #piece = new ByteWriter().count(0);
 
   constructor(root: unknown, maxPieceBytes: number, onEnd: () => void) {
@@ -127,7 +130,7 @@ export const takeDecodedRoot = (root: unknown): boolean => isObject(root) && dec
 /** A Map or Set whose content follows in a later piece. */
 interface Found {
   readonly collection: Collection;
-  /** How many containers its items are in. */
+  /** The nesting depth of its items. */
   readonly depth: number;
 }
 
@@ -142,7 +145,7 @@ export class PlainStateReader {
   #pieceCount = 0;
   /** How many of `#found` are complete or being filled. */
   #startedCount = 0;
-  /** How many items are missing in the last of them. */
+  /** How many items the collection that is being filled still lacks. */
   #missingItems = 0;
   #isFinished = false;
 

@@ -14,7 +14,7 @@ import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } f
 interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves" | "isTrusted"> {
   /** Receives the growth of `bytes` before the changes take effect, and may throw to drop them. */
   readonly admit?: (growth: number) => void;
-  /** Receives the hash of the changes before that, see `change-hash.ts`. */
+  /** Receives the hash of the changes, before `admit` is called. See `change-hash.ts`. */
   readonly onHash?: ((hash: number) => void) | undefined;
 }
 

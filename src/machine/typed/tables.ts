@@ -1,10 +1,10 @@
 /**
- * The state of a built-in machine that runs without drafts: tables of rows that never change. A command replaces rows
- * in place, and a journal restores them if it is rejected. So a command pays for the rows that it writes, and for no
- * proxy, copy or walk over its values.
+ * A faster kind of state for built-in machines: tables of immutable rows. A command replaces whole rows directly, and a
+ * journal restores the old rows if the command is rejected. A command therefore costs only the rows that it writes. It
+ * needs no draft, with its proxies and copies (`draft.ts`).
  *
- * Only rows are replicated. Lists, counters and other indexes follow from them in `onChange`, so they are also right
- * after a rejection and after a snapshot.
+ * Only the rows are replicated. `onChange` derives lists, counters and other indexes from the rows, so these are also
+ * right after a rejection and after a snapshot is restored.
  */
 
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
@@ -32,7 +32,7 @@ export interface TableOptions<R> {
   /**
    * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
    *
-   * @returns the growth of memory that rows have in common, if there is any
+   * @returns the growth of any memory that several rows share
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: most tables have no such memory
   onChange?(name: string, before: R | undefined, after: R | undefined): number | void;
@@ -40,7 +40,10 @@ export interface TableOptions<R> {
   newFormat?(name: string): RowFormat<R>;
 }
 
-/** The rows of one name. A row that the running command has deleted is undefined, so that it can return to its place. */
+/**
+ * The rows of one name. A row that the running command has deleted stays in the Map as undefined, so that a rollback
+ * can restore it at its old position.
+ */
 interface Part<R> {
   readonly name: string;
   readonly rows: Map<string, R | undefined>;
@@ -57,7 +60,7 @@ interface RowChange<R extends Row = Row> {
   readonly growth: number;
 }
 
-/** A `Part` with its Map, without the rows and the name. */
+/** The memory of a `Part` and its Map, without the rows and the name. */
 const PART_BYTES = 280;
 
 /** Rows by a name, such as that of a queue, and by their id. */
@@ -125,7 +128,7 @@ export class Table<R extends Row> {
     return { table: this, part, id, before, after, growth };
   }
 
-  /** For `Tables`: frees the place of a row that stays deleted at the end of a command. */
+  /** For `Tables`: at the end of a command, removes the Map entry of a row that is still deleted. */
   free({ part, id }: RowChange<R>): void {
     if (part.count === 0) this.#parts.delete(part.name);
     else if (part.rows.get(id) === undefined) part.rows.delete(id);
@@ -172,7 +175,10 @@ export class Tables {
     return this.#bytes;
   }
 
-  /** The number of rows that the running command has written so far. A long task stops at some number, and continues later. */
+  /**
+   * The number of rows that the running command has written so far. A long task uses this to stop, and to continue in a
+   * later command.
+   */
   get writes(): number {
     return this.#journal.length;
   }
@@ -214,7 +220,10 @@ export class Tables {
     return growths;
   }
 
-  /** Returns the largest name that the running command has written and not made smaller, with its size before. */
+  /**
+   * Among the names that the running command has written without shrinking them, returns the name with the most bytes,
+   * and its size before the command.
+   */
   largestShare(): Share | null {
     let largest: Share | null = null;
     for (const [name, growth] of this.growthByName()) {

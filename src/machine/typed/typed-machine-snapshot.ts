@@ -61,7 +61,7 @@ function initialUserState({ name, state }: AnyMachine): TypedMachineState["userS
 const Piece = { head: 1, changes: 2, state: 3 } as const;
 
 /**
- * Returns the current state in pieces. It may change while they are read.
+ * Returns the current state in pieces. Commands may change the state while the pieces are read.
  *
  * @throws ConclaveError `MACHINE_FAILED` if the machine's `snapshot.save` fails
  */
@@ -79,7 +79,8 @@ function userStatePieces({ definition: { name, snapshot }, userState }: TypedMac
   try {
     const bytes: unknown = userState.read((state) => snapshot.save(state as never));
     checkSynchronous(bytes, '"snapshot.save"');
-    if (bytes instanceof Uint8Array) return splitSnapshot(new Uint8Array(bytes)); // The program may reuse its array.
+    // Copies the bytes, because the program may reuse its array.
+    if (bytes instanceof Uint8Array) return splitSnapshot(new Uint8Array(bytes));
     throw new TypeError(`"snapshot.save" of "${name}" has to return a Uint8Array`);
   } catch (cause) {
     const remedy = 'The log grows until its "snapshot.save" is corrected.';
@@ -114,7 +115,7 @@ function* taggedPieces(
 /** Reads a state from its pieces. */
 export class TypedMachineStateReader {
   readonly #newest: AnyMachine;
-  /** The revision of the last change, as the first piece has it. */
+  /** The revision of the last change, according to the first piece. It shows whether changes are missing. */
   #lastRevision = 0;
   #state: (Omit<TypedMachineState, "userState"> & { readonly userState: UserStateReader }) | null = null;
 

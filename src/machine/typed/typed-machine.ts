@@ -46,7 +46,9 @@ export interface TypedMachineOptions {
   readonly checkDeterminism: boolean;
   /** If true, the outcomes of commands are compared with those in the log, see `outcomes.ts`. */
   readonly checkOutcomes?: boolean;
-  /** If true, the functions are known to write to no built-in object and to create no accessor: neither is checked. */
+  /**
+   * If true, the machine is part of Conclave, so the checks for writes to built-in objects and for getters are skipped.
+   */
   readonly isTrusted?: boolean;
 }
 
@@ -112,7 +114,8 @@ export class TypedMachine implements StateMachine {
   #hasInitialState(): boolean {
     const { definition, userState } = this.#state;
     const initial = this.#runUserCode(() => initialState(definition)).userState;
-    if (userState.bytes !== initial.bytes) return false; // A large state is never encoded.
+    // Compares the sizes first, so that a large state is never encoded.
+    if (userState.bytes !== initial.bytes) return false;
     if (userState instanceof Tables) return true;
     const [own, expected] = [encodeValue(userState.root), encodeValue(initial.root)];
     return own.length === expected.length && own.every((byte, i) => byte === expected[i]);
@@ -120,7 +123,7 @@ export class TypedMachine implements StateMachine {
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
     const call = this.#decode(bytes, context);
-    // Code with another `key` may have accepted it.
+    // Even an invalid call records an outcome, because code with another `key` may have accepted the call.
     if (call.type === "invalid") {
       return this.#observe(describeCall(bytes).name, context, () => rejected("BAD_CALL", call.reason));
     }
@@ -183,7 +186,7 @@ export class TypedMachine implements StateMachine {
     const { name, version, commands } = this.#state.definition;
     let runs = 0;
     this.#observe(command, context, (outcome) => {
-      // Another version has set it.
+      // This happens if another version of the machine has set the timer or attachment.
       if (!Object.hasOwn(commands, command)) {
         throw new TypeError(
           `version ${version} of "${name}" has no command "${command}", which a timer or lease calls`,
@@ -199,7 +202,7 @@ export class TypedMachine implements StateMachine {
     this.#state = this.#converted(version, point);
   }
 
-  /** Takes as long as a copy of the state. */
+  /** Hashes the whole state, which takes about as long as copying it. */
   hashState(): number {
     return hashValue(this.#state.userState.root);
   }
@@ -262,7 +265,7 @@ export class TypedMachine implements StateMachine {
     this.#state = { ...this.#state, changes: skipped, serial: Math.max(serial, lastUsed) };
   }
 
-  /** Returns null for other calls, whose arguments it does not decode. */
+  /** Decodes a query for changes. Returns null for any other call, without decoding its arguments. */
   #decodeChanges(bytes: Uint8Array): (MachineCall & { readonly type: "changes" }) | null {
     const call = isChangesQuery(bytes) ? this.#decode(bytes, UNRESTRICTED) : null;
     return call?.type === "changes" ? call : null;
@@ -340,7 +343,7 @@ export class TypedMachine implements StateMachine {
       (draft) =>
         encodeRejection(() => {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never), context);
-          // Measuring takes a tenth of the time of a command.
+          // Measures only if an account may be charged or refunded, because that takes a tenth of a command's time.
           if (effects.account !== null || context.quota.hasCharges) measure = this.#startMeasuring(key);
           const encoded = this.#encodeResult(value);
           outcome?.add(value);
@@ -370,7 +373,9 @@ export class TypedMachine implements StateMachine {
     return result;
   }
 
-  /** Call it before the changes of a command are committed, and the function that it returns afterwards. */
+  /**
+   * Call this before a command's changes are committed. Afterwards, the returned function gives the growth of each key.
+   */
   #startMeasuring(key: string): () => Growths {
     const { userState } = this.#state;
     if (userState instanceof Tables) {
@@ -414,7 +419,8 @@ export class TypedMachine implements StateMachine {
   #runUserCode<T>(run: () => T, point: LogPoint | null = START_OF_LOG): T {
     const { checkDeterminism, isTrusted } = this.#options;
     const withClocks = checkDeterminism && point !== null ? () => runDeterministic(point, run) : run;
-    // With a context of its own, `enterWith` in one command does not reach the next.
+    // Each function gets its own async context, so that `AsyncLocalStorage.enterWith` in one command does not affect
+    // the next command.
     return isTrusted === true ? withClocks() : bindContext(keepBuiltIns)(withClocks);
   }
 

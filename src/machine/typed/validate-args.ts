@@ -3,7 +3,10 @@
 import { type ConclaveError, invalidArgument, shorten } from "../../platform/errors.ts";
 import type { AnyMachine, SchemaIssue, StandardSchema } from "./definition.ts";
 
-/** The vendor of the features' own schemas. Their messages are the same in all processes. */
+/**
+ * The vendor of the schemas of Conclave's own features. Unlike the messages of other libraries, their messages are the
+ * same in all processes.
+ */
 export const OWN_VENDOR = "conclave";
 
 const MAX_ISSUES_SHOWN = 5;
@@ -32,7 +35,7 @@ export function validateArgs(callee: Callee, method: string, args: unknown, isRe
   const result = schema["~standard"].validate(args);
   if (result instanceof Promise) {
     result.catch(() => {}); // An unhandled rejection would end the process.
-    // Waiting for the result would let a later command overtake this one.
+    // Asynchronous schemas are refused, because a later command could overtake this command while it waits.
     throw invalid(callee, method, 'schemas in "args" must be synchronous');
   }
   if (result.issues !== undefined) {
@@ -40,7 +43,7 @@ export function validateArgs(callee: Callee, method: string, args: unknown, isRe
     const why = result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; ");
     throw invalid(callee, method, hidesMessages ? "the arguments do not match the schema of the cluster" : why);
   }
-  // The rights of the caller were checked for the key that it has sent.
+  // The schema must keep the key, because the caller's rights were checked for the key that it has sent.
   if (keyOf(callee, result.value) === key) return result.value;
   throw invalid(callee, method, `the schema must not change or remove the key "${callee.key}"`);
 }

@@ -39,7 +39,9 @@ export function definitionOf(newest: AnyMachine, version: number): AnyMachine {
   throw machineMissing({ name: newest.name, version }, newest.version);
 }
 
-/** Returns the oldest version to which `downgrade` can convert a state of `version`; that one if there is none. */
+/**
+ * Returns the oldest version to which `downgrade` can convert a state of `version`; without a `downgrade`, `version`.
+ */
 export function oldestOf(newest: AnyMachine, version: number): number {
   let at: AnyMachine | undefined = newest;
   while (at !== undefined && (at.version > version || at.downgrade !== undefined)) at = at.upgrade?.from;
