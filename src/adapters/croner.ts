@@ -1,5 +1,6 @@
 /**
- * An adapter for the package `croner`: of all processes that have scheduled a job, one makes each run.
+ * An adapter for the package `croner`. If several processes schedule the same job, each run happens in only one of
+ * them.
  *
  * @example
  * ```ts
@@ -44,8 +45,8 @@ export interface CronerJob {
  * Schedules a function for a job of `croner`. Each run happens in only one of the processes that call this, also if their clocks
  * differ or they restart. The job needs a name, and is created without a function. `trigger` runs the function in this process.
  *
- * A process that can't reach the cluster makes the run later, unless the next one is due by then. With the option `protect`, a run is
- * also skipped while another process still makes the previous one.
+ * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. With the option
+ * `protect`, a run is also skipped while the previous run is still in progress in another process.
  *
  * @example
  * ```ts
@@ -85,7 +86,9 @@ export function runInOneProcess<Job extends CronerJob>(
   const runNow = async (nowMs: number): Promise<void> => {
     await run(job, context, { scheduledAt: nowMs, signal: new AbortController().signal });
   };
-  /** `croner` calls the function in the same way for all of these. */
+  /**
+   * Why `croner` calls the function. This is tracked here, because `croner` calls it in the same way for every reason.
+   */
   let reason: "due" | "started" | "triggered" = "due";
   job.schedule(async () => {
     const nowMs = job.currentRun()?.getTime() ?? 0;

@@ -34,8 +34,9 @@ const MAX_TRANSACTION_TEXT = 100_000;
 type ErrorListener = (error: ConclaveError) => void;
 
 /**
- * A store for Keyv: `new Keyv({ store: keyvStore(client) })`. Values are strings: Keyv serializes them. The cluster deletes
- * them when they expire. When its quota has no room, it also evicts those that were written longest ago; etcd does not.
+ * A store for Keyv: `new Keyv({ store: keyvStore(client) })`. Values are strings, because Keyv serializes them. The
+ * cluster deletes a value when it expires. When the cluster's memory quota has no room, it also evicts the values that
+ * were written longest ago. etcd evicts nothing.
  *
  * @example
  * ```ts
@@ -49,7 +50,7 @@ type ErrorListener = (error: ConclaveError) => void;
 export class KeyvStore {
   readonly opts: Readonly<Record<string, unknown>>;
   readonly #store: KeySpace;
-  /** The start of all keys of this store among those of all caches. */
+  /** The prefix of this store's keys in the key space that all caches share. */
   readonly #prefix: string;
   #namespace: string | undefined;
   /** The number of Keyv instances that use this store: each of them adds a listener. */
@@ -61,7 +62,7 @@ export class KeyvStore {
     const { space = "keyv" } = options;
     this.#store = client.space(CACHES);
     this.#prefix = prefixOf(space);
-    // Keyv has an `iterator` only for stores whose URL contains the name of one that it knows, such as etcd.
+    // Keyv offers `iterator` only if the store's URL contains the name of a store that Keyv knows, such as etcd.
     this.opts = { dialect: "conclave", url: "conclave:etcd", space };
   }
 

@@ -1,5 +1,6 @@
 /**
- * An adapter for the package `@nestjs/schedule`: of all processes that run an application, one makes each run of a method.
+ * An adapter for the package `@nestjs/schedule`. If several processes run an application, each run of a scheduled
+ * method happens in only one of them.
  *
  * @example
  * ```ts
@@ -52,11 +53,11 @@ export interface NestRegistry {
 /** The options of `oneProcessModule`. */
 export interface OneProcessModuleOptions extends Pick<OneProcessOptions, "onError"> {
   /**
-   * The name of the application: the same in all its processes and versions, and in no other application of the
-   * cluster. The names of its jobs in the cluster start with it, as in `shop/Reports.send`.
+   * The name of the application. Use the same name in all of its processes and versions, and another name for each
+   * other application in the cluster. The names of its jobs start with it, as in `shop/Reports.send`.
    */
   readonly application: string;
-  /** Close it when the application has shut down. */
+  /** The client. The module does not close it, so close it yourself when the application has shut down. */
   readonly client: Client | EtcdClient | Promise<Client | EtcdClient>;
   /** The class `SchedulerRegistry` of `@nestjs/schedule`. */
   readonly registry: new () => NestRegistry;
@@ -96,7 +97,7 @@ export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
   );
   const { application, client, registry } = options;
   const useFactory = async (jobs: NestRegistry): Promise<OneProcessScheduler> => {
-    // At the start of the application, where NestJS reports errors of the configuration.
+    // Checked here, at the start of the application, because that is where NestJS reports errors of the configuration.
     if (isName(application)) return new OneProcessScheduler(options, await client, jobs);
     throw invalidArgument(
       "oneProcessModule needs a name for the application, so that two applications with equal class names do not " +
@@ -131,14 +132,15 @@ const metadata = Reflect as unknown as {
 };
 
 /**
- * A decorator for a method with `@Cron` or `@Interval`, which must stand below it: each run happens in only one of the processes
- * that run the application, also if their clocks differ or they restart. The method gets a `ScheduledRun`. Other code can still call
- * the method directly, and then it runs at once; `fireOnTick` of its job has no effect. Each subclass has a job of
- * its own, which calls its override of the method, if it has one.
+ * A decorator that makes each run of a scheduled method happen in only one of the application's processes, even if
+ * their clocks differ or they restart. Put it above `@Cron` or `@Interval`. The method gets a `ScheduledRun`.
  *
- * A process that can't reach the cluster makes the run later, unless the next one is due by then. With the option
- * `waitForCompletion` of `@Cron`, a run is also skipped while another process still makes the previous one.
- * `@Interval` has only the option `onError`.
+ * Other code can still call the method directly, and it then runs at once. `fireOnTick` of its job has no effect. Each
+ * subclass has its own job, which calls the subclass's override of the method if there is one.
+ *
+ * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. With the option
+ * `waitForCompletion` of `@Cron`, a run is also skipped while the previous run is still in progress in another process.
+ * With `@Interval`, this decorator accepts only the option `onError`.
  *
  * @example
  * ```ts
@@ -178,7 +180,7 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
       metadata.defineMetadata(CRON, { ...cron, name, runOnInit: runOnInit && cron?.disabled !== true }, value);
       Object.defineProperty(target, `${String(key)} in one process`, { value, configurable: true });
     };
-    // An instance replaces this function when it gets its scheduler.
+    // This function runs only if NestJS has not injected the scheduler. Otherwise `setScheduler` replaces it.
     schedule(prototype, givenName ?? title, true, () => {
       const remedy = "Provide the class itself, with the default scope, and not with `useFactory` or `useValue`.";
       throw invalidArgument(`${title} never runs, because NestJS has not injected its properties. ${remedy}`);
@@ -203,7 +205,7 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
   };
 };
 
-/** Makes the runs of one application. Its methods return the function that `@nestjs/schedule` calls for a job. */
+/** Runs the jobs of one application. Its methods return the function that `@nestjs/schedule` calls for a job. */
 class OneProcessScheduler {
   readonly #module: OneProcessModuleOptions;
   readonly #client: Client | EtcdClient;

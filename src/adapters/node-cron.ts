@@ -1,5 +1,6 @@
 /**
- * An adapter for the package `node-cron`: of all processes that have scheduled a task, one makes each run.
+ * An adapter for the package `node-cron`. If several processes schedule the same task, each run happens in only one of
+ * them.
  *
  * @example
  * ```ts
@@ -30,7 +31,7 @@ export type { OneProcessOptions } from "../features/schedule/client.ts";
 
 /** The options of `cronCoordinator`. */
 export interface CronCoordinatorOptions extends OneProcessOptions {
-  /** Skips a run while another process still makes the previous one. Default: false. */
+  /** Skips a run while the previous run is still in progress in another process. Default: false. */
   readonly noOverlap?: boolean;
 }
 
@@ -47,7 +48,7 @@ export interface CronCoordinator {
   /** Called when a run has ended. */
   onComplete(key: string): void;
   /**
-   * Makes the runs of a task that were missed before this process started, as the option `missed` says.
+   * Catches up on the runs of a task that were missed before this process started, as the option `missed` says.
    *
    * @throws any error of the task; ConclaveError `CLOSED`, `NOT_SUPPORTED` if this version of `node-cron` does not know earlier runs
    */
@@ -61,9 +62,11 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  * Returns a coordinator for `node-cron`, with which each run of a task happens in only one of the processes that have
  * scheduled it, also if their clocks differ or they restart. Pass it to `cron.setRunCoordinator`, or as an option of a task.
  *
- * A process that can't reach the cluster makes the run later, unless the next one is due by then. If the task is in a file of its
- * own, `node-cron` skips the run after 5 seconds, and does not say when its process has crashed: so do not use `repeat` or `noOverlap`.
- * The option `distributedLease` has no effect.
+ * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. The option
+ * `distributedLease` has no effect.
+ *
+ * Do not use `repeat` or `noOverlap` for a task that is in a file of its own. `node-cron` skips the run of such a task
+ * after waiting for 5 seconds, and does not report a crash of the task's process.
  *
  * @example
  * ```ts
@@ -115,7 +118,7 @@ class CoordinatedTask {
   #task: CronTask | null = null;
 
   constructor(client: Client | EtcdClient, name: string, { noOverlap = false, ...options }: CronCoordinatorOptions) {
-    // Without the task, only the runs are known for which node-cron asks.
+    // Until `runMissed` has passed the task, the only known times are those for which node-cron has asked.
     const next = (afterMs: number): number | null =>
       this.#task === null
         ? ([...this.#starts.keys()].find((timeMs) => timeMs > afterMs) ?? null)

@@ -107,7 +107,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
     recordChannel(tracing.command, "asyncEnd", (command) => {
       if (isInternal(command)) return null;
       const span = startSpan(nameOf(command), Kind.client, attributesOf(command));
-      // It takes room in the log, so only a trace that is recorded continues on the replicas.
+      // Only a sampled trace is passed on to the replicas, because the `traceparent` takes room in the log.
       if ((span.spanContext().traceFlags & SAMPLED) !== 0) command.traceparent = traceparentOf(span);
       return span;
     }),
@@ -202,7 +202,7 @@ function traceparentOf(span: Span): string {
   return `00-${traceId}-${spanId}-0${traceFlags & SAMPLED}`;
 }
 
-/** The commands for virtual actors concern many callers at once. */
+/** The commands of the actors' machine get no span, because one such command serves many callers at once. */
 const isInternal = ({ machine }: Call): boolean => machine === actors.name;
 
 const nameOf = ({ machine, name }: Call): string => (machine === "" ? name : `${name} ${machine}`);

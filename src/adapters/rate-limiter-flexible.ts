@@ -33,7 +33,10 @@ interface Transaction {
 /** The commands of Redis that `RateLimiterRedis` uses. */
 interface StoreClient {
   readonly status: "ready";
-  /** Does nothing: the cluster has the command `rlflxIncr`. */
+  /**
+   * Does nothing. The package calls this to define `rlflxIncr` as a Lua script, but this object already has that
+   * method.
+   */
   defineCommand(): void;
   /** Adds to a counter that expires. Returns the count, and the time to live in milliseconds. */
   rlflxIncr(args: readonly string[]): Promise<readonly [number, number]>;

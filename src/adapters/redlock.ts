@@ -31,7 +31,10 @@ const MIN_EXTEND_EVERY_MS = 50;
 
 /** The settings of `Redlock`, with the same defaults as in the package `redlock`. */
 export interface Settings {
-  /** The share of a duration by which clocks may differ. A lock expires earlier in this process by this share. Default 0.01. */
+  /**
+   * The fraction of a duration by which clocks may drift apart. In this process, a lock counts as expired this much
+   * earlier. Default 0.01.
+   */
   readonly driftFactor: number;
   /** The attempts after the first one; -1 for no limit. Default 10. */
   readonly retryCount: number;
@@ -78,7 +81,7 @@ export class ResourceLockedError extends Error {
   }
 }
 
-/** The result of one attempt. There is one vote: that of the cluster. */
+/** The result of one attempt, in the format of the package `redlock`. It has one vote, which is the cluster's. */
 interface ExecutionStats {
   readonly membershipSize: number;
   readonly quorumSize: number;
@@ -117,7 +120,8 @@ export class ExecutionError extends Error {
 }
 
 /**
- * A lock on one or several resources, as returned by `acquire`. Others get it after `release`, or when it has expired.
+ * A lock on one or several resources, as returned by `acquire`. Other processes can get it after `release`, or when it
+ * has expired.
  *
  * @example
  * ```ts
@@ -131,7 +135,10 @@ export class ExecutionError extends Error {
 export class Lock {
   readonly redlock: Redlock;
   readonly resources: string[];
-  /** Larger than that of every earlier lock. A store that remembers the largest token can reject late writes. */
+  /**
+   * A number that is larger than the token of every earlier lock. A database that remembers the largest token can
+   * reject late writes of an earlier holder.
+   */
   readonly fencingToken: number;
   /** A text that no other lock has. */
   readonly value: string;
@@ -185,7 +192,8 @@ const DEFAULTS: Settings = {
 const environment = { clock: standardClock, random: standardRandom };
 
 /**
- * Locks with the calls of the package `redlock`. They exclude the locks of `client.lock` with the same names.
+ * Locks with the same calls as the package `redlock`. A lock here and a lock of `client.lock` with the same name
+ * exclude each other.
  *
  * Emits `error` for each attempt that fails. Programs need no listener for that.
  *
@@ -231,7 +239,7 @@ export class Redlock extends EventEmitter {
     const ttlMs = ttlOf(duration);
     const { lockBackend } = this.#client;
     return this.#attempt(settings, async () => {
-      // Each attempt has its own ids, because the release of the last one may arrive late.
+      // Each attempt has its own ids, because the release of the previous attempt may arrive late.
       const owners = [...new Set(resources)].map((name) => ({ name: lockKey(name), owner: environment.random.id() }));
       const startMs = environment.clock.nowMs();
       /** The locks that this attempt may hold. */
@@ -247,13 +255,14 @@ export class Redlock extends EventEmitter {
         return this.#restart(lock, startMs, ttlMs, settings);
       } catch (error) {
         const results = await Promise.allSettled(requests);
-        // A lock that no caller has must not stay for its whole duration, so its release is repeated.
+        // The release is repeated, so that a lock that no caller holds does not stay for its whole duration.
         const mayHold = results.some((one) => one.status === "fulfilled" || hasCode(one.reason, "UNKNOWN_OUTCOME"));
         const release = () => Promise.all([...acquired].map((owner) => lockBackend.release(owner)));
         const released = release().catch(
           () => mayHold && void retryUntilAvailable(environment, release).catch(() => {}),
         );
-        if (error instanceof ResourceLockedError) await released; // Otherwise the cluster does not answer.
+        // After other errors the cluster is not answering, so the release is not awaited.
+        if (error instanceof ResourceLockedError) await released;
         throw error;
       }
     });
@@ -261,7 +270,7 @@ export class Redlock extends EventEmitter {
 
   /** Releases a lock. @throws ExecutionError if it has expired, or the cluster can't be reached */
   async release(lock: Lock, settings: Partial<Settings> = {}): Promise<void> {
-    checkOptions("Redlock", settings, SETTINGS); // Before the lock counts as released.
+    checkOptions("Redlock", settings, SETTINGS); // Checked first, before the lock counts as released.
     const { expiresAtMs } = lock;
     lock.expiration = 0;
     lock.expiresAtMs = 0;
@@ -278,7 +287,7 @@ export class Redlock extends EventEmitter {
     return this.#attempt(settings, async () => {
       const startMs = environment.clock.nowMs();
       if (startMs >= lock.expiresAtMs) throw new LostError();
-      // The cluster may shorten the time, and fail to answer.
+      // A shorter duration applies at once, because the cluster may shorten the lock even if its answer is lost.
       if (startMs + ttlMs < lock.expiresAtMs) this.#restart(lock, startMs, ttlMs, settings);
       const { lockBackend } = this.#client;
       const extended = await Promise.all(lock.owners.map((owner) => lockBackend.extend({ ...owner, ttlMs })));
@@ -340,7 +349,7 @@ export class Redlock extends EventEmitter {
     try {
       result = await routine(signal, { lock });
     } catch (error) {
-      await end().catch(() => {}); // The error of the function says more.
+      await end().catch(() => {}); // The error of the function is more useful to the caller.
       throw error;
     }
     await end();
@@ -375,7 +384,7 @@ export class Redlock extends EventEmitter {
       } catch (thrown) {
         const error = thrown instanceof Error ? thrown : new Error(messageOf(thrown));
         this.emit("error", error);
-        if (retryCount === -1) errors.length = 0; // There can be any number of attempts.
+        if (retryCount === -1) errors.length = 0; // Keeps only the last error, because attempts are unlimited.
         errors.push(error);
         const isUseless = environment.clock.nowMs() >= untilMs || error instanceof LostError;
         if (left === 0 || isUseless || hasCode(error, "CLOSED", "INVALID_ARGUMENT")) {

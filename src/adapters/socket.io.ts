@@ -51,7 +51,7 @@ export interface AdapterOptions {
  */
 export function createAdapter(client: Client, options: AdapterOptions = {}): (namespace: object) => never {
   checkOptions("createAdapter", options, { name: "string?", timeoutMs: "number?" });
-  void client.subscribe; // A client of etcd throws NOT_SUPPORTED now, and not when the first socket connects.
+  void client.subscribe; // Makes a client of etcd throw `NOT_SUPPORTED` now, and not when the first socket connects.
   const { name = "socket.io", timeoutMs = TIMEOUT_MS } = options;
   const groups = new WeakMap<object, ServerGroup>();
   let ClusterAdapter: ReturnType<typeof extendAdapter> | undefined;

@@ -56,8 +56,8 @@ const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_MAX_CALLS = 10_000;
 
 /**
- * A connection to an etcd cluster, as returned by `connect` from `conclave/etcd`. It has the methods of a Conclave client that etcd
- * can carry.
+ * A connection to an etcd cluster, as returned by `connect` from `conclave/etcd`. It has those methods of Conclave's
+ * client that work on etcd.
  *
  * @example
  * ```ts
@@ -166,7 +166,7 @@ export const notSupported = (what: string, feature: string): ConclaveError =>
       "Without disks, use `join({ storage: postgres(url) })`.",
   );
 
-// The types do not have these members, but programs in JavaScript may use them.
+// TypeScript reports the use of these members. For programs in JavaScript, these getters throw `NOT_SUPPORTED`.
 for (const [name, feature] of Object.entries(UNSUPPORTED)) {
   Object.defineProperty(EtcdClient.prototype, name, {
     get: () => {

@@ -1,6 +1,6 @@
 /**
- * The time of day of etcd. It has no request for that, but each answer has a header with the time in whole seconds. The
- * clock of this process is corrected by as little as makes it agree with them.
+ * The time of day of etcd. etcd has no request for the time, but each answer has the header `date`, in whole seconds.
+ * This class corrects the clock of this process by the smallest offset that agrees with that header.
  */
 
 import { toDate } from "../../platform/runtime/clock.ts";

@@ -1,7 +1,8 @@
 /**
- * Copies the keys of one store or key space while programs use it. All keys are compared, and the different ones
- * written; then each change can follow. Changes do not say when a key expires, so a last comparison sets the times to
- * live, and deletes keys with leases: their owners put them again.
+ * Copies the keys of one store or key space while programs use it. First all keys are compared, and the keys that
+ * differ are written. Then each change can follow. A change does not say when its key expires, or whether it has a
+ * lease. A last comparison therefore sets the times to live, and deletes keys with leases, which their owners put
+ * again.
  */
 
 import type { KeyValueEntry } from "../../features/key-value/answers.ts";
@@ -25,9 +26,9 @@ export interface KeyCopyOptions {
 export interface Comparison {
   /** The number of keys in the source, without those that are too large. */
   readonly keys: number;
-  /** The number of those that the target did not have in the same way, and of those that only the target had. */
+  /** The number of keys that were missing or different in the target, plus the keys that only the target had. */
   readonly different: number;
-  /** The keys that the target rejects for their size or that of their value, with its reason. */
+  /** The keys that the target rejects because the key or its value is too large, each with the target's message. */
   readonly tooLarge: ReadonlyMap<string, string>;
   /** The revision of the source that the target now includes. */
   readonly revision: number;
@@ -35,7 +36,10 @@ export interface Comparison {
 
 export const MAX_WRITES = 64;
 const PAGE_TIMEOUT_MS = 60_000;
-/** Times to live that differ by less count as the same: etcd rounds them to seconds, and they pass during the copy. */
+/**
+ * Times to live that differ by less than this count as equal, because etcd rounds them to seconds, and time passes
+ * during the copy.
+ */
 const TTL_TOLERANCE_MS = 3_000;
 
 type Content = Pick<KeyValueEntry, "value" | "ttlMs">;
@@ -52,7 +56,10 @@ export const retryWrite = (environment: ClientEnvironment, write: () => Promise<
     }),
   );
 
-/** Writes to the target: many keys at once, and of each key only the newest value. */
+/**
+ * Writes to the target. Several keys are written at once. If a key changes again during its write, only its newest
+ * value follows.
+ */
 class Writer {
   /** See `Comparison`. */
   readonly tooLarge = new Map<string, string>();
@@ -93,7 +100,7 @@ class Writer {
   async #send(key: string, content: Content | null): Promise<void> {
     const { environment, target } = this.#options;
     try {
-      // Repeating a write is safe: a late effect of the first one would be found at the end.
+      // Repeating a write is safe, because the last comparison would find a late effect of the first attempt.
       await retryWrite(environment, async () =>
         content === null ? target.delete(key) : target.put(key, content.value, { ttlMs: content.ttlMs }),
       );
@@ -111,7 +118,7 @@ class Writer {
   }
 }
 
-/** Reads all keys of a store, however long that is away. */
+/** Reads all keys of a store. Waits without a limit while the store is unreachable. */
 export function readAll(
   environment: ClientEnvironment,
   store: Store,
@@ -139,7 +146,8 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
     const { ttlMs = Number.POSITIVE_INFINITY } = entry;
     const hasValue = copied !== undefined && copied.isLeased !== true && areEqual(copied.value, entry.value);
     if (hasValue && isLasting(copied) === isLasting(entry)) {
-      // Only the time may be wrong. That does not count, because it passes while the stores are read.
+      // Only the time to live may differ. It is corrected, but does not count as a difference, because time passes
+      // while the stores are read.
       if (isLasting(entry) || Math.abs((copied.ttlMs ?? 0) - ttlMs) < TTL_TOLERANCE_MS) continue;
     } else if (ttlMs > TTL_TOLERANCE_MS) different.add(entry.key);
     await writer.write(entry.key, entry);

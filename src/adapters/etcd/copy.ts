@@ -1,6 +1,7 @@
 /**
- * Moves the state of programs from one backend to another while they use it. Keys follow with each change. The state of
- * features is copied at the end, when the programs have stopped, and its large parts also at the start.
+ * Moves the state of programs from one backend to another while the programs use it. The keys of the store are copied
+ * first, and then each change follows. The state of features is copied at the end, when the programs have stopped. Its
+ * large parts are also copied at the start, so that little is left for the end.
  */
 
 import type { BaseClient } from "../../features/base-client.ts";
@@ -33,9 +34,9 @@ export interface CopyOptions {
   readonly target: Store & Pick<BaseClient, "space" | "runBackend">;
   /** Deletes the keys of the target that the source does not have. By default, the target must be empty. */
   readonly replace: boolean;
-  /** Goes on although the source has state that can't be moved. */
+  /** Continues even if the source has state that can't be moved. */
   readonly leaveBehind: boolean;
-  /** Called when the target has all keys, and each further change follows. */
+  /** Called when the target has all keys, and the copy starts to follow the changes. */
   onFollowing(keys: number): void;
   /** Ends the copy. Everything is then compared. */
   readonly signal: AbortSignal;
@@ -52,7 +53,7 @@ export interface Copied {
   readonly leftBehind: readonly string[];
 }
 
-/** At the end, things that are different are written and compared again at most so often. */
+/** At the end, differences are written and compared again at most this many times. */
 const MAX_PASSES = 5;
 const COPY_AGAIN = "Other keys were copied. Remove these and copy again with --replace, or also use --leave-behind.";
 
@@ -135,7 +136,7 @@ async function callAll<Item>(
   }
 }
 
-/** Records the last run of each cron job in the target. A later one that the target has stays. */
+/** Records the last run of each cron job in the target, unless the target already has a later run. */
 async function copyRuns({ environment, source, target }: CopyOptions): Promise<{ keys: number; different: number }> {
   const read = async ({ runBackend }: CopyOptions["target"]) => {
     const { entries } = await readPages(async (after) => {
@@ -150,7 +151,10 @@ async function copyRuns({ environment, source, target }: CopyOptions): Promise<{
   return { keys: all.size, different: later.length };
 }
 
-/** Buckets have the time of their backend in their values, so they are not copied as keys. Returns the number. */
+/**
+ * Copies the rate limits, and returns their number. They can't be copied as plain keys, because a bucket's value
+ * contains a time by the clock of its backend.
+ */
 async function copyRateLimits({ environment, source, target, replace }: CopyOptions): Promise<number> {
   const [from, to] = [source.space(RATE_LIMITS), target.space(RATE_LIMITS)];
   if (replace) await retryUntilAvailable(environment, () => to.clear(""));

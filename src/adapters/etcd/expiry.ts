@@ -1,10 +1,10 @@
 /**
- * Keys that expire. In etcd only leases do, so a key with a time to live gets a lease that is never renewed.
+ * Keys that expire. In etcd only leases expire, so a key with a time to live gets a lease that is never renewed.
  *
- * - A key of the users' store is stored as it is, and expires with a lease of its own. The id contains the second in
- *   which it ends: readers then need no further request for each key.
- * - A key of a feature's space has the time of its end in its value, and readers ignore it from then on. Its lease only
- *   deletes it later. So one lease serves many keys.
+ * - A key of the users' store is stored as it is, and expires with its own lease. The id of that lease contains the
+ *   second in which it ends, so a reader learns the time to live without a further request.
+ * - A key of a feature's space has its expiry time in its value, and readers ignore the key from that time on. Its
+ *   lease only deletes it some time later, so many keys can share one lease.
  */
 
 import type { CallOptions } from "../../client/options.ts";
@@ -32,13 +32,13 @@ export type TimedWrite = Write & { readonly due?: StoredEntry["due"] };
 
 /** A shared lease lasts at least this long, so that it outlasts the request that uses it. */
 const MIN_SHARED_MS = 10_000;
-/** A shared lease ends at most by this share of a time to live later than its key. */
+/** A shared lease outlasts its key by at most this fraction of the key's time to live. */
 const MAX_SHARED_DELAY = 1 / 8;
 
 /** The leases that delete the expired keys of spaces. A client has fewer than 20 in use for each time to live. */
 export class SharedLeases {
   readonly #gateway: Gateway;
-  /** By the `nowMs` until which they last. */
+  /** The leases, by the `nowMs` at which they end. */
   readonly #leases = new Map<number, { readonly id: string; isGranted: boolean }>();
 
   constructor(gateway: Gateway) {
@@ -56,7 +56,8 @@ export class SharedLeases {
     if (lease.isGranted) return lease.id;
     for (const ended of this.#leases.keys()) if (ended < nowMs) this.#leases.delete(ended);
     this.#leases.set(endMs, lease);
-    // Calls at the same time each ask for the same lease, because each has a deadline of its own.
+    // Concurrent calls each request the same lease instead of sharing one request, because each call has its own
+    // deadline.
     await grantLease(this.#gateway, lease.id, Math.ceil((endMs - nowMs) / SECOND_MS), options);
     lease.isGranted = true;
     return lease.id;
@@ -91,7 +92,8 @@ export class ExpiryLeases {
   async encode(value: Value, { expiry, due }: TimedWrite, options: CallOptions): Promise<object> {
     const fields = await this.#leaseOf(expiry, options);
     if (this.#shared === undefined) return { ...fields, value: encodeStored(value) };
-    // After the request for a lease, the clock is that of etcd also in the first call of a client.
+    // Reads the clock after the request for the lease, whose answer has corrected the clock even in a client's first
+    // call.
     const dueMs = due ?? dueAfter(expiry, undefined, this.#gateway.clock.timeMs());
     return { ...fields, value: encodeWithDue(value, typeof dueMs === "number" ? dueMs : undefined) };
   }
@@ -102,7 +104,7 @@ export class ExpiryLeases {
       return await request;
     } catch (cause) {
       if (!isLeaseMissing(cause) || !this.#hasTtl) throw cause;
-      this.#shared?.forget(); // An administrator may have revoked it.
+      this.#shared?.forget(); // An administrator may have revoked the shared lease.
       throw new ConclaveError("TIMEOUT", "The write has reached etcd after the end of its time to live.", { cause });
     }
   }

@@ -55,7 +55,7 @@ const Grpc = {
   unauthenticated: 16,
 } as const;
 
-/** Errors with which etcd rejects a request. After any other one, the request may still take effect. */
+/** Errors with which etcd rejects a request. After any other error, the request may still take effect. */
 const REJECTED: readonly number[] = [
   Grpc.invalidArgument,
   Grpc.permissionDenied,
@@ -63,7 +63,10 @@ const REJECTED: readonly number[] = [
   Grpc.failedPrecondition,
   Grpc.outOfRange,
 ];
-/** Its code is also the answer for an unknown path, as from a proxy or a member that is starting. */
+/**
+ * A missing lease is recognized by its text. Its gRPC code is also the answer for an unknown path, as from a proxy or a
+ * starting member.
+ */
 const NO_LEASE = /lease not found/;
 const OUTDATED_TOKEN = /invalid auth token|auth store is old/;
 /** The errors of requests without a token after users were enabled. */
@@ -75,10 +78,13 @@ const CERTIFICATE_WITH_NAME =
 const MAKE_ROOM = "Compact and defragment etcd, or raise its --quota-backend-bytes. Then run `etcdctl alarm disarm`.";
 /** A request that is not repeatable is not sent again with less time than this. */
 const MIN_ATTEMPT_MS = 50;
-/** A member that does not answer a repeatable request in this time is left for the next one. Doubled with each attempt. */
+/**
+ * If a member does not answer a repeatable request in this time, the next member is tried. The time doubles with each
+ * attempt.
+ */
 const ATTEMPT_TIMEOUT_MS = 1_500;
 
-/** How often a member with a watch has to answer another request, and in which time. */
+/** While a watch is open, its member has to answer a test request at this interval, and within this timeout. */
 const CHECK_MS = 5_000;
 const CHECK_TIMEOUT_MS = 3_000;
 
@@ -95,7 +101,7 @@ class AttemptFailure extends Error {
 }
 
 export class Gateway {
-  /** With the signal `closed`. */
+  /** The environment of the options, with a signal `closed` that is aborted when this gateway closes. */
   readonly environment: ClientEnvironment;
   readonly clock: EtcdClock;
   readonly #options: GatewayOptions;
@@ -131,7 +137,7 @@ export class Gateway {
     try {
       for (let attemptMs = ATTEMPT_TIMEOUT_MS; ; attemptMs *= 2) {
         const leftMs = deadlineMs - environment.clock.nowMs();
-        // A last attempt without enough time would only make a certain outcome uncertain.
+        // Skips an attempt that has too little time left. It would only turn a certain failure into `UNKNOWN_OUTCOME`.
         const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < MIN_ATTEMPT_MS;
         if (leftMs <= 0 || isLast) throw lateError(timeoutMs, last);
         try {
@@ -139,7 +145,7 @@ export class Gateway {
           return await this.#attempt<Response>(path, body, { timeoutMs: leftMs, answerTimeoutMs, isUrgent, signal });
         } catch (error) {
           if (!(error instanceof AttemptFailure)) throw error;
-          // An attempt that was too late has no reason of its own.
+          // An attempt that has timed out has no message, so the message of the previous failure is kept.
           const { message, mayTakeEffect } = error;
           last = message === "" ? new AttemptFailure(last.message, mayTakeEffect, last.hasNoLeader) : error;
         }
@@ -258,7 +264,7 @@ export class Gateway {
     const { http } = this.#options;
     if (url === undefined) throw invalidArgument("There is no URL.");
     const headers = {
-      // Members without a leader answer at once, and end their watches.
+      // With this header, a member without a leader fails a request at once, and ends its watches.
       "grpc-metadata-hasleader": "true",
       ...(token === null ? {} : { authorization: token }),
     };
@@ -296,7 +302,7 @@ export class Gateway {
     this.#token ??= this.call<{ readonly token: string }>(
       "auth/authenticate",
       { name, password },
-      { isRepeatable: true, isUrgent: true }, // Renewals wait for it.
+      { isRepeatable: true, isUrgent: true }, // Urgent, because the renewals of leases wait for the token.
     ).then(
       ({ token }) => token,
       (error) => {
@@ -313,20 +319,20 @@ export class Gateway {
     if (/^CommonName/.test(text)) throw new ConclaveError("FORBIDDEN", CERTIFICATE_WITH_NAME);
     const message = parseAnswer<Message>(text);
     if (message.result !== undefined) {
-      // A stream ends with such a result.
+      // In a stream, etcd reports an outdated token as a result with a `cancel_reason`, and not as an error.
       const { cancel_reason: reason = "" } = message.result as { readonly cancel_reason?: string };
       if (this.#needsNewToken(reason, token)) this.#renewToken(reason);
       return message.result;
     }
     if (message.header !== undefined || message.token !== undefined) return message as Message;
-    // Unary calls and streams have different errors, as have the versions of the gateway.
+    // The format of an error differs between single calls and streams, and between versions of the gateway.
     const inner = ((typeof message.error === "object" && message.error) || message) as {
       readonly code?: number;
       readonly grpc_code?: number;
       readonly message?: string;
     };
     const reported = { code: inner.grpc_code ?? inner.code ?? 0, message: inner.message ?? "unknown error" };
-    // Proxies report their errors as JSON, too: without a code, or with that of HTTP.
+    // A proxy reports its errors as JSON too, but without a code, or with an HTTP status as the code.
     if (!(reported.code >= Grpc.canceled && reported.code <= Grpc.unauthenticated)) throw notFromEtcd(text);
     if (reported.code === Grpc.unauthenticated || this.#needsNewToken(reported.message, token)) {
       this.#renewToken(reported.message);

@@ -90,7 +90,7 @@ export class EtcdKeyValue implements KeyValueStore {
   readonly #checks: Checks;
   /** Watches that do not know their first revision yet. */
   readonly #starting = new Set<Promise<unknown>>();
-  /** The ends of the last transactions, by their first key. */
+  /** For each key, a promise that resolves when the queued transactions that begin with this key have ended. */
   readonly #turns = new Map<string, Promise<unknown>>();
   /** The latest revision in an answer. */
   #lastRevision = 0;
@@ -205,7 +205,10 @@ export class EtcdKeyValue implements KeyValueStore {
     return (await outcome) as TransactionResult<Then, Else>;
   }
 
-  /** etcd itself can neither add to a value nor compare like this store. */
+  /**
+   * Runs a transaction in the client, because etcd can neither add to a value nor compare values as Conclave's store
+   * does.
+   */
   async #transact(
     command: TransactionCommand,
     lease: Lease | undefined,
@@ -249,14 +252,15 @@ export class EtcdKeyValue implements KeyValueStore {
       const timed = writes.map((write) => ({ ...write, due: dueAfter(write.expiry, entries.get(write.key), nowMs) }));
       found = await this.#writeIf(compare, timed, { ...rest(), lease }, reads);
       if (found.succeeded) return { result, before, revision: found.revision };
-      // The answer has the keys. So the next attempt is ahead of the client that has won, which has to read them first.
+      // The failed write has returned the present keys. Every second attempt uses them at once, and so is ahead of the
+      // client that has won, which has to read them again. The other attempts wait for a random time.
       if (attempt % 2 === 1) continue;
       await sleep(clock, Math.min(2 ** attempt, MAX_CONFLICT_DELAY_MS) * random.next());
       found = await this.#records.readTogether(reads, rest());
     }
   }
 
-  /** `last` is the last key that was read, also if it has expired. */
+  /** Reads a page, without expired keys. `last` is the last key that was read, even if it has expired. */
   async #read(request: object, options: ReadOptions): Promise<KeyValuePage & { readonly last: string }> {
     rejectNode(options);
     const seenBefore = this.#lastRevision;
@@ -303,7 +307,10 @@ export class EtcdKeyValue implements KeyValueStore {
     return { deleted: Number(response.deleted ?? 0), revision: this.#seen(revisionOf(response)) };
   }
 
-  /** New watches include a write, so it waits until their first revisions are known. Returns its options. */
+  /**
+   * Delays a write until all new watches know their first revision, so that they see the write. Returns the options for
+   * the write.
+   */
   async #prepareWrite(options: CallOptions): Promise<GatewayCallOptions> {
     const rest = this.#starting.size > 0 ? await this.#waitFor(Promise.all(this.#starting), options) : options;
     return { ...rest, isRepeatable: false };
@@ -340,7 +347,10 @@ export class EtcdKeyValue implements KeyValueStore {
     return rest();
   }
 
-  /** Runs the transactions of this client that begin with the same key one after the other: they would only repeat each other. */
+  /**
+   * Runs this client's transactions that begin with the same key one after the other. In parallel, they would only
+   * force each other to retry.
+   */
   async #inTurn<T>(key: string, options: CallOptions, run: (rest: CallOptions) => Promise<T>): Promise<T> {
     const before = this.#turns.get(key);
     let end = (): void => {};
@@ -387,7 +397,7 @@ export class EtcdKeyValue implements KeyValueStore {
     return revision;
   }
 
-  /** A prefix that no key can have would reach the records of locks and features. */
+  /** Checks a prefix like a key, because an invalid prefix would reach the records of locks and features. */
   #checkPrefix(prefix: string): void {
     if (prefix !== "") this.#checkKeys(prefix);
   }

@@ -1,4 +1,4 @@
-/** Leases on etcd. It can't end a part of a lease, so each handle has one of its own. */
+/** Leases on etcd. etcd can't end a part of a lease, so each handle has its own lease. */
 
 import type { LeaseBackend } from "../../client/lease.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -7,7 +7,7 @@ import { type Gateway, isFailedPrecondition, type UrgentCallOptions } from "./ga
 import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
 
-/** The shortest time to live that etcd grants with its default settings, and the unit of all. */
+/** The shortest time to live that etcd grants with its default settings. Every time to live is whole seconds. */
 const MIN_TTL_MS = 2_000;
 const TTL_UNIT_MS = 1_000;
 const MAX_ENDING = 10_000;
@@ -69,7 +69,7 @@ export class EtcdLeases implements LeaseBackend {
 
   async end(id: string, options: CallOptions = {}): Promise<true> {
     this.#ending.add(id);
-    // Not every caller repeats a call that has failed.
+    // Bounds the set, because an id stays in it if the request fails and its caller does not repeat it.
     if (this.#ending.size > MAX_ENDING) this.#ending.delete(this.#ending.values().next().value ?? id);
     try {
       await this.#gateway.call("lease/revoke", { ID: leaseIdOf(id) }, { ...options, ...REPEATABLE });
@@ -80,7 +80,10 @@ export class EtcdLeases implements LeaseBackend {
     return true;
   }
 
-  /** Waits for the end of a lease, if this client has asked for it without an answer. Otherwise returns false. */
+  /**
+   * If this client has asked to end the lease and has no answer yet, ends it now and returns true. Otherwise returns
+   * false.
+   */
   async finishEnd(id: string, options: CallOptions): Promise<boolean> {
     return this.#ending.has(id) && this.end(id, options);
   }

@@ -22,7 +22,10 @@ const quote = (name: string): string => JSON.stringify(name);
 export const describeTooLarge = (noun: string, reasons: ReadonlyMap<string, string>): string[] =>
   [...reasons].map(([key, reason]) => `${noun} ${quote(shorten(key, MAX_KEY_SHOWN))}: ${reason.replace(/\.$/, "")}`);
 
-/** Returns a line for each thing. Locks, leases, registrations and barriers end with their processes, and have none. */
+/**
+ * Returns a line for each thing that can't be moved. Locks, leases, registrations and barriers are not listed, because
+ * they end with their processes.
+ */
 export async function findLeftBehind(client: Client): Promise<string[]> {
   const finders = [findQueues, findActors, findSentCalls, findMachines, findReservedKeys, findSharedCounters];
   return (await Promise.all(finders.map((find) => find(client)))).flat();

@@ -1,6 +1,7 @@
 /**
- * Locks, semaphores and elections on etcd. Each owner has a record, and those that were created first hold the lock. The revision
- * that has created the record is the fencing token.
+ * Locks, semaphores and elections on etcd. Each owner that wants a lock creates a record. The oldest record holds the
+ * lock, or for a semaphore, the oldest `permits` records do. The fencing token is the revision at which the record was
+ * created.
  */
 
 import type { CallOptions } from "../../client/options.ts";
@@ -19,20 +20,23 @@ import type { Record } from "./records.ts";
 /** The value of a record. */
 interface LockValue {
   readonly permits: number;
-  /** For observers of an election. */
+  /** The value that the observers of an election get. */
   readonly value: unknown;
 }
 
-/** A waiting client reads one key for each permit. */
+/** The limit exists because a waiting client reads one key for each permit. */
 const MAX_PERMITS = 1_000;
-/** A waiting client reads its position again after this time. If its watch had stalled, it would block all others. */
+/**
+ * A waiting client reads its position again after this time. If its watch stalled unnoticed, it would block all clients
+ * behind it.
+ */
 const MAX_WATCH_MS = 10_000;
 
 interface Position {
   readonly record: Record;
   /** The fencing token if the owner holds the lock; null if it waits. */
   readonly token: number | null;
-  /** The records before this one, the next one first. At most as many as there are permits. */
+  /** The records that are older than this record, newest first. The list has at most `permits` records. */
   readonly ahead: readonly Record[];
   /** The revision of the store when this was read. */
   readonly revision: number;
@@ -43,7 +47,7 @@ const prefixOf = (name: string): string => `${encodeURIComponent(name)}/`;
 const keyOf = ({ name, owner }: LockOwner): string => prefixOf(name) + owner;
 
 export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment: ClientEnvironment): LockBackend {
-  /** Returns the position of a record. Records before it can only disappear, so a holder remains one. */
+  /** Returns the position of a record. Older records can only disappear, so a holder never becomes a waiter again. */
   const positionOf = async (record: Record, options: CallOptions): Promise<Position> => {
     const { permits } = decodePlain(record) as LockValue;
     const request = {
@@ -79,7 +83,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
   const enter = async ({ name, owner, permits, value, wait }: LockRequest, options: CallOptions) => {
     checkInteger("permits", permits, 1, MAX_PERMITS);
     if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
-    // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
+    // Without `wait`, the record is created only if the lock is free, because it would otherwise delay other clients.
     const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
     const record = { owner, key: keyOf({ name, owner }), value: { permits, value } };
     const create = () => records.create(record, options, { condition, also: oldestOf(name) });
@@ -102,7 +106,8 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       if (position === null) throw leaseLost();
       const [next, ...others] = position.ahead;
       if (position.token !== null || next === undefined) return position.record.created;
-      // A lock is free when the owner before this one is gone. A permit can come from any of the holders.
+      // For a lock, only the previous record is watched. For a semaphore, all records are, because any holder can free
+      // a permit.
       const watched = others.length === 0 ? next.key : prefixOf(owner.name);
       const watch = new AbortController();
       const timer = environment.clock.setTimer(MAX_WATCH_MS, () => watch.abort());
@@ -129,7 +134,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
           const owner = { name: request.name, owner: id };
           const entered = await enter({ ...request, ...owner }, { signal });
           if (entered === null) return null;
-          // An administrator may delete the record.
+          // Checks the record at each renewal, because an administrator may delete it.
           if (lease.isHeld)
             onAbort(
               lease.signal,
@@ -167,7 +172,8 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       if (position === null || position.token === null) return false;
       const { permits } = decodePlain(position.record) as LockValue;
       const next = { owner: owner.owner, value: { permits, value } };
-      // Another call of this client may have changed the value since, also one whose outcome was unknown.
+      // Tries again if another call of this client has changed the value since, for example a call with an unknown
+      // outcome.
       return (await records.replace(position.record, next, options)) || this.update({ value, ...owner }, options);
     },
 

@@ -9,8 +9,8 @@ import { invalidArgument, messageOf } from "../../platform/errors.ts";
 import { encodeStored, type Record, Records } from "./records.ts";
 
 /**
- * Returns the id of an owner's lease, from 2^62 to 2^63 - 1. It is computed (by the hash FNV-1a), so that a request that is sent again
- * concerns the same lease.
+ * Returns the id of an owner's lease, from 2^62 to 2^63 - 1. The id is a hash (FNV-1a) of the owner, so that a repeated
+ * request refers to the same lease.
  */
 export function leaseIdOf(owner: string): string {
   let hash = 0xcbf29ce484222325n;

@@ -2,9 +2,9 @@
  * Rate limits on etcd: the client applies `updateRateLimit` to a key, and writes it by compare-and-swap. All calls that
  * wait for the same key share one write, so that a busy key costs each client one request at a time.
  *
- * A client that is farther from etcd than others would lose every compare-and-swap of a busy key. So after a few
- * attempts it takes the turn: a second key, which makes the others wait until it has written.
- * Only fairness depends on that key.
+ * A client that is farther from etcd than other clients would lose every compare-and-swap of a busy key. After a few
+ * attempts it therefore takes a turn: it sets a second key, which makes the other clients wait until it has written.
+ * That key only makes things fair. The counts are correct without it.
  */
 
 import { abortedError, timeoutError } from "../../client/errors.ts";
@@ -23,7 +23,7 @@ type Store = Pick<EtcdKeyValue, "modify" | "put">;
 type Results = Map<Call, unknown>;
 
 const ATTEMPTS_WITHOUT_TURN = 4;
-/** A client that fails in its turn delays the others by this time. */
+/** The time to live of a turn. A client that crashes in its turn delays the other clients by this time. */
 const TURN_MS = 1_000;
 /** The longest random wait before a client looks again whether the turn of another one has ended. */
 const MAX_POLL_MS = 200;
@@ -31,7 +31,7 @@ const MAX_POLL_MS = 200;
 interface Call {
   readonly args: unknown;
   readonly deadlineMs: number;
-  /** It is part of a write that has no answer yet. */
+  /** Whether the call is part of a write that has no answer yet. */
   isSent: boolean;
   resolve(result: unknown): void;
   reject(error: unknown): void;
@@ -139,7 +139,7 @@ const planCalls =
         call.isSent = next !== undefined;
         if (next === undefined) continue;
         entry = { key, value: next.value, revision: 0, due: dueAfter(next.ttlMs, entry, nowMs) };
-        // An earlier call of this write may have started the window that this one keeps.
+        // "keep" must keep the expiry of an earlier call in the same write, if that call has started the window.
         const expiry: Write["expiry"] = next.ttlMs === "keep" && write !== null ? write.expiry : next.ttlMs;
         write = { key, value: next.value, expiry };
       } catch (error) {

@@ -20,9 +20,9 @@ export const RECORD_MARK = "\x01";
 /** The first character that keys of the key-value store can have. */
 export const KEY_START = "\x02";
 
-/** Bytes that could be read as text are stored after this mark, which is never part of UTF-8. */
+/** Binary values that could be mistaken for text are stored after this mark, which never occurs in UTF-8. */
 const BYTES_MARK = Uint8Array.of(0xff, 0);
-/** In a key space, a value with a time to live is stored after this mark and its end, a number of 8 bytes. */
+/** In a key space, a value with a time to live is stored after this mark and its expiry time, a number of 8 bytes. */
 const DUE_MARK = Uint8Array.of(0xff, 1);
 const DUE_BYTES = DUE_MARK.length + 8;
 
@@ -121,7 +121,8 @@ export class Records {
 
   #decode({ key, value = "", create_revision = "0", mod_revision = "0", lease = "0" }: RawEntry): Record {
     const bytes = decodeBase64(value);
-    // Other programs can write any bytes to the keys of the key-value store.
+    // Only records and key spaces have an expiry time. In the key-value store, other programs may have written the same
+    // bytes.
     const hasDue = this.#start !== KEY_START && hasMark(bytes, DUE_MARK) && bytes.length >= DUE_BYTES;
     return {
       key: decodeKey(key).slice(this.#base.length),
@@ -138,7 +139,8 @@ export class Records {
     const first = encodeText(this.#base + (prefix || this.#start));
     const next = encodeText(`${this.#base}${after}\0`);
     const end = encodeText(this.#base + prefix);
-    // Text in UTF-8 has no byte 255, so the last byte can be increased. The end \0 stands for all keys.
+    // Increasing the last byte gives the end of the range, and can't overflow because UTF-8 has no byte 255. For etcd,
+    // the end \0 means all keys.
     const last = end.length - 1;
     if (last >= 0) end[last] = (end[last] ?? 0) + 1;
     return {
@@ -207,7 +209,7 @@ export class Records {
             together.push({ type: type === "DELETE" ? "delete" : "put", key: record.key, record });
           }
           if (!fragment) yield* complete();
-          // Reports from time to time that there were no changes up to this revision.
+          // From time to time, etcd sends an empty response, which says that nothing has changed up to its revision.
           if (events.length === 0 && response.created !== true) next = Math.max(next, revisionOf(response) + 1);
         }
       } catch (error) {
@@ -238,7 +240,7 @@ function isText(bytes: Uint8Array): boolean {
   }
 }
 
-/** Other programs can write any bytes. @throws ConclaveError `BAD_MESSAGE` */
+/** Decodes a key. That can fail, because other programs can write any bytes. @throws ConclaveError `BAD_MESSAGE` */
 function decodeKey(key: Encoded): string {
   try {
     return decodeText(decodeBase64(key));

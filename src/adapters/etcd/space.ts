@@ -15,7 +15,9 @@ export class EtcdSpace extends EtcdKeyValue implements KeySpace {
     this.#updates = new RateLimitUpdates(this, options);
   }
 
-  /** A transaction, because etcd would compare a key that has expired. */
+  /**
+   * Uses a transaction, because etcd's own comparison would also match a key that has expired but is not deleted yet.
+   */
   override async cas(
     key: string,
     expected: Expected,
@@ -27,7 +29,7 @@ export class EtcdSpace extends EtcdKeyValue implements KeySpace {
     return { swapped: succeeded, revision };
   }
 
-  /** A transaction, because etcd would count a key that has expired. */
+  /** Uses a transaction, because etcd would report a key as existing that has expired but is not deleted yet. */
   override async delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
     const { results } = await this.transaction({ then: [{ delete: key }] }, options);
     return results[0] as KeyValueResults["delete"];

@@ -1,6 +1,7 @@
 /**
- * A connection to the database, which is replaced when it fails. No statement needs the state of a session, so a pooler
- * may send each one to another session. A session of its own only saves time: see `hasOwnSession`.
+ * A connection to the database, which is replaced when it fails. No statement depends on the state of a session, so a
+ * pooler such as PgBouncer may send each statement to another session. Having a session of its own only makes things
+ * faster: see `hasOwnSession`.
  */
 
 import { abortedError } from "../../client/errors.ts";
@@ -14,19 +15,26 @@ import { isConflict, isMissingTable, toDatabaseError } from "./errors.ts";
 
 export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
 
-/** A silent connection is replaced after this time. It doubles with each timeout, so that slow statements end, too. */
+/**
+ * A silent connection is replaced after this time. The time doubles with each timeout, so that a slow statement
+ * finishes eventually.
+ */
 const MIN_TIMEOUT_MS = 3_000;
 const MAX_TIMEOUT_MS = 60_000;
-/** A statement also gets the time to send its bytes at this rate. */
+/** The timeout of a statement is extended by the time that sending its bytes takes at this rate. */
 const MIN_BYTES_PER_MS = 200;
-/** After failures for this time, a process that starts gives up, and a running one warns. */
+/** If the database fails for this long, a starting process gives up, and a running process warns. */
 const MAX_FAILING_MS = 5_000;
 
-/** The first key of the advisory lock by which a session shows that it exists. The second one is its id. */
+/**
+ * Each session holds an advisory lock, by which other processes see that it exists. This is the lock's first key. The
+ * second key is the id of the session.
+ */
 export const SESSION_LOCK = 0x636c6176;
 /**
- * Returns a row if the server knows the session by the id that it has named. The session then gets its own timeouts:
- * those of the program may be too short, and without one, abandoned statements would pile up behind a locked table.
+ * Returns a row if the session has the id that the server named at the start, which shows that no pooler is in between.
+ * The statement then also sets the session's timeouts. The timeouts of the program may be too short, and without
+ * `lock_timeout`, abandoned statements would pile up behind a locked table.
  */
 const CLAIM_SESSION = `
   SELECT pg_try_advisory_lock(${SESSION_LOCK}, pg_backend_pid()),
@@ -41,14 +49,14 @@ export class Connection {
   onFailure: (failure: ConclaveError | null) => void = () => {};
   /** The time of the last failure, by `clock.nowMs`. */
   failedMs = Number.NEGATIVE_INFINITY;
-  /** No pooler is in between. So notifications arrive, and other processes see when the session ends. */
+  /** True if no pooler is in between. Notifications then arrive, and other processes see when the session ends. */
   hasOwnSession = false;
   readonly #driver: Driver;
   readonly #schema: string;
   readonly #environment: Pick<Environment, "clock" | "random">;
   readonly #listeners = new Map<string, () => void>();
   #client: DriverClient | null = null;
-  /** Attempts run one after the other. */
+  /** The last attempt. Each attempt waits for it, so that they run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
   #timeoutMs = MIN_TIMEOUT_MS;
   /** Lets the present attempt fail. */
@@ -65,7 +73,8 @@ export class Connection {
   }
 
   /**
-   * Calls a function for the notifications of a channel, from the next statement on. They can be lost, so it also has to poll.
+   * Calls a function for each notification of a channel, from the next statement on. Notifications can get lost, so the
+   * caller also has to poll.
    *
    * @param channel quoted
    */
@@ -89,7 +98,8 @@ export class Connection {
       this.#last = attempt.catch(() => {});
       try {
         const result = await attempt;
-        // A repetition may be fast only because the first attempt has done the work.
+        // Adjusts the timeout only after a first attempt. A repetition may be fast only because the failed attempt has
+        // done the work.
         if (!isRepeated) this.#allow(2 * (clock.nowMs() - startMs));
         return result;
       } catch (error) {
@@ -133,7 +143,7 @@ export class Connection {
       this.#setFailure(null);
       return result;
     } catch (error) {
-      // After a failover, the old connection may lead to a standby.
+      // Reconnects after every error, because after a failover the old connection may lead to a standby.
       this.#disconnect();
       if (error instanceof ConclaveError) throw error;
       if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
@@ -153,7 +163,10 @@ export class Connection {
     await query([...this.#listeners.keys()].map((channel) => `LISTEN ${channel}`).join("; "));
   }
 
-  /** Waits on while bytes arrive, as of a long answer. */
+  /**
+   * Fails the present attempt after a timeout. The timeout starts again as long as bytes keep arriving, as for a long
+   * answer.
+   */
   #giveUpIfSilent(client: DriverClient, timeoutMs: number): Timer {
     const { clock } = this.#environment;
     let isCancelled = false;
@@ -164,7 +177,7 @@ export class Connection {
         if ((client.connection?.stream?.bytesRead ?? 0) > before + (MIN_BYTES_PER_MS * timeoutMs) / 10) timer = start();
         else this.#giveUp(new Timeout("it does not answer"));
       };
-      // If the event loop was blocked, the answer may have arrived.
+      // Defers the check, because after a block of the event loop the answer may have arrived without being read yet.
       return clock.setTimer(timeoutMs, () => clock.defer(check));
     };
     let timer = start();
@@ -188,9 +201,11 @@ export class Connection {
 
   #createClient(): DriverClient {
     const client = this.#driver.createClient();
-    client.on("error", () => {}); // The next statement fails, too.
+    // Prevents a crash. The error needs no handling, because the next statement fails too.
+    client.on("error", () => {});
     client.on("notice", ({ routine, message }) => {
-      // If the wait for the standby is cancelled, PostgreSQL only warns, and reports a commit that it may lose.
+      // Treats this notice as a failure. If the wait for the standby is cancelled, PostgreSQL only warns, and reports a
+      // commit that a failover could lose.
       if (routine === "SyncRepWaitForLSN") this.#giveUp(new Error(message));
     });
     client.on("notification", ({ channel }) => this.#listeners.get(`"${channel}"`)?.());
@@ -201,7 +216,7 @@ export class Connection {
 
   #disconnect(): void {
     this.#client?.end().catch(() => {});
-    // The driver would wait for the server, and keep the process running.
+    // Destroys the socket, because the driver would wait for the server's answer, and so keep the process running.
     this.#client?.connection?.stream?.destroy();
     this.#client = null;
   }

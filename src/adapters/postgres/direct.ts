@@ -1,13 +1,14 @@
 /**
- * Direct links, which are faster than those through the database. Every link begins in the database:
+ * Direct links, which are faster than links through the database. Every link begins in the database:
  *
  *     dialer                             holder
  *                 <-- database ---       offer: its URL and a ticket, or nothing
  *     ticket      --- direct ---->
  *                 <-- direct -----       ticket, if it is its own
  *
- * Only a holder that runs on the same database can make the offer, and only that holder knows the ticket. So a process
- * on a copy never reaches the original, even with the same secret and URL. If the direct link fails, the first one stays.
+ * Only a holder on the same database can make the offer, and only that holder knows the ticket. A process on a copy of
+ * the database therefore never reaches the original cluster, even with the same secret and URL. If the direct link
+ * can't be opened, the link through the database stays in use.
  */
 
 import { encodeText } from "../../platform/codec/bytes.ts";
@@ -22,7 +23,7 @@ import type {
 import { warn } from "../../platform/runtime/warning.ts";
 import { CloseCode } from "../../transport/link/index.ts";
 
-/** No hello begins like this. */
+/** Distinguishes a ticket from the hello with which any other link begins. */
 const TICKET_PREFIX = "ticket:";
 const MAX_TRIAL_MS = 2_000;
 /** RFC 6455, section 7.4.1. */
@@ -69,9 +70,12 @@ function checkTicket(socket: AcceptedSocket, ticket: string): AcceptedSocket {
   return socket;
 }
 
-/** Returns the network of a process that follows the holder. It tries the offer if it has a secret. */
+/**
+ * Returns the network for a client of the holder. If the process has a secret, it tries the holder's offer of a direct
+ * link.
+ */
 export function preferDirectLinks(relay: Network, direct: Network, clock: Clock): Network {
-  /** The ticket of a holder that has another secret. */
+  /** The ticket of a holder that has rejected this process's secret. That offer is not tried again. */
   let rejected: string | null = null;
   const connect: Network["connect"] = (address, options, handlers) => {
     let trial: Socket | null = null;

@@ -1,24 +1,30 @@
 /**
- * The files of a node as rows. So the log, the snapshots, backups and restores have the same code and the same formats
- * as on a disk. They only append to their files, and a flush of the log is one statement.
+ * The files of a node, stored as rows. The log, snapshots, backups and restores therefore use the same code and formats
+ * as on a disk. That code only appends to its files, and a flush of the log is one statement.
  */
 
 import { ByteWriter } from "../../platform/codec/bytes.ts";
 import type { Disk, DiskFile, FolderLock, OpenMode } from "../../platform/runtime/environment.ts";
 import type { Epoch } from "./epoch.ts";
 
-/** Bytes wait for a flush until there are this many. Appends to the log wait for one such write. */
+/**
+ * A file's buffer is written when it reaches this size, even without a flush. The limit is small because an append to
+ * the log may have to wait for one such write.
+ */
 const MAX_BUFFER_BYTES = 512 * 1024;
-/** They also wait while this many bytes of a file are deleted. */
+/** The most bytes that one statement deletes, because an append to the log may have to wait for that statement. */
 const MAX_DELETE_BYTES = 1024 * 1024;
-/** Files are read in pieces of this size: smaller ones need more round trips, and heartbeats wait for larger ones. */
+/**
+ * Files are read in pieces of this size. Smaller pieces would need more round trips, and larger pieces would delay
+ * heartbeats.
+ */
 const READ_BYTES = 2 * 1024 * 1024;
 
 interface File {
   readonly id: number;
-  /** Null once it is removed. Its blocks are deleted when it is no longer open. */
+  /** Null once the file is removed. Its blocks are deleted when it is no longer open. */
   name: string | null;
-  /** With the bytes in `buffer`. */
+  /** The size of the file, including the bytes in `buffer`. */
   size: number;
   buffer: ByteWriter | null;
   /** The last write of its blocks. */
@@ -56,10 +62,10 @@ export class TableDisk implements Disk {
 
   async makeFolder(): Promise<void> {}
 
-  /** Names are durable as soon as they have changed. */
+  /** Does nothing, because each change of a name is already durable. */
   async syncFolder(): Promise<void> {}
 
-  /** The epoch is the lock. */
+  /** Does nothing, because the holder of the epoch already has the lock. */
   async lock(): Promise<FolderLock> {
     return { release: async () => {} };
   }
@@ -113,7 +119,9 @@ export class TableDisk implements Disk {
     return file;
   }
 
-  /** Changes the memory at once, because later writes follow this one. */
+  /**
+   * Changes the names in memory without waiting for the write. That is safe because later writes are queued behind it.
+   */
   #setName(file: File, name: string | null): Promise<void> {
     const renamed = this.#epoch.write({ type: "rename", file: file.id, name });
     if (file.name !== null) this.#files.delete(file.name);
@@ -159,7 +167,10 @@ export class TableDisk implements Disk {
     return file.written;
   }
 
-  /** Works in the background. If the lock is lost before the end, the next holder goes on. */
+  /**
+   * Deletes the blocks of a removed and closed file in the background. If the lock is lost first, the next holder
+   * continues.
+   */
   #deleteIfUnused({ id, name, size, openCount }: File): void {
     const deleteFrom = async (end: number): Promise<void> => {
       const start = Math.max(0, end - MAX_DELETE_BYTES);

@@ -4,7 +4,7 @@ import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors
 import { mayMisreadPassword, redact } from "../../platform/security/redact.ts";
 import { invalidUrl } from "./errors.ts";
 
-/** Its values are text, or null. */
+/** A row of a result. Its values are text, or null. */
 export type Row = Readonly<Record<string, unknown>>;
 
 /** The part of a `Client` of the package `pg` that Conclave uses. */
@@ -46,12 +46,17 @@ export interface DriverData {
 
 export interface Driver {
   readonly data: DriverData;
-  /** False if the pool has code of the program, such as a function for its password. */
+  /**
+   * Whether another thread can use `data`. False if the pool contains code of the program, such as a password function.
+   */
   readonly isCopyable: boolean;
   createClient(): DriverClient;
 }
 
-/** The options of a pool that lead to the database. Its limits, timeouts and parsers are meant for other statements. */
+/**
+ * The options that Conclave copies from a pool: only the address and credentials. The pool's limits, timeouts and
+ * parsers are meant for the program's statements.
+ */
 const ACCESS_OPTIONS = [
   "connectionString",
   "host",
@@ -113,7 +118,7 @@ function canClone(value: unknown): boolean {
 function pickAccessOptions(options: Settings): Settings {
   const picked = Object.fromEntries(ACCESS_OPTIONS.map((name) => [name, options[name]]));
   const { ssl, options: parameters } = picked;
-  // The pool hides the private key from copies.
+  // Copies the private key explicitly, because the pool has made that property non-enumerable.
   if (typeof ssl === "object" && ssl !== null && "key" in ssl) picked["ssl"] = { ...ssl, key: ssl.key };
   if (typeof parameters === "string") picked["options"] = parameters.replace(/(-c\s*|--)[\w-]+timeout=\S+/g, "");
   return picked;
@@ -128,7 +133,10 @@ function checkPool(database: unknown): { readonly Client: ClientClass; readonly 
   throw invalidArgument('`postgres` takes a URL, or `new Pool(options)` of the package "pg", and not a Client of it.');
 }
 
-/** Not `URL`, which rejects a user without a host, as for a Unix socket. The group has the host, port and database. */
+/**
+ * Parses a URL. The class `URL` would reject a user without a host, as in the URL of a Unix socket. The group has the
+ * host, port and database.
+ */
 const DATABASE_URL =
   /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?((?:\[[^\]@]*\]|[^:/?#@]*)(?::\d*)?(?:\/[^?#@]*)?)(?:\?[^#@=]*(?:=[^#]*)?)?$/;
 

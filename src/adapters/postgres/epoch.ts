@@ -1,7 +1,7 @@
 /**
- * The time for which one process holds the lock. Its writes are numbered, and each one succeeds only if the last write
- * in the database is the one before it. So a write fails after a takeover, and after the database has lost one, and a
- * repeated or delayed write can't take effect twice. No clock has a part in that.
+ * An epoch is the time in which one process holds the lock. Its writes are numbered, and a write succeeds only if the
+ * database's last write is the write before it. A write therefore fails after a takeover, and after the database has
+ * lost a write. A repeated or delayed write can't take effect twice. None of this depends on a clock.
  */
 
 import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
@@ -13,9 +13,12 @@ import { type Change, type Fence, type FileRow, fenceAfter, type Tables } from "
 
 /** The holder writes at least this often, to show that it runs. */
 const HEARTBEAT_MS = 750;
-/** The others take over after this time without a write. It allows for a block of the event loop of 2 s. */
+/** Other processes take over after this time without a write. That lets the holder's event loop be blocked for 2 s. */
 export const MAX_SILENCE_MS = 3_000;
-/** They wait only this long if its session has ended. That leaves a running holder the time to connect again. */
+/**
+ * If the holder's database session has ended, other processes wait only this long. That is enough for a living holder
+ * to reconnect.
+ */
 export const ENDED_SILENCE_MS = 1_000;
 
 const RENEW: Change = { type: "renew" };
@@ -25,7 +28,9 @@ interface Write {
   readonly done: Promise<void>;
 }
 
-/** Its methods wait while the database is away. They throw ConclaveError `DATA_LOCKED` once `lost` is aborted. */
+/**
+ * The methods wait while the database is unreachable. They throw ConclaveError `DATA_LOCKED` once `lost` is aborted.
+ */
 export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   readonly #tables: Tables;
   readonly #clock: Clock;
@@ -49,7 +54,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /**
    * Takes the lock. Returns null if any process has written since `seen`.
    *
-   * @param closing from then on, writes no longer wait for long
+   * @param closing once it is aborted, writes wait for the database for at most `MAX_SILENCE_MS`
    */
   static async acquire(
     tables: Tables,
@@ -65,14 +70,14 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     return epoch;
   }
 
-  /** Goes on with the result of `handOver`, which may come from another thread. */
+  /** Continues an epoch with the result of `handOver`, which may come from another thread. */
   static resume(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal): Epoch {
     const epoch = new Epoch(tables, clock, fence, closing);
     void epoch.#keep();
     return epoch;
   }
 
-  /** Ends the writes of this object, and returns the fence for the next one. */
+  /** Stops writing through this object, and returns the fence with which `resume` continues. */
   async handOver(): Promise<Fence> {
     this.#isHandedOver = true;
     await this.#last;
@@ -83,7 +88,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /** Resolves when the change is durable. Changes take effect in the order of the calls. */
   write(change: Change): Promise<void> {
     const waiting = this.#waiting;
-    // Every write is also a renewal.
+    // Merges a renewal with the write that already waits, because every write also renews the lock.
     if (waiting !== null && (change === RENEW || waiting.change === RENEW)) {
       if (change !== RENEW) waiting.change = change;
       return waiting.done;
@@ -98,7 +103,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     return write.done;
   }
 
-  /** See `SharedStorage.confirm`. This writes, because a primary that was replaced can still answer a read. */
+  /** See `SharedStorage.confirm`. This is a write, because an old primary can still answer a read after a failover. */
   readonly confirm = (): Promise<void> => this.write(RENEW);
 
   readFiles(): Promise<FileRow[]> {
@@ -110,7 +115,10 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     return this.#orLose(this.#tables.read(this.#fence, file, start, end, this.lost));
   }
 
-  /** Keeps another connection at the server that takes these writes, until the signal is aborted. Never rejects. */
+  /**
+   * Checks regularly that another connection leads to the server that takes these writes, and reconnects it otherwise.
+   * Runs until the signal is aborted, and never rejects.
+   */
   async keepAtPrimary(connection: Connection, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await sleep(this.#clock, MAX_SILENCE_MS, signal);
@@ -118,7 +126,10 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     }
   }
 
-  /** Never rejects. If the database does not learn of the release, the others take over a little later. */
+  /**
+   * Releases the lock. Never rejects: if the release does not reach the database, other processes take over a little
+   * later.
+   */
   async release(): Promise<void> {
     if (this.#isHandedOver) this.lose();
     else await this.write({ type: "release" }).catch(() => {});
@@ -139,7 +150,8 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   async #commit(change: Change): Promise<void> {
-    // If the outcome is unknown, a renewal finds it out: that can follow only the write that was sent.
+    // After an unknown outcome, a renewal shows whether the write has taken effect, because it succeeds only directly
+    // after that write.
     for (let next = change; ; next = RENEW) {
       const outcome = await this.#orLose(this.#tables.write(this.#fence, next, this.lost));
       if (outcome === "fenced") throw this.lose();

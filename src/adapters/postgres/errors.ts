@@ -7,9 +7,9 @@ const READ_ONLY = "25006";
 const SERIALIZATION_FAILURE = "40001";
 const MISSING_TABLE = ["42P01", "3F000"];
 
-/** The names in messages. */
+/** The names that error messages use. */
 export interface Session {
-  /** Of the database, see `DriverData`. */
+  /** The name of the database: see `DriverData`. */
   readonly name: string;
   /** See `DriverData`. */
   readonly isUrlAmbiguous: boolean;
@@ -49,7 +49,7 @@ const REMEDIES: readonly (readonly [RegExp, string | ((session: Session) => stri
   [/--allow-/, ""], // Deno names the flag.
 ];
 
-/** These statements succeed whatever exists already. */
+/** Returns the remedy for a missing right. Its statements succeed whether or not the schema and the tables exist. */
 function grantRights({ schema, user }: Session): string {
   if (user === undefined) return "Grant the user the right CONNECT on the database.";
   const role = `"${user.replaceAll('"', '""')}"`;
@@ -59,7 +59,9 @@ function grantRights({ schema, user }: Session): string {
   );
 }
 
-/** The classes of errors that end by themselves: of the connection, of a transaction, of resources, of a restart. */
+/**
+ * The classes of SQLSTATE codes for temporary problems: with the connection, a transaction, resources, or a restart.
+ */
 const IS_TRANSIENT = /^(08|40|53|55|57)/;
 
 const codeOf = (error: unknown): string => (error instanceof Error && "code" in error ? String(error.code) : "");
@@ -94,7 +96,10 @@ export function toDatabaseError(cause: unknown, session: Session): ConclaveError
 /** Whether a stricter isolation level than the default has undone the statement, which may succeed at once if repeated. */
 export const isConflict = (error: unknown): boolean => codeOf(error) === SERIALIZATION_FAILURE;
 
-/** The error of a write to a standby. Reads raise it, too: their answers would be old. */
+/**
+ * Returns the error that PostgreSQL gives for a write to a standby. Conclave also raises it for a read, whose answer
+ * could be outdated.
+ */
 export const standbyError = (): Error => Object.assign(new Error("it is a standby"), { code: READ_ONLY });
 
 export const isMissingTable = (error: unknown): boolean =>

@@ -21,7 +21,7 @@ import { OutboxTable } from "./outbox.ts";
 import { Relay } from "./relay.ts";
 import type { Fence, Tables } from "./tables.ts";
 
-/** The functions among these run on the program's thread. */
+/** The functions among these options run on the program's thread, even if the node has its own thread. */
 export interface HolderOptions {
   readonly driver: DriverData;
   /** Without quotes. */
@@ -30,7 +30,9 @@ export interface HolderOptions {
   readonly isRecovery: boolean;
   /** Null if the node listens only in the database. For `url`, see `DirectPort`. */
   readonly direct: { readonly url: string | null } | null;
-  /** The program's thread keeps the lock until this call, because a thread may take long to start. */
+  /**
+   * Takes the lock over from the program's thread, which renews it until then, because a thread may take long to start.
+   */
   takeEpoch(): Promise<Fence>;
   /** Resolves when the process no longer wants to hold the lock. */
   untilClosing(): Promise<void>;
@@ -39,7 +41,7 @@ export interface HolderOptions {
   onDatabaseFailure(failure: SentError | null): void;
 }
 
-/** @param tables those of the program's thread, for a node that runs there */
+/** @param tables the tables of the program's thread, which the node uses if it has no thread of its own */
 export const shapeOf = (tables: Tables): Shape<HolderOptions> => ({
   threadFile: { name: "conclave-postgres-thread", beside: import.meta.url },
   obstacle: tables.driver.isCopyable ? undefined : "its pool has a function of the program, or another driver",
@@ -60,7 +62,8 @@ export async function startHolder(
   void options.untilClosing().then(() => closing.abort());
   const epoch = Epoch.resume(tables, environment.clock, await options.takeEpoch(), closing.signal);
   const stopReporting = onAbort(epoch.lost, () => options.onLost());
-  // Messages must not wait for the flush of a write, and neither of them for a lock that the program has on the outbox.
+  // Separate connections, so that messages do not wait for the flush of a write, and so that neither waits while a
+  // transaction of the program has locked the outbox.
   const [forMessages, forOutbox] = [tables.connectAgain(), tables.connectAgain()];
   const relay = new Relay(new MessageTable(forMessages, tables.schema, environment.clock), environment);
   const port = direct && { network: environment.network, url: direct.url, id: environment.random.id() };

@@ -1,17 +1,18 @@
 /**
  * Keeps the data of a cluster in PostgreSQL: `conclave/postgres`. Runs on Node, Deno and Bun.
  *
- * All processes with the same database share one node, with the takeover of `join/takeover`. From the top:
+ * All processes with the same database share one node. The process that holds the lock in the database runs that node,
+ * and is called the holder. If it stops, another process takes over (`join/takeover`). The files, from the top down:
  *
  * | file | does |
  * | --- | --- |
  * | `join.ts` | assembles the parts on the program's thread |
- * | `holder.ts` | assembles those on the thread of the node |
- * | `direct.ts` | replaces a link by a direct one, if the holder has a port |
+ * | `holder.ts` | assembles the parts on the node's thread |
+ * | `direct.ts` | replaces a link through the database by a WebSocket, if the holder has a port |
  * | `relay.ts`, `messages.ts` | carry the links between the processes through a table |
  * | `lock.ts` | follows the holder, decides when to take over, and notices if the database goes back in time |
- * | `disk.ts` | gives the log and the snapshots of the node their files, as rows |
- * | `epoch.ts` | writes for the holder: one write at a time, each fenced, and each once |
+ * | `disk.ts` | stores the files of the node's log and snapshots as rows |
+ * | `epoch.ts` | makes the holder's writes, one at a time, each once, and none after a takeover |
  * | `tables.ts` | has the SQL of the files above |
  * | `mover.ts`, `outbox.ts`, `transaction.ts` | move the jobs that transactions of the program have inserted into their queues |
  * | `connection.ts`, `errors.ts`, `driver.ts` | run a statement until the database answers, and say why it does not |
@@ -38,8 +39,8 @@ export interface PostgresOptions {
 }
 
 /**
- * Returns the option `storage` of `join` and `connect`. Connects to nothing yet: they do, and `join` creates the tables
- * if they are missing.
+ * Returns a value for the option `storage` of `join` and `connect`. This function does not connect yet. `join` and
+ * `connect` do that, and `join` also creates the tables if they are missing.
  *
  * @example
  * ```ts
@@ -49,8 +50,8 @@ export interface PostgresOptions {
  * console.log(storage.type); // postgres
  * ```
  *
- * @param database a URL, for which the package `pg` has to be installed, or a `Pool` of `pg`, of which only the
- *   address and the credentials are used. `join` rejects `undefined`, as from a variable that is not set
+ * @param database a URL, which needs the package `pg`, or a `Pool` of `pg`. Only the address and the credentials of a
+ * pool are used. `undefined`, as from an environment variable that is not set, makes `join` fail
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function postgres(database: string | PostgresPool | undefined, options: PostgresOptions = {}): NodeStorage {

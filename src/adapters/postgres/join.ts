@@ -33,7 +33,7 @@ import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
 import { OutboxTable } from "./outbox.ts";
 import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
 
-/** Attempts to connect cross a network here. */
+/** The longest delay between attempts to reach the node. It is not shorter, because each attempt crosses a network. */
 const MAX_REDIAL_MS = 100;
 
 /** @throws ConclaveError as `join` */
@@ -42,7 +42,7 @@ export async function joinPostgres(
   schema: string | undefined,
   options: StorageOptions & CommandOptions,
 ): Promise<ClusterNode> {
-  // These must fail now, and not at a takeover.
+  // Checks the options now, so that a mistake fails at the start, and not at a later takeover.
   machineOf(options);
   const config = sharedConfigOf(options);
   const readSecret = await loadSecurityFiles(options);
@@ -96,7 +96,8 @@ export async function connectToPostgres(
 }
 
 async function openTables(database: unknown, schema?: string, environment = realEnvironment): Promise<Tables> {
-  // Prisma's URLs have this parameter. Deployments that differ only in it must not share a cluster unawares.
+  // Prisma's URLs have a parameter `schema`, which Conclave ignores. Two deployments whose URLs differ only in that
+  // parameter would share one cluster by accident.
   const [, ofUrl = "public"] = (typeof database === "string" && /[?&]schema=([^&]*)/.exec(database)) || [];
   if (schema === undefined && ofUrl !== "public") {
     const remedy = `Name the schema for Conclave with the option \`schema\`, such as "conclave_${ofUrl}".`;
@@ -115,7 +116,7 @@ const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>
 interface DirectPort {
   readonly host: string;
   readonly port: number;
-  /** Null if other replicas have no address for it. */
+  /** The URL at which other replicas reach this port; null if it is unknown. */
   readonly url: string | null;
 }
 

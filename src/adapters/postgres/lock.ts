@@ -1,11 +1,13 @@
 /**
  * The lock in the database, as one process sees it. The process takes over if the holder has released the lock, or has
- * been silent for too long. A wrong guess is safe, because the fence stops the old holder.
+ * been silent for too long. Taking over from a holder that still runs is safe, because that holder's writes then fail
+ * (`epoch.ts`).
  *
- * It also notices if the database goes back in time. Each holder records at which index it has found the log. A process
- * gets answers only from the holder that it has last seen in the tables, and remembers their highest index. If that holder
- * is missing, or a later one has started below that index, acknowledged writes are lost. The process then marks the
- * tables, which stops all others, too. The loss of mere heartbeats has no effect.
+ * This class also notices if the database goes back in time. Each new holder records in the table `epochs` at which
+ * index the log ended when it took over. Each process remembers the last holder that it has seen, and the highest index
+ * in that holder's answers. If that holder is missing from `epochs`, or a later holder has started below that index,
+ * acknowledged writes are lost. The process then marks the tables, which stops all other processes too. Losing only
+ * heartbeats has no effect.
  */
 
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
@@ -27,13 +29,16 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly epoch: Epoch;
   /** An operator has accepted that the database has lost writes. */
   readonly isRecovery: boolean;
-  /** At least this time has passed between the last write of another holder and the takeover. */
+  /** A lower bound for the time between the previous holder's last write and the takeover. */
   readonly idleMs: number;
   /** Aborted when this process no longer wants to hold the lock. */
   readonly closing: AbortSignal;
-  /** Says why the node can't write, because it may have a connection of its own. */
+  /** Reports why the node can't write. The node may have its own connection, whose failures this lock does not see. */
   setNodeFailure(failure: ConclaveError | null): void;
-  /** Remembers the commit index with which the node has stopped. Its clients may not outlive it. */
+  /**
+   * Remembers the commit index at which the node has stopped, because the clients that have seen this index may stop
+   * too.
+   */
   addCommitted(index: number): void;
 }
 
@@ -48,13 +53,16 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly #name: string;
   readonly #relay: Relay;
   #row: ClusterRow | null = null;
-  /** The row when it last had a running node. */
+  /** The row of `cluster` as it was when it last showed a running node. */
   #known: ClusterRow | null = null;
   /** The last commit index of a node in this process. */
   #committedIndex = 0;
   #isConnected = false;
   #nodeFailure: ConclaveError | null = null;
-  /** The name under which this process last had the lock. It looks for a holder only after its node has stopped. */
+  /**
+   * The name under which this process last held the lock. If the row still has this name, the lock counts as free,
+   * because the process looks for a holder only after its own node has stopped.
+   */
   #own: string | null = null;
   /** When this process has last seen a new write, by `clock.nowMs`. */
   #changedMs = Number.NEGATIVE_INFINITY;
@@ -62,7 +70,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #freeSinceMs: number | null = null;
   /** Ends the wait for the next look at the lock. */
   #wake = new AbortController();
-  /** Why this process must not use the tables any more. */
+  /** The reason why this process must no longer use the tables; null while it may. */
   #failure: ConclaveError | null = null;
 
   /** @param name of this process, for operators */
@@ -83,12 +91,13 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const { holder, url, status, writes, hasSessionEnded, ...row } = await this.#look(signal);
     const idleMs = Math.abs(row.idleMs);
     if (before !== null && before.writes !== writes) this.#changedMs = clock.nowMs();
-    // `idleMs` includes slow commits, and steps of the clock. After an outage, the holder needs time to reconnect, too.
+    // `idleMs` alone could be too large, because it includes slow commits and steps of the database's clock. So the
+    // silence is also measured here. It counts from the end of an outage, because the holder needs time to reconnect.
     const { failedMs } = this.#tables.connection;
     const activeMs = Math.max(this.#changedMs - POLL_MS, failedMs);
     const silentMs = Math.min(idleMs, clock.nowMs() - activeMs);
     const isFenced = status === "recover" && url !== null;
-    // After an outage, the sessions of all processes have ended.
+    // An ended session is not a sign of a crash right after an outage, which ends the sessions of all processes.
     const hasEnded = hasSessionEnded && clock.nowMs() - failedMs > MAX_SILENCE_MS;
     const isSilent = silentMs > (hasEnded ? ENDED_SILENCE_MS : MAX_SILENCE_MS);
     if (holder === null || holder === this.#own || isFenced || isSilent) return this.#handleFree();
@@ -97,7 +106,10 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return { name: holder, url, waitForChange: (given) => sleep(clock, waitMs(), given, this.#wake.signal) };
   }
 
-  /** A lock that stays free may be that of an old primary. A process that never takes it would not notice that. */
+  /**
+   * Reconnects if the lock stays free for long, because the connection may lead to an old primary after a failover. A
+   * script never tries to take the lock, so it would not notice that otherwise.
+   */
   async #handleFree(): Promise<null> {
     const nowMs = this.#environment.clock.nowMs();
     this.#freeSinceMs ??= nowMs;
@@ -111,14 +123,16 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const { clock, random } = this.#environment;
     const seen = this.#row;
     const holder = `${this.#name} (${random.id()})`;
-    // A process that has seen the last write arrive does not need the clock of the database, which can be set.
+    // If this process has seen the last write arrive, it uses its own monotonic clock, because the database's clock can
+    // be set.
     const measuredMs = Number.isFinite(this.#changedMs) ? clock.nowMs() - this.#changedMs : (seen?.idleMs ?? 0);
     const idleMs = Math.max(0, Math.floor(measuredMs));
     const epoch = seen && (await Epoch.acquire(this.#tables, clock, seen, holder, signal));
     if (epoch === null) return null;
     this.#own = holder;
     this.#freeSinceMs = null;
-    // The node has published its address. The client of this process must not use it if writes are missing.
+    // Reads the lock again after the node has published its address. That checks for lost writes before this process's
+    // client uses the node.
     const publish = async (): Promise<void> => void (await this.#look(epoch.lost));
     const { lost } = epoch;
     const setNodeFailure = (failure: ConclaveError | null): void => {
@@ -140,7 +154,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return this.#relay.close();
   }
 
-  /** A link that closes is a reason to look at the lock. */
+  /** Wraps a network, so that the lock is read again at once when the link to the node closes. */
   #observe(network: Network): Network {
     const connect: Network["connect"] = (url, options, handlers) => {
       const onOpen = (): void => {
@@ -182,7 +196,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return failure;
   }
 
-  /** The statement after which the next holder starts a new generation. */
+  /** The SQL with which an operator accepts lost writes. The next holder then starts a new generation. */
   get #recovery(): string {
     return `UPDATE ${this.#tables.schema}.cluster SET status = 'recover'`;
   }
@@ -209,7 +223,12 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   }
 }
 
-/** @param row as it was read for `known`, whose holder or an earlier one has committed the index */
+/**
+ * Whether the database has lost acknowledged writes.
+ *
+ * @param row the result of `readCluster(known)`
+ * @param committedIndex an index that the holder of `known`, or an earlier holder, has committed
+ */
 function hasLostWrites(row: ClusterRow, known: ClusterRow, committedIndex: number): boolean {
   const isKept = row.epoch - known.epoch < MAX_EPOCHS;
   return (isKept && !row.hasHolder) || (row.startIndex !== null && row.startIndex < committedIndex);

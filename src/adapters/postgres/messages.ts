@@ -1,4 +1,4 @@
-/** The table `messages`, which has the rows of `relay.ts` on their way. */
+/** The table `messages`, which holds the rows of `relay.ts` until their receiver takes them. */
 
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
@@ -12,8 +12,8 @@ export interface OutgoingRow {
 }
 
 /**
- * The table is unlogged, so its statements wait for no flush and no standby, and a crash empties it. Autovacuum visits
- * it as often as it can, and does not lock it to shorten it.
+ * The table is unlogged, so its statements wait for no flush and no standby, and a crash of the database empties it.
+ * Autovacuum cleans it at full speed, but does not truncate it, because that would lock the table.
  */
 export const createMessages = (s: string): string => `
   CREATE UNLOGGED TABLE ${s}.messages (receiver text NOT NULL, bytes bytea NOT NULL, sent_at timestamptz NOT NULL)
@@ -22,8 +22,9 @@ export const createMessages = (s: string): string => `
   ALTER TABLE ${s}.messages ALTER bytes SET STORAGE EXTERNAL`;
 
 /**
- * An exchange skips the rows that were sent this long before the last one. While a long transaction such as a dump keeps
- * the deleted rows, it would otherwise visit more of them each time. A row whose commit takes longer counts as lost.
+ * An exchange ignores rows that were sent this long before the previous exchange. Otherwise it would scan more and more
+ * deleted rows while a long transaction, such as a dump, keeps them alive. A row whose commit takes longer than this
+ * counts as lost.
  */
 const MAX_DELAY_MS = 5_000;
 
@@ -45,7 +46,8 @@ export class MessageTable {
     this.#receive = `
       DELETE FROM ${s}.messages WHERE receiver = $1 AND sent_at > now() - $2 * interval '1 ms'
       RETURNING encode(bytes, 'base64') AS bytes`;
-    // The driver sends a single value as it is, and the values in an array as hexadecimal digits.
+    // All rows travel in one `bytea` value, because the driver sends that as bytes, but would send an array of values
+    // as hexadecimal digits.
     this.#exchange = `
       WITH sent AS (
         INSERT INTO ${s}.messages SELECT receiver, substring($3::bytea FROM start + 1 FOR size), clock_timestamp()
@@ -56,9 +58,10 @@ export class MessageTable {
   }
 
   /**
-   * Inserts rows, and removes and returns those for an address, in any order.
+   * Sends rows, and receives the rows for an address, in one statement. The received rows are in no particular order.
    *
-   * @param takeRows is called for each attempt. If that is repeated, an earlier one may have lost rows in both directions
+   * @param takeRows returns the rows to send, for each attempt. If `isRepeated`, the failed attempt may have lost rows
+   * in both directions
    */
   exchange(
     address: string,

@@ -20,12 +20,15 @@ import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { OutboxRow, OutboxTable } from "./outbox.ts";
 
-/** The pause after a look that has found nothing to move. It doubles with each such look. */
+/** The pause after the table had nothing to move. It doubles each time that happens again. */
 const MIN_POLL_MS = 10;
 const MAX_POLL_MS = 1_000;
-/** The shortest time between two attempts at a full queue. Each writes a job to the log. */
+/** The shortest time between two attempts to add to a full queue, because each attempt writes a job to the log. */
 const RETRY_MS = 200;
-/** A queue gets one job, and then this many times more with each command. So a full queue rejects little. */
+/**
+ * The first command adds one job to a queue, and each further command this many times more. A full queue then rejects
+ * only a small command.
+ */
 const GROWTH = 8;
 const MAX_REASON_LENGTH = 1_000;
 
@@ -35,7 +38,10 @@ export class Mover {
   readonly #clock: Clock;
   #wake = new AbortController();
   #retryAtMs = Number.NEGATIVE_INFINITY;
-  /** Null if it is not known, or rows with a receipt may be left. */
+  /**
+   * The round of receipts that the queues' machine is in: see `receipts.ts`. Null if it is unknown, or if rows that
+   * were already moved may be left in the table.
+   */
   #round: number | null = null;
 
   constructor(table: OutboxTable, client: Client, clock: Clock) {
@@ -72,7 +78,7 @@ export class Mover {
     if (isRetry) this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
     let hasProgress = false;
     for (let after = ""; ; ) {
-      const round = this.#round; // From before the read.
+      const round = this.#round; // The round must be from before the read.
       const rows = await this.#table.read(after, isRetry, signal);
       if (rows.length === 0) return hasProgress;
       if (round === null) {
@@ -119,7 +125,8 @@ export class Mover {
       } catch (error) {
         const isInvalid = hasCode(error, "TOO_LARGE", "INVALID_ARGUMENT");
         if (!isInvalid && !hasCode(error, "BUSY", "QUOTA_EXCEEDED")) throw error;
-        // Of several jobs, any may be the cause. It will be the first at a later turn.
+        // Marks a row only if it was sent alone, because any of several jobs may be the cause. At a later turn, the job
+        // at fault is first in its queue, and so is sent alone.
         const row = rows.find(({ receipt }) => jobs.length === 1 && receipt === jobs[0]?.receipt);
         if (row !== undefined) await this.#mark(row, isInvalid ? "rejected" : "waiting", error, signal);
       }
@@ -128,7 +135,10 @@ export class Mover {
     return receipts;
   }
 
-  /** Deletes the rows that have a receipt, also those of other movers, and then the receipts. Learns the round. */
+  /**
+   * Deletes the rows that were moved, including rows that an earlier mover has left, and then deletes their receipts.
+   * Also updates `#round`.
+   */
   async #settle(own: readonly string[], signal: AbortSignal): Promise<void> {
     let receipts = own;
     do {
@@ -150,7 +160,7 @@ export class Mover {
   }
 }
 
-/** Checks a row as `push` does its arguments, because SQL may have inserted it. @throws if it is invalid */
+/** Checks a row as `push` checks its arguments, because plain SQL may have inserted it. @throws if it is invalid */
 function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }: OutboxRow): OutboxJob {
   const owner = "the column `options`";
   const options: RowOptions = JSON.parse(json);

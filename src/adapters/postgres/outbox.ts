@@ -1,4 +1,7 @@
-/** The table `outbox`, and its statements. Transactions of the program insert jobs, and `mover.ts` moves them on. */
+/**
+ * The table `outbox`, and its SQL. Transactions of the program insert jobs, and `mover.ts` moves the jobs into their
+ * queues.
+ */
 
 import { closedError } from "../../client/errors.ts";
 import type { Outbox } from "../../features/queue/job.ts";
@@ -14,7 +17,7 @@ import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
 import type { Connection } from "./connection.ts";
 import { executeIn } from "./transaction.ts";
 
-/** The most rows that are read at once, and their largest size unless it is only one. Both fit into one command. */
+/** The most rows and bytes that are read at once, so that they fit into one command. A single row may be larger. */
 const MAX_ROWS = 500;
 const MAX_BYTES = 400_000;
 
@@ -80,10 +83,11 @@ export class OutboxTable implements Outbox {
   }
 
   /**
-   * Returns the first rows of the queues whose names follow `after`, by queue and position. It steps through the index
-   * from queue to queue, so the rows of a full queue cost nothing. A standby would return rows that are deleted.
+   * Returns the first rows of the queues whose names follow `after`, ordered by queue and position. The query jumps
+   * through the index from queue to queue, so the many rows of a full queue cost nothing. On a standby it returns
+   * nothing, because a standby may still have rows that are already deleted.
    *
-   * @param isRetry a queue whose first row is waiting yields that row, and otherwise none
+   * @param isRetry whether to return the first row of a queue that is `waiting`. Otherwise such a queue is skipped
    */
   async read(after: string, isRetry: boolean, signal: AbortSignal): Promise<OutboxRow[]> {
     const open = `FROM ${this.name} WHERE ${IS_OPEN}`;
@@ -114,23 +118,31 @@ export class OutboxTable implements Outbox {
     }));
   }
 
-  /** Commits durably, whatever the settings are: a row that came back without its receipt would be added again. */
+  /**
+   * Deletes the rows that were moved. Commits durably, whatever the settings are, because a row that came back after
+   * its receipt was deleted would be added again.
+   */
   async delete(receipts: readonly string[], signal: AbortSignal): Promise<void> {
     const text = `
       DELETE FROM ${this.name} WHERE receipt = ANY ($1::uuid[])
         AND ${LIMIT_WAIT} AND set_config('synchronous_commit', 'on', true) IS NOT NULL`;
-    const uuids = receipts.filter((receipt) => UUID.test(receipt)); // Any client may have sent a receipt.
+    // Filtered, because any client may have stored an invalid receipt.
+    const uuids = receipts.filter((receipt) => UUID.test(receipt));
     await this.#connection.run(signal, (query) => query(text, [uuids]));
   }
 
   /** Records why a row is still there. */
   async mark(receipt: string, state: RowState, reason: string, signal: AbortSignal): Promise<void> {
     const text = `UPDATE ${this.name} SET state = $2, reason = $3 WHERE receipt = $1 AND ${LIMIT_WAIT}`;
-    // The reason may quote the row. PostgreSQL rejects the character 0, and those that its encoding lacks.
+    // Replaces unusual characters, because the reason may quote the row, and PostgreSQL rejects the character 0 and
+    // characters that its encoding lacks.
     await this.#connection.run(signal, (query) => query(text, [receipt, state, reason.replace(/[^ -~]/g, "?")]));
   }
 
-  /** Other errors stay as they are, because programs repeat a transaction by the code of its error. */
+  /**
+   * Adds a remedy to the errors for a missing table or right. Other errors are passed on unchanged, because programs
+   * decide by an error's code whether to repeat a transaction.
+   */
   #explain(error: unknown): unknown {
     const { code, message } = Object(Object(error).cause ?? error); // Drizzle wraps the error of its driver.
     if (!["42P01", "3F000", "42501"].includes(code)) return error;
@@ -142,16 +154,17 @@ export class OutboxTable implements Outbox {
 
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
 const IS_OPEN = "state <> 'rejected'";
-/** A transaction that has changed a row by hand must not hold up the other statements of the connection. */
+/** Limits the wait for a row, so that an operator's open transaction on that row does not hold up the connection. */
 const LIMIT_WAIT = "set_config('lock_timeout', '100ms', true) IS NOT NULL";
 /** `gen_random_uuid` needs PostgreSQL 13. */
 const RANDOM = "md5(random()::text || clock_timestamp()::text || pg_backend_pid())";
 
 /**
- * A receipt is not a position, because those begin again in a new or emptied table.
+ * A row is identified by a random `receipt`, and not by its `position`, because positions start again in a new or
+ * emptied table.
  *
- * PostgreSQL commits transactions that notify one after the other. So of those that overlap, only the first notifies,
- * and the mover finds the jobs of the others by polling.
+ * PostgreSQL commits transactions that notify one after the other, which would slow the program down. So among
+ * overlapping transactions only the first notifies, and the mover finds the other jobs by polling.
  */
 export const createOutbox = (s: string): string => `
   CREATE TABLE ${s}.outbox (

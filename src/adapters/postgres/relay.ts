@@ -1,10 +1,10 @@
 /**
- * Links through the database: a `Network` whose messages are rows. So processes need not reach each other, and a process
- * on a copy of the database has no way to the original.
+ * Links through the database: a `Network` whose messages are rows. Processes therefore need not reach each other, and a
+ * process on a copy of the database can't reach the original cluster.
  *
- * Each relay has a random address, and runs one statement at a time, which inserts the rows that it sends and deletes
- * the rows that it receives. The rows of a link are numbered. They are never sent again: a missing row or a failed
- * statement breaks the link, as a reset does with TCP, and the client connects again.
+ * Each relay has a random address, and runs one statement at a time. That statement inserts the rows that the relay
+ * sends, and deletes the rows that it receives. The rows of a link are numbered, and are never sent twice. A missing
+ * row or a failed statement breaks the link, like a reset in TCP, and the client connects again.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
@@ -22,16 +22,16 @@ import type { Channel } from "../../platform/security/admission.ts";
 import { CloseCode, isKeepAlive } from "../../transport/link/index.ts";
 import type { MessageTable, OutgoingRow } from "./messages.ts";
 
-/** With notifications, only keep-alive messages wait for a poll. */
+/** The interval of polls if notifications work. Only keep-alive messages then wait for a poll. */
 const NOTIFIED_POLL_MS = 1_000;
-/** Without them, a relay waits as long as it has been idle, within these bounds. */
+/** Without notifications, a relay waits between polls for as long as it has been idle, within these bounds. */
 const MIN_POLL_MS = 2;
 const MAX_POLL_MS = 500;
-/** A statement sends further messages only while it has fewer bytes. */
+/** Once a statement has this many bytes, further messages wait for the next statement. */
 const MAX_STATEMENT_BYTES = 1024 * 1024;
-/** The listener deletes rows of this age, at this interval. Their receivers have ended. */
+/** The listening relay deletes rows of this age, at this interval, because their receivers must have ended. */
 const MAX_ROW_AGE_MS = 30_000;
-/** The longest wait for the database to take the last rows. */
+/** The longest time that `close` waits for the last rows to be inserted. */
 const MAX_CLOSE_MS = 1_000;
 
 /** RFC 6455, section 7.4.1. */
@@ -49,7 +49,7 @@ interface Closing {
 /** The content of a row. */
 interface Packet {
   readonly sender: string;
-  /** The number that the dialer has given to the link. */
+  /** The number that the connecting side has given to the link. */
   readonly link: number;
   /** Counts from 0 for each link and direction. */
   readonly number: number;
@@ -61,12 +61,12 @@ interface Packet {
 const keyOf = (peer: string, link: number): string => `${peer} ${link}`;
 
 export class Relay implements Network {
-  /** Others pass this to `connect`. It is also the channel of its notifications. */
+  /** Other relays pass this address to `connect`. It is also the name of the channel for this relay's notifications. */
   readonly address: string;
   readonly #table: MessageTable;
   readonly #clock: Clock;
   readonly #open = new Map<string, End>();
-  /** The ends that have something to send, also closed ones. */
+  /** The ends of links that have something to send, including closed ends. */
   readonly #sending = new Set<End>();
   readonly #stopped = new AbortController();
   #listener: MemoryListener | null = null;
@@ -77,7 +77,7 @@ export class Relay implements Network {
   #activeMs = 0;
   #cleanedMs = Number.NEGATIVE_INFINITY;
   #timer: Timer | null = null;
-  /** Null between two runs of statements. */
+  /** The loop that runs statements; null while the relay is idle. */
   #running: Promise<void> | null = null;
 
   constructor(table: MessageTable, { clock, random }: Pick<Environment, "clock" | "random">) {
@@ -117,7 +117,8 @@ export class Relay implements Network {
     const key = keyOf(peer, link);
     const end = new End(peer, link, maxMessageBytes, this.#clock, (isUrgent) => {
       if (!end.isOpen) this.#open.delete(key);
-      // So the attempts to connect during an outage do not pile up.
+      // A closed end sends nothing if its peer never knew the link, or has closed it. Otherwise the attempts to connect
+      // during an outage would pile up.
       const isUnknownToPeer = end.hasPeerClosed || (end.sentCount === 0 && end.receivedCount === 0);
       if (!end.isOpen && isUnknownToPeer) this.#sending.delete(end);
       else this.#enqueue(end, isUrgent);
@@ -148,7 +149,7 @@ export class Relay implements Network {
       await new Promise<void>((resolve) => this.#clock.defer(resolve));
       await this.#exchange(signal).catch(() => {
         this.#breakAll(LOST);
-        return sleep(this.#clock, MAX_POLL_MS, signal); // The table is missing.
+        return sleep(this.#clock, MAX_POLL_MS, signal); // The statement fails for good only if the table is missing.
       });
     }
     this.#running = null;
@@ -171,7 +172,7 @@ export class Relay implements Network {
   }
 
   #takeRows(): OutgoingRow[] {
-    // If the first row of a link is lost, only a second one shows that.
+    // A link without an answer keeps sending rows, because only a later row shows the peer that the first row was lost.
     for (const end of this.#open.values()) if (end.receivedCount === 0) this.#sending.add(end);
     const rows: OutgoingRow[] = [];
     let leftBytes = MAX_STATEMENT_BYTES;
@@ -182,7 +183,7 @@ export class Relay implements Network {
       rows.push(row);
       leftBytes -= row.bytes.byteLength;
       this.#sending.delete(end);
-      if (end.bufferedBytes > 0) this.#sending.add(end); // Behind the others.
+      if (end.bufferedBytes > 0) this.#sending.add(end); // Moves to the back, so that the links take turns.
     }
     this.#isDue = this.#sending.size > 0;
     return rows;
@@ -219,7 +220,7 @@ class End implements AcceptedSocket {
   readonly channel = CHANNEL;
   readonly isTrusted = true;
   readonly peer: string;
-  /** These count packets. */
+  /** The numbers of packets that this end has sent and received. */
   sentCount = 0;
   receivedCount = 0;
   bufferedBytes = 0;
@@ -325,5 +326,5 @@ function decodePacket(bytes: Uint8Array): Packet | null {
   }
 }
 
-/** PostgreSQL would reject the statement that answers to another text. */
+/** The valid addresses. An answer to any other text could make PostgreSQL reject the whole statement. */
 const IS_ADDRESS = /^[\w-]{1,63}$/;

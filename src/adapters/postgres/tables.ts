@@ -1,8 +1,8 @@
 /**
- * The tables, and all statements. Each statement is a transaction of its own, so a frozen process holds no lock.
+ * The tables, and their SQL. Each statement is a transaction of its own, so a frozen process blocks no other process.
  *
  *     settings   one row: the version of the tables
- *     cluster    one row: who runs the node, and where. Every write updates it, which is the fence
+ *     cluster    one row: the holder and its address. Every write checks and updates it: see `Fence`
  *     epochs     where the log ended at each of the last takeovers
  *     files      the segments of the log, the snapshots and the identity. A file without a name is being deleted
  *     blocks     their bytes. A write of the log is one row
@@ -25,10 +25,16 @@ export const DEFAULT_SCHEMA = "conclave";
 export const MAX_EPOCHS = 100;
 const VERSION = 1;
 
-/** A process sets "rolled-back". Only an operator sets "recover", which the next holder changes to "running". */
+/**
+ * A process that notices lost writes sets "rolled-back". Only an operator sets "recover", which the next holder changes
+ * to "running".
+ */
 export type Status = "running" | "rolled-back" | "recover";
 
-/** The values of the row in `cluster` that a write expects. */
+/**
+ * The values that a write expects in the row of `cluster`. If they differ, the write is fenced, which means that it
+ * fails. That keeps a former holder from writing.
+ */
 export interface Fence {
   /** The number of takeovers. */
   readonly epoch: number;
@@ -42,15 +48,17 @@ export interface Fence {
 export interface ClusterRow extends Fence {
   /** The address of the holder's relay. Null until its node runs. */
   readonly url: string | null;
-  /** The session of the last write has ended. False if a pooler hides that. */
+  /** Whether the database session that made the last write has ended. False if a pooler hides that. */
   readonly hasSessionEnded: boolean;
   /** The time since the last write, by the clock of the database. Negative if that was set back. */
   readonly idleMs: number;
   /** When the tables were created, or last recovered. */
   readonly foundedMs: number;
-  /** The lowest last index with which a holder has started after the one in question; null if none has. */
+  /**
+   * The lowest index at which the log ended when a holder after the `known` holder started; null if none has started.
+   */
   readonly startIndex: number | null;
-  /** Whether `epochs` has the holder in question. */
+  /** Whether `epochs` has the `known` holder that was passed to `readCluster`. */
   readonly hasHolder: boolean;
 }
 
@@ -69,7 +77,7 @@ export type Change =
   | { readonly type: "publish"; readonly url: string }
   | { readonly type: "create"; readonly file: number; readonly name: string }
   | { readonly type: "append"; readonly file: number; readonly start: number; readonly bytes: Uint8Array }
-  /** A file that had this name loses it. */
+  /** Renames a file. Any other file with the new name loses its name, and so is deleted. */
   | { readonly type: "rename"; readonly file: number; readonly name: string | null }
   /** Deletes the blocks from `start` on. With 0, also the file. */
   | { readonly type: "delete"; readonly file: number; readonly start: number };
@@ -117,7 +125,11 @@ export class Tables {
     throw new ConclaveError("DATA_TOO_NEW", `${found}. Use the release that has written them, or a newer one.`);
   }
 
-  /** Creates what is missing. Several processes may do that at once. @throws as `exist` */
+  /**
+   * Creates the tables and their first rows, if they are missing. Several processes may do that at once.
+   *
+   * @throws as `exist`
+   */
   async create(): Promise<void> {
     const s = this.schema;
     const failure = await this.connection.run(null, (query) => query(createTables(s))).catch((error: unknown) => error);
@@ -140,7 +152,11 @@ export class Tables {
     await this.connection.run(null, (query) => query([...statements, ...checkOutbox(s)].join("; ")));
   }
 
-  /** Returns null if the row was deleted. @param known has the holder in question */
+  /**
+   * Reads the row of `cluster`. Returns null if the row was deleted.
+   *
+   * @param known the last holder that this process has seen, to which `startIndex` and `hasHolder` refer
+   */
   readCluster(known: Fence | null, signal: AbortSignal | null): Promise<ClusterRow | null> {
     const s = this.schema;
     const text = `
@@ -170,10 +186,10 @@ export class Tables {
   }
 
   /**
-   * Fences all processes. Returns false if the tables do not show what `seen` does: that may have come from a
-   * primary that was replaced, and can't commit this.
+   * Sets the status "rolled-back", which stops all processes. Returns false if the tables no longer match `seen`, which
+   * may have been read from an old primary after a failover.
    *
-   * @param seen as it was read for `known`
+   * @param seen the result of `readCluster(known)`
    */
   async markRolledBack(known: Fence, seen: ClusterRow, signal: AbortSignal): Promise<boolean> {
     const s = this.schema;
@@ -189,7 +205,8 @@ export class Tables {
   /**
    * Makes a change, in one transaction with the check that `cluster` still has the values of the fence.
    *
-   * @returns "unknown" if it had not, and an earlier attempt, whose answer was lost, may be the reason
+   * @returns "fenced" if the values differ; "unknown" if they differ after an earlier attempt whose answer was lost,
+   * because that attempt may have changed them itself
    */
   write(fence: Fence, change: Change, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
     const s = this.schema;
@@ -202,7 +219,8 @@ export class Tables {
       ) ${also.map((statement, i) => `, change${i} AS (${statement})`).join("")}
       SELECT ${COMMIT_DURABLY} FROM fence`;
     return this.connection.run(signal, async (query, isRepeated) => {
-      if (isRepeated) await query(endStuckWrite(s)).catch(() => {}); // The user may lack the right.
+      // Ignores a failure, because the user may lack the right to end a session.
+      if (isRepeated) await query(endStuckWrite(s)).catch(() => {});
       const text = textOf(this.connection.hasOwnSession ? "pg_backend_pid()" : "NULL");
       const rows = await query(text, [fence.writes, fence.epoch, fence.holder, fence.status, ...values]);
       if (rows.length > 0) return "done";
@@ -211,8 +229,8 @@ export class Tables {
   }
 
   /**
-   * Replaces a connection until it leads to a server that has the writes of a fence. After a failover, the old primary
-   * may still answer all statements that need no standby.
+   * Reconnects until the connection leads to a server that has the last write of the fence. After a failover, the old
+   * primary may still answer every statement that does not wait for a standby.
    */
   reachPrimary(fence: Fence, connection: Connection, signal: AbortSignal): Promise<void> {
     return connection.run(signal, async (query) => {
@@ -249,7 +267,7 @@ export class Tables {
     const [row] = await this.connection.run(signal, (query) =>
       query(text, [fence.writes, fence.holder, file, start, end]),
     );
-    // The driver would get the bytes as hexadecimal digits, which takes twice as long.
+    // Uses base64, because the driver would otherwise get the bytes as hexadecimal digits, which takes twice as long.
     return row === undefined ? null : decodeBase64(String(row["bytes"] ?? ""));
   }
 }
@@ -257,13 +275,19 @@ export class Tables {
 const selectStartIndex = (s: string): string => `(SELECT min(last_index) FROM ${s}.epochs WHERE epoch > $1)`;
 const countHolders = (s: string): string => `(SELECT count(*) FROM ${s}.epochs WHERE holder = $2)`;
 
-/** The next holder deletes files, so a read is fenced, too. */
+/** Reads also check that this process still holds the lock, because the next holder may have deleted files. */
 const IS_STILL_HELD = "writes >= $1 AND holder = $2";
 
-/** The server does not notice that a session has lost its client while it waits for the row. They would pile up. */
+/**
+ * Limits the wait for the row. The server does not notice that a waiting session has lost its client, so such sessions
+ * would pile up.
+ */
 const LIMIT_WAIT = "set_config('lock_timeout', '2s', true) IS NOT NULL";
 
-/** Overrides a setting with which the database would answer before its flush, or before that of its standby. */
+/**
+ * Turns `synchronous_commit` on for this transaction, so that the database answers only after it and its standby have
+ * flushed.
+ */
 const COMMIT_DURABLY = `
   CASE WHEN current_setting('synchronous_commit') IN ('off', 'local')
   THEN set_config('synchronous_commit', 'on', true) END`;
@@ -312,8 +336,9 @@ function statementOf(change: Change, s: string): { set?: string; also?: string[]
 }
 
 /**
- * The protocol ends a statement with a message of its own, at which the server commits. If a link is cut right before
- * that, the row stays locked until TCP gives up. This ends such a session, which undoes its write.
+ * Ends a stuck session, which undoes its write. In PostgreSQL's protocol, the client ends a statement with a separate
+ * message, and only then does the server commit. If the connection is cut right before that message, the row stays
+ * locked until TCP gives up.
  */
 const endStuckWrite = (s: string): string => `
   SELECT pg_terminate_backend(pid) FROM pg_stat_activity
@@ -321,8 +346,9 @@ const endStuckWrite = (s: string): string => `
     AND usename = current_user AND state = 'active' AND wait_event = 'ClientRead'`;
 
 /**
- * `writes` is the key of `cluster`, so that a write finds the row at once, however many old versions of it a long
- * transaction of the program keeps. Blocks are not compressed, so that a part of one can be read.
+ * `writes` is the primary key of `cluster`, so that a write finds the row at once. A scan would be slow while a long
+ * transaction of the program keeps many old versions of the row alive. Blocks are stored uncompressed, so that a part
+ * of a block can be read.
  */
 const createTables = (s: string): string => `
   DO $$ BEGIN IF to_regnamespace('${s}') IS NULL THEN CREATE SCHEMA ${s}; END IF; END $$;
@@ -345,8 +371,8 @@ const createTables = (s: string): string => `
   ${createMessages(s)}`;
 
 /**
- * Starts a cluster in tables that are new or emptied. The key of `settings` lets only one process do that. If data is
- * left, `cluster` stays empty, and the processes say so.
+ * Starts a cluster in tables that are new or emptied. The primary key of `settings` lets only one process do that. If
+ * some tables still have data, `cluster` stays empty, and the processes report that the tables are incomplete.
  */
 const insertFirstRows = (s: string): string => `
   WITH first AS (INSERT INTO ${s}.settings VALUES (${VERSION}) ON CONFLICT DO NOTHING RETURNING version)

@@ -1,4 +1,6 @@
-/** Runs a statement in a transaction of the program. Knows the libraries by their methods, and imports none. */
+/**
+ * Runs a statement in a transaction of the program. Recognizes each database library by its methods, and imports none.
+ */
 
 import { invalidArgument } from "../../platform/errors.ts";
 
@@ -33,14 +35,17 @@ export function executeIn(transaction: unknown): Execute {
   );
 }
 
-/** `execute` runs nothing until it is awaited. A string among the chunks of a statement is a parameter. */
+/**
+ * Builds a statement without importing Drizzle's `sql`. `execute` runs nothing until it is awaited, so it can turn text
+ * into a part of a statement. A string among the `queryChunks` becomes a parameter.
+ */
 function executeInDrizzle(transaction: Libraries, text: string, value: string): PromiseLike<unknown> {
   const [before, after] = text.split("$1").map((part) => transaction.execute(part).getSQL());
   before?.queryChunks.push(value, after);
   return transaction.execute(before);
 }
 
-/** Passes what `CompiledQuery.raw` returns. */
+/** Builds the object that Kysely's `CompiledQuery.raw` would return, without importing Kysely. */
 function executeInKysely(transaction: Libraries, sql: string, value: string): Promise<unknown> {
   const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
   return transaction.executeQuery({ sql, parameters: [value], query, queryId: { queryId: "conclave" } });

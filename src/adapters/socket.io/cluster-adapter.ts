@@ -52,8 +52,8 @@ interface LocalAdapter {
 type LocalAdapterClass = new (namespace: Namespace) => LocalAdapter;
 
 /**
- * Returns the class of Socket.IO's own adapter. The package does not export it, but the adapter of each parent of dynamic
- * namespaces extends it. This parent has no namespaces.
+ * Returns the class of Socket.IO's own adapter, which the package does not export. This creates a parent of dynamic
+ * namespaces that allows none, because the adapter of such a parent extends that class.
  */
 export function findLocalAdapter(server: Namespace["server"]): LocalAdapterClass {
   const { adapter } = server.of((_name, _auth, next) => next(null, false));
@@ -102,7 +102,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     override broadcastWithAck(packet: Packet, target: Target, onCount: OnCount, onAck: OnAck): void {
       const onAnswer = ([clients = 0]: readonly unknown[]): void => onCount(clients as number);
       const request = { type: "broadcast-with-ack", target: encodeTarget(target), data: packet.data } as const;
-      // Socket.IO has the same time limit, and reports missing answers.
+      // Ignores the timeout, because Socket.IO has the same time limit, and reports missing answers itself.
       this.#ask(request, { timeoutMs: target.flags?.timeout, onAnswer, onAck }).catch(() => {});
       super.broadcastWithAck(packet, target, onCount, onAck);
     }
@@ -195,7 +195,10 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
   };
 }
 
-/** Programs may add a session store to the handshake, which can't be sent. */
+/**
+ * Describes a socket for another server. Leaves out the session store that programs may add to the handshake, because
+ * it can't be encoded.
+ */
 const describeSocket = ({ id, handshake, rooms, data }: SocketDetails): SocketDetails => ({
   id,
   handshake: { ...handshake, sessionStore: undefined },

@@ -2,8 +2,9 @@
  * The latest events and sessions, for Socket.IO's connection state recovery: a client that connects again, to any server, gets
  * the events that it has missed.
  *
- * All servers receive all events in the same order, except that each server sends its own events to its clients at once. So a
- * client has received all events up to some position, and those of its server up to some number. Its offset contains both.
+ * All servers receive all events in the same order, except that each server sends its own events to its clients at
+ * once. A client has therefore received all events up to some position in that order, and its own server's events up to
+ * some number. The client's offset contains both the position and the number.
  */
 
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -34,7 +35,7 @@ export interface HistoryOptions {
   readonly eventMs: number;
 }
 
-/** With more events than this, none can be recovered. */
+/** If more events than this are stored, all are deleted, so that no session can be recovered. */
 const MAX_EVENTS = 100_000;
 
 export class History {
@@ -70,7 +71,10 @@ export class History {
     this.#sent.set(number, { ...event, from: this.#options.server, number });
   }
 
-  /** Adds an event that this server has received. Also called with its own ones. If one before it is missing, deletes all others. */
+  /**
+   * Adds an event that this server has received, which may be its own event. If an earlier event of the same sender is
+   * missing, first deletes all stored events, because they are incomplete.
+   */
   receive(event: StoredEvent): void {
     const timeMs = this.#options.clock.nowMs();
     if (event.number > (this.#received.get(event.from) ?? event.number) + 1) this.clear();
@@ -124,7 +128,10 @@ export class History {
     return { ...session, missedPackets };
   }
 
-  /** The event was deleted because of its age, so a client that has received no later one has missed all that are left. */
+  /**
+   * Whether the event at a position was deleted because of its age. A client at that position has then missed all
+   * stored events.
+   */
   #wasDeleted(position: string): boolean {
     const [server = "", number] = position.split(":");
     return Number(number) <= (this.#deleted.get(server) ?? 0);

@@ -54,7 +54,7 @@ export type Message = (Request | SessionChange | Answer) & {
   readonly id: string;
 };
 
-/** The JSON, and the binary values. In their place, the JSON has the mark, which is random, and their index. */
+/** The JSON, and the binary values. In place of each binary value, the JSON has a random mark and the value's index. */
 export type Encoded = readonly [json: string, mark?: string, ...values: Uint8Array[]];
 
 export function encode(message: Message): Encoded {
@@ -69,7 +69,7 @@ export function encode(message: Message): Encoded {
   return mark === undefined ? [json] : [json, mark, ...binary];
 }
 
-/** Returns whether a value certainly has no binary data, which most messages have not. */
+/** Returns true if a value certainly has no binary data. That is a fast path for most messages. */
 function isPlainJson(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return true;
   if (value instanceof ArrayBuffer || ArrayBuffer.isView(value) || "toJSON" in value) return false;

@@ -86,7 +86,7 @@ export class ServerGroup {
     this.#handlers.set(name, handle);
   }
 
-  /** Closes the connection with the last namespace. */
+  /** Removes a namespace. After the last namespace, closes the connection to the other servers. */
   removeNamespace(name: string): void {
     this.#handlers.delete(name);
     if (this.#handlers.size > 0) return;
@@ -111,7 +111,7 @@ export class ServerGroup {
     if (!isLocal(request)) this.#publish(this.#topic, encode({ ...request, namespace, id: "" }));
   }
 
-  /** Sends an event to all other servers. Returns its data for the clients of this one. */
+  /** Sends an event to all other servers. Returns the data to send to this server's own clients. */
   broadcast(namespace: string, target: Target<Room[]>, data: unknown[]): unknown[] {
     const event = { type: "broadcast", target, data } as const;
     const history = target.flags?.local === true || target.flags?.volatile === true ? null : this.#history;
@@ -143,7 +143,7 @@ export class ServerGroup {
     const content = encode({ ...request, namespace, id });
     return new Promise((resolve, reject) => {
       const asked = new Set<string>();
-      const missing = new Set([this.#id]); // Until this server has joined the group.
+      const missing = new Set([this.#id]); // This server counts as missing until it has joined the group.
       const end = (): void => {
         timer.cancel();
         this.#pending.delete(id);
@@ -254,7 +254,7 @@ export class ServerGroup {
   #endAnswer(from: string, id: string): void {
     const request = this.#pending.get(id);
     request?.missing.delete(from);
-    // Clients may acknowledge until the time is over.
+    // A request with `onAck` stays open until its timeout, because clients may still acknowledge.
     if (request?.missing.size === 0 && request.onAck === undefined) request.end();
   }
 
@@ -264,7 +264,7 @@ export class ServerGroup {
       this.#history?.clear();
       this.#warn(error);
       if (!isRetryable(error)) return;
-      // The next event shows the other servers that one is missing.
+      // Sends an empty event soon. Its number shows the other servers that they have missed an event.
       this.#backoff.fail(error);
       this.#markTimer ??= standardClock.setTimer(this.#backoff.remainingMs, () => this.#markPosition());
     });
