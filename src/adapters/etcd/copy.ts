@@ -78,7 +78,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
   for (const one of [store, once, caches]) {
     if ((await one.target.list("", { limit: 1 })).entries.length === 0 || replace) continue;
     const message =
-      "The target has keys, results of once or entries of Keyv already. Use --replace to delete them. " +
+      "The target already has keys, results of `runOnce` or entries of Keyv. Use --replace to delete them. " +
       "If they belong to other programs that use etcd, use --prefix.";
     throw new ConclaveError("NOT_EMPTY", message);
   }

@@ -4,7 +4,7 @@
  * - A key of the users' store is stored as it is, and expires with its own lease. The id of that lease contains the
  *   second in which it ends, so a reader learns the time to live without a further request.
  * - A key of a feature's space has its expiry time in its value, and readers ignore the key from that time on. Its
- *   lease only deletes it some time later, so many keys can share one lease.
+ *   lease only deletes it some time later, so one lease can serve many keys.
  */
 
 import type { CallOptions } from "../../client/options.ts";
@@ -105,7 +105,8 @@ export class ExpiryLeases {
     } catch (cause) {
       if (!isLeaseMissing(cause) || !this.#hasTtl) throw cause;
       this.#shared?.forget(); // An administrator may have revoked the shared lease.
-      throw new ConclaveError("TIMEOUT", "The write has reached etcd after the end of its time to live.", { cause });
+      const message = "The write has reached etcd after the end of its time to live, and was not made. Repeat it.";
+      throw new ConclaveError("TIMEOUT", message, { cause });
     }
   }
 

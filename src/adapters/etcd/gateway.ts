@@ -418,7 +418,10 @@ export function checkTimeout(timeoutMs: number): void {
 }
 
 export const tooManyCalls = (maxCalls: number): ConclaveError =>
-  new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit.`);
+  new ConclaveError(
+    "BUSY",
+    `This client has ${maxCalls} open calls, which is its limit. Await some, or raise \`maxCalls\`.`,
+  );
 
 const unknownOutcome = (failure: AttemptFailure, signal: AbortSignal | undefined): ConclaveError =>
   new ConclaveError("UNKNOWN_OUTCOME", `The command was sent, but etcd did not confirm it: ${failure.message}`, {

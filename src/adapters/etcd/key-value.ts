@@ -406,7 +406,7 @@ export class EtcdKeyValue implements KeyValueStore {
     for (const key of keys) {
       this.#checks.key(key);
       if (key < KEY_START && this.#options.space === undefined)
-        throw invalidArgument("In etcd, a key must not be empty, nor begin with the characters 0 or 1.");
+        throw invalidArgument("In etcd, a key must not be empty, nor begin with the byte 0x00 or 0x01.");
     }
   }
 }

@@ -73,7 +73,7 @@ async function findReservedKeys(client: Client): Promise<string[]> {
     const reserved = page.entries.filter(({ key }) => key < KEY_START);
     return { ...page, entries: reserved, more: page.more && reserved.length === page.entries.length };
   });
-  const reason = "in etcd, a key must not be empty, nor begin with the characters 0 or 1";
+  const reason = "in etcd, a key must not be empty, nor begin with the byte 0x00 or 0x01";
   return entries.filter(({ isLeased }) => !isLeased).map(({ key }) => `key ${quote(key)}: ${reason}`);
 }
 

@@ -1,6 +1,6 @@
 /**
  * Reads and watches a part of the keys in etcd. The keys of the key-value store are stored as they are, so that other programs can
- * use them. Locks, leases and key spaces are records whose keys begin with the character 1, which no range of the
+ * use them. Locks, leases and key spaces are records whose keys begin with the byte 0x01, which no range of the
  * key-value store includes.
  */
 

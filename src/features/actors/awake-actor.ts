@@ -168,7 +168,8 @@ export class AwakeActor {
       return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call);
     }
     if (this.#waiting.length >= MAX_WAITING) {
-      return failed(new ConclaveError("BUSY", `${MAX_WAITING} calls already wait for "${name}".`));
+      const remedy = "Retry later, or spread the work over more actors.";
+      return failed(new ConclaveError("BUSY", `${MAX_WAITING} calls already wait for "${name}". ${remedy}`));
     }
     const accepted = this.#options.order.accept(this.#identity, call);
     if (accepted === null) return MOVED;

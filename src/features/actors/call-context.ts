@@ -55,7 +55,7 @@ type Receiver = Pick<AnyActor, "name" | "args">;
 const MAX_ARGS_BYTES = 32 * 1024;
 /** The largest size of the one-way calls of one method. They have to fit into its save, beside the state. */
 const MAX_SENT_BYTES = 256 * 1024;
-/** An upper bound for the bytes that a one-way call takes in a save, besides its names and arguments. */
+/** An upper bound for the bytes that a one-way call takes in a save, apart from its names and arguments. */
 const SENT_OVERHEAD_BYTES = 32;
 /** The largest encoded message to subscribers. */
 const MAX_MESSAGE_BYTES = 1_000_000;
@@ -129,13 +129,16 @@ export class CallContext implements ActorContext<object> {
   readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
     if (!this.#checkRunning()) return "";
     const atMs = Number(at);
-    if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't schedule calls.");
+    if (this.#options.timers === null) throw interleavingError("schedule calls");
     if (!(atMs >= 0 && atMs <= MAX_TIME_MS))
-      throw invalidArgument(`${at} is not a time at which a call can be scheduled.`);
+      throw invalidArgument(
+        `${at} is not a time at which a call can be scheduled. Pass a date object, or milliseconds since 1970.`,
+      );
     if (!Object.hasOwn(this.#options.methods, method))
       throw invalidArgument(`There is no method "${method}" to schedule.`);
     if (this.#timers.length >= MAX_TIMERS) {
-      throw new ConclaveError("BUSY", `An actor can have at most ${MAX_TIMERS} scheduled calls.`);
+      const remedy = "Cancel some, or schedule only the next call and let that call schedule its successor.";
+      throw new ConclaveError("BUSY", `An actor can have at most ${MAX_TIMERS} scheduled calls. ${remedy}`);
     }
     const id = this.#options.createId();
     const encoded = encode("arguments of a scheduled call", args, MAX_ARGS_BYTES);
@@ -155,7 +158,7 @@ export class CallContext implements ActorContext<object> {
 
   readonly destroy = (): void => {
     if (!this.#checkRunning()) return;
-    if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't destroy the actor.");
+    if (this.#options.timers === null) throw interleavingError("destroy the actor");
     this.#isDestroyed = true;
   };
 
@@ -177,7 +180,7 @@ export class CallContext implements ActorContext<object> {
 
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
     if (!this.#checkRunning()) return;
-    if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't send calls.");
+    if (this.#options.timers === null) throw interleavingError("send calls");
     const call = [name, method, encode("arguments of a one-way call", args, MAX_ARGS_BYTES)] as const;
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
     // Checked here, because the receiver can't report invalid arguments back to this method.
@@ -203,6 +206,9 @@ export class CallContext implements ActorContext<object> {
     return !this.#hasEnded;
   }
 }
+
+const interleavingError = (action: string): ConclaveError =>
+  invalidArgument(`A method that interleaves can't ${action}, because it only reads. Remove it from \`interleave\`.`);
 
 function warnOfLateUse({ name, method }: MethodRun["call"]): void {
   const what = `${splitName(name)[0]}.${method} has used its context after it had returned, which has no effect`;

@@ -45,7 +45,7 @@ export interface DetectorOwner {
   sendProbe(name: string, probe: Probe): void;
 }
 
-/** What the detector remembers about one running method. */
+/** The state of the probes of one running method. */
 interface Marks {
   /** A random id, which is the `origin` of the method's own probes. */
   readonly id: string;

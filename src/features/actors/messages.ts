@@ -130,7 +130,8 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   const hasOwnCode = isRejection || error instanceof ConclaveError;
   if (!hasOwnCode) {
     const [type] = where.split("/", 1);
-    warn(`actor-failed ${type}`, `${where} has failed: ${message}`, formatStack(error));
+    const hint = "A caller gets this error as ACTOR_FAILED. To refuse a call on purpose, throw a `Rejection`.";
+    warn(`actor-failed ${type}`, `${where} has failed: ${message}`, `${formatStack(error)}\n${hint}`);
     return {
       type: "failed",
       error: { isRejection, isPublic: false, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },

@@ -188,7 +188,7 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
     'queue "reports": the schedule "daily"',
     'actors of the type "page": 1 with a saved state',
     'machine "tally": its state and its timers',
-    'key "\\u0001k": in etcd, a key must not be empty, nor begin with the characters 0 or 1',
+    'key "\\u0001k": in etcd, a key must not be empty, nor begin with the byte 0x00 or 0x01',
     'rate limiter "api": the counters that keys share after a flood',
   ];
   const error = await startCopy(client, target.client).catch((reason) => reason);
