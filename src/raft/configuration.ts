@@ -162,7 +162,7 @@ function applyChange(members: readonly Member[], change: ConfigurationChange): r
     case "promote":
     case "give-vote":
       if (!isLearner) return { reason: "not-a-learner", id };
-      // A wrong URL, for example, would leave the promotion pending forever.
+      // The server has never connected, perhaps because its URL is wrong. The promotion could stay pending forever.
       if (member.incarnation === null) return { reason: "never-reached", id };
       if (change.type === "give-vote") return update({ role: "incoming", promotion: null });
       // Keeps `replaces` if the learner is already about to replace another member.
@@ -233,8 +233,8 @@ export function leaveJoint({ members }: Configuration): Configuration {
 }
 
 /**
- * Returns whether both are the same server with the same disk. If not, acknowledgements of the first one say nothing
- * about the second.
+ * Returns whether two members are the same server with the same disk. If they are not, the acknowledgements of `before`
+ * do not count for `after`.
  */
 export const isSameServer = (before: Member | undefined, after: Member | undefined): boolean =>
   before?.id === after?.id && (before?.incarnation === after?.incarnation || before?.incarnation === null);

@@ -40,7 +40,7 @@ export type RaftInput =
   | { readonly type: "snapshot-lost"; readonly index: LogIndex }
   /** The log may be compacted up to `index`. Must not exceed `getCompactableIndex`. */
   | { readonly type: "compact"; readonly index: LogIndex }
-  /** Every other server has recorded this server's incarnation. See `Raft.isAdmitted`. */
+  /** Every other server has recorded this server's incarnation, so this server may vote. See `Raft.isAdmitted`. */
   | { readonly type: "admitted" }
   | { readonly type: "link-up"; readonly peer: NodeId }
   /** The link to a server is lost. The links of a crashed process are lost at once, which allows an early election. */
@@ -81,7 +81,9 @@ export type ReadOutcome =
   | { readonly ticket: number; readonly index: LogIndex }
   | { readonly ticket: number; readonly rejection: "not-leader" };
 
-/** Read entries from the log file that a follower needs, and return them as a `log-read` input. */
+/**
+ * Asks the driver to read entries that a follower needs from the log file, and to return them as a `log-read` input.
+ */
 export interface LogRead {
   readonly to: NodeId;
   readonly from: LogIndex;
@@ -99,7 +101,9 @@ export interface SnapshotSource {
   readonly snapshot: Position;
 }
 
-/** Everything that the driver has to do after a step. */
+/**
+ * Everything that the driver has to do after a step. The driver is the code that calls `step`, and performs the I/O.
+ */
 export interface Effects {
   persist: Persist | null;
   /** Messages to send at once. */

@@ -2,9 +2,10 @@
  * Leader election: pre-vote (thesis, section 9.6), votes (paper, sections 5.2 and 5.4.1), terms (5.1), and how a leader
  * steps down (check-quorum; thesis, section 6.2).
  *
- * An election takes two flushes, one after the other: that of the candidate's vote, and those of the voters. The paper
- * requires this to take far less than an election timeout (5.6). Here a slow disk only makes an election last longer:
- * servers that know of an election wait for its flushes, and candidates back off after each one that has failed.
+ * An election needs two flushes to disk, one after the other: the candidate flushes its own vote, and then the voters
+ * flush theirs. The paper requires this to take far less than an election timeout (5.6). Here a slow disk only makes an
+ * election last longer, because servers that know of an election wait for its flushes, and candidates back off after
+ * each failed election.
  */
 
 import { getVoters, isVoter } from "./configuration.ts";
@@ -34,7 +35,7 @@ import {
 import { checkTransfer, nextPriorityCheckMs, transferAtOnce } from "./transfer.ts";
 import { EntryKind, logIndex, NO_INDEX, type NodeId, type Term, term } from "./types.ts";
 
-/** The election deadline has passed. */
+/** Starts a pre-vote, because the election deadline has passed. Waits instead if a vote is still being written. */
 export function handleElectionTimeout(raft: Raft, effects: Effects, role: Follower | Candidate): void {
   if (isWritingVote(raft)) {
     role.electionDeadlineMs = raft.nowMs + randomElectionTimeoutMs(raft);
@@ -46,12 +47,16 @@ export function handleElectionTimeout(raft: Raft, effects: Effects, role: Follow
 
 const isWritingVote = (raft: Raft): boolean => raft.persistsInFlight.some(({ hasNewVote }) => hasNewVote);
 
-/** Limits the wait for other disks, in election timeouts: a write may also have waited for space, or for a pause. */
+/**
+ * The longest wait for the votes of other servers, in election timeouts. This server's own write is no good estimate if
+ * it has waited for disk space, or if the process was paused.
+ */
 const MAX_FLUSH_WAIT_TIMEOUTS = 4;
 
 /**
- * A new term or vote is durable, after `writeMs`. Other servers with such a disk need up to twice that time for their
- * vote, because they may have to complete another write first. Until then the election is still in progress.
+ * Extends the election deadline after this server has needed `writeMs` to flush a new term or vote. Other servers with
+ * an equally slow disk need up to twice that time for their votes, because they may have to complete another write
+ * first.
  */
 export function handleVotePersisted(raft: Raft, writeMs: number): void {
   const { role, config, nowMs } = raft;
@@ -111,7 +116,9 @@ function startElection(raft: Raft, effects: Effects, isTransfer: boolean): void 
   for (const voter of getOtherVoters(raft)) sendRequestVote(raft, effects, voter);
 }
 
-/** The leader transfers its leadership to this server (thesis, section 3.10). No pre-vote: the leader agrees. */
+/**
+ * Starts an election at the leader's request (thesis, section 3.10). It needs no pre-vote, because the leader agrees.
+ */
 export function handleTimeoutNow(raft: Raft, effects: Effects, from: NodeId, message: TimeoutNow): void {
   if (message.term === raft.term && getLeader(raft) === from && canCampaign(raft)) startElection(raft, effects, true);
 }
@@ -156,18 +163,21 @@ export function handleRequestVote(raft: Raft, effects: Effects, from: NodeId, re
   }
   effects.messages.push({ to: from, message: response });
   if (isGranted && raft.role.name === "follower") {
-    // Lets the first candidate win, instead of splitting the vote.
+    // Delays this server's own pre-vote, so that the first candidate can win without a split vote.
     const earliestMs = raft.nowMs + raft.config.earlyElectionDelayMaxMs;
     raft.role.electionDeadlineMs = Math.max(raft.role.electionDeadlineMs, earliestMs);
   } else if (isGranted && raft.role.name === "pre-candidate" && isPreferred(raft, from, request)) {
-    // On a slow network both would win their pre-votes, and split the vote again and again.
+    // Gives up this server's own pre-vote. On a slow network, both would win their pre-votes, and split the vote.
     becomeFollower(raft, null, raft.role.electionDeadlineMs);
   } else if (isPreVote && rejection === "outdated-log" && raft.role.name === "follower") {
-    hastenElection(raft, raft.role); // Neither has a leader, and only this server can win.
+    hastenElection(raft, raft.role); // Neither server has a leader, and this server has the newer log.
   }
 }
 
-/** Of two pre-candidates with equal logs, the one with the lower id continues. */
+/**
+ * Whether this pre-candidate gives way to a rival to which it has granted a pre-vote. The rival continues if its log is
+ * newer, or if the logs are equal and its id is lower.
+ */
 const isPreferred = ({ config, log }: Raft, rival: NodeId, { lastLogIndex, lastLogTerm }: RequestVote): boolean =>
   rival < config.id || lastLogIndex !== log.lastIndex || lastLogTerm !== log.lastTerm;
 
@@ -179,7 +189,8 @@ function getVoteRejection(raft: Raft, from: NodeId, request: RequestVote): VoteR
   if (!request.isTransfer && hasLeaderContact(raft)) return "has-leader";
   if (request.isPreVote) {
     if (request.term <= raft.term) return "outdated-term";
-    // The candidate for which this server has voted asks again only after it has given up that election.
+    // Protects an election whose votes are still being flushed. The candidate that has this server's vote is exempt,
+    // because it asks again only after it has given up that election.
     if (from !== raft.votedFor && (isWritingVote(raft) || raft.nowMs < raft.votesDueMs)) return "election-in-progress";
   } else if (raft.votedFor !== null && raft.votedFor !== from) {
     return "already-voted";
@@ -273,7 +284,7 @@ function becomeLeader(raft: Raft, effects: Effects, votes: NodeId[]): void {
   raft.log.appendNew(raft.term, EntryKind.noop, new Uint8Array(0));
 }
 
-/** A message has a higher term: a leader or candidate becomes a follower (paper, section 5.1). */
+/** Adopts the higher term of a message. A leader or candidate becomes a follower (paper, section 5.1). */
 export function adoptTerm(raft: Raft, effects: Effects, newTerm: Term): void {
   const { role } = raft;
   if (role.name === "leader") {
@@ -297,7 +308,10 @@ export function stepDown(raft: Raft, effects: Effects, reason: StepDownReason): 
   becomeFollower(raft);
 }
 
-/** See `Raft.ineligible`. A server that is eligible again, and has no leader, starts its election early. */
+/**
+ * Replaces the set of servers that must not lead (`Raft.ineligible`). If this server is in the set, it stops leading or
+ * campaigning. If it has left the set, and has no leader, it starts an election early.
+ */
 export function handleIneligible(raft: Raft, effects: Effects, ids: ReadonlySet<NodeId>): void {
   const { role, config } = raft;
   const wasIneligible = raft.ineligible.has(config.id);
@@ -364,7 +378,10 @@ export function followLeader(raft: Raft, effects: Effects, leader: NodeId): bool
   return true;
 }
 
-/** A candidate requests the vote of the server that is reachable again. */
+/**
+ * Handles a new link. A candidate asks that server for its vote, and a follower without a quorum tries an election
+ * soon.
+ */
 export function handleLinkUp(raft: Raft, effects: Effects, peer: NodeId): void {
   if (getOtherVoters(raft).includes(peer)) sendRequestVote(raft, effects, peer);
   const { role } = raft;
@@ -397,14 +414,18 @@ export const MAX_STALLED_LEADER_TIMEOUTS = 2;
 const MAX_STALLS = 8;
 
 /**
- * The process did not run for a while. Heartbeats of a healthy leader may be unread, so the election is postponed by
- * two heartbeat intervals. If the link to the leader is lost, all its messages have been read and there is no need to
- * wait. A leader has sent no heartbeats, so it gives its followers an election timeout to respond to the next ones.
+ * Handles a stall: a time in which the process did not run, for example because its event loop was blocked.
+ *
+ * A follower postpones its election by two heartbeat intervals, because heartbeats of a healthy leader may be unread.
+ * It does not wait if the link to the leader is lost, because then it has read all messages.
+ *
+ * A leader has sent no heartbeats during the stall, so it gives its followers an election timeout to respond to the
+ * next heartbeats.
  */
 export function handleStall(raft: Raft): void {
   const { role, config } = raft;
   if (role.name === "leader") {
-    // The clock may have stopped too, so the start of the lease is no longer certain.
+    // Gives up the lease, because the clock may have stopped too, and so the lease may have expired unnoticed.
     role.leaseUntilMs = -Infinity;
     role.unconfirmedRounds = [];
     const isReachable = hasRespondedWithin(raft, role, MAX_STALLED_LEADER_TIMEOUTS * config.electionTimeoutMinMs);

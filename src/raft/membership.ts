@@ -38,7 +38,7 @@ import {
 import { transferAtOnce } from "./transfer.ts";
 import { EntryKind, type LogIndex, logIndex } from "./types.ts";
 
-/** A client wants to change the members. */
+/** Starts a change of the members that a client has requested, or rejects it. */
 export function handleChange(
   raft: Raft,
   effects: Effects,
@@ -123,7 +123,7 @@ export function reportCommittedConfigurations(
   if (raft.commitIndex === commitIndexBefore) return;
   for (const { index, configuration } of raft.configurations) {
     if (index <= commitIndexBefore || index > raft.commitIndex) continue;
-    // The configuration of a fetched snapshot may be the same as before.
+    // Skips a configuration that has not changed. A fetched snapshot can repeat the previous configuration.
     if (isSameConfiguration(configuration, committedBefore)) continue;
     effects.events.push({ type: "configuration-changed", term: raft.term, index, configuration, isCommitted: true });
   }

@@ -134,9 +134,9 @@ export type Message =
   | ReadIndexResponse;
 
 /**
- * The driver must drop a response if its sender is not the recorded instance of that member: a server that has lost its
- * disk cannot speak for the votes and acknowledgements of the one before. Requests are handled from any server (thesis,
- * section 4.1).
+ * Whether a message is a response. The driver must drop a response unless its sender has the recorded incarnation of
+ * that member, because a server that has lost its disk has forgotten its earlier votes and acknowledgements. Requests
+ * are handled from any server (thesis, section 4.1).
  */
 export const isResponse = ({ type }: Message): boolean =>
   type === "request-vote-response" ||

@@ -20,7 +20,9 @@ import {
 } from "./state.ts";
 import type { LogIndex, NodeId } from "./types.ts";
 
-/** A client of this server wants to read. */
+/**
+ * Handles a read of one of this server's clients. The leader queues it or uses its lease. A follower asks the leader.
+ */
 export function handleRead(raft: Raft, effects: Effects, ticket: number, canUseLease: boolean): void {
   const { role } = raft;
   if (role.name === "leader") {
@@ -35,7 +37,7 @@ export function handleRead(raft: Raft, effects: Effects, ticket: number, canUseL
 const hasLease = (raft: Raft, leader: Leader): boolean =>
   raft.nowMs < leader.leaseUntilMs && !leader.hasForfeitedLease && hasCommittedInTerm(raft, leader);
 
-/** A follower asks for the read index, to serve reads of its clients. */
+/** Queues the request of a follower, which needs the read index to serve the reads of its own clients. */
 export function handleReadIndex(raft: Raft, from: NodeId, id: number): void {
   if (raft.role.name === "leader") raft.role.queuedReads.push({ from, id });
 }
@@ -64,7 +66,7 @@ export function sendHeartbeats(raft: Raft, effects: Effects, leader: Leader): vo
     };
     effects.messages.push({ to: id, message });
   }
-  checkConfirmedRounds(raft, effects, leader); // The leader may be the only voter.
+  checkConfirmedRounds(raft, effects, leader); // If the leader is the only voter, the round is confirmed at once.
 }
 
 export function handleHeartbeatResponse(
@@ -114,8 +116,8 @@ function answerRead(raft: Raft, effects: Effects, requester: ReadRequester, inde
 }
 
 /**
- * Drops the reads of a follower whose link was replaced. It may have restarted and use the same ids again, and would
- * then take the response to an old request for the response to a new one.
+ * Drops the reads of a follower whose link was replaced. The follower may have restarted, and may use the same request
+ * ids again. It would then mistake the response to an old request for the response to a new request.
  */
 export function dropReadsFrom(raft: Raft, peer: NodeId): void {
   const { role } = raft;
@@ -160,7 +162,7 @@ export function handleReadIndexResponse(raft: Raft, effects: Effects, { id, inde
   raft.forwardedReads.delete(id);
 }
 
-/** Rejects all reads for which the leader was asked: it has changed, or the link to it is lost. */
+/** Rejects all reads that were forwarded to the leader. Called when the leader has changed, or its link is lost. */
 export function rejectForwardedReads(raft: Raft, effects: Effects): void {
   for (const { tickets } of raft.forwardedReads.values()) rejectReads(effects, tickets);
   raft.forwardedReads.clear();

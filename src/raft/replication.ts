@@ -33,7 +33,7 @@ export function handleAppendEntries(raft: Raft, effects: Effects, from: NodeId, 
   const { log } = raft;
   const { prevLogIndex, entries } = request;
   const prevTerm = log.termAt(prevLogIndex);
-  // Entries before the base are committed, so they match.
+  // Skips the check for compacted entries: they are committed, so they match the leader's.
   if (prevLogIndex >= log.base.index && prevTerm !== request.prevLogTerm) {
     const rejected: AppendEntriesRejected = {
       type: "append-entries-rejected",
@@ -67,7 +67,7 @@ function replaceEntries(raft: Raft, effects: Effects, entries: readonly Entry[])
     rollBackConfigurations(raft, effects, lastKept);
     raft.unpersistedFrom = Math.min(raft.unpersistedFrom, lastKept + 1) as LogIndex;
     raft.durableIndex = Math.min(raft.durableIndex, lastKept) as LogIndex;
-    // Writes in flight still make the entries before durable, but no longer the replaced ones.
+    // A write in flight still makes the entries up to `lastKept` durable, but no longer the entries that are replaced.
     for (const persist of raft.persistsInFlight) persist.lastIndex = Math.min(persist.lastIndex, lastKept) as LogIndex;
   }
   for (const entry of entries) {
@@ -82,7 +82,7 @@ export function handleHeartbeat(raft: Raft, effects: Effects, from: NodeId, { ro
   effects.messages.push({ to: from, message: { type: "heartbeat-response", term: raft.term, round } });
 }
 
-/** Sends each follower the entries that it lacks, as far as its window allows. */
+/** Sends each follower the entries that it lacks, within the limits on unacknowledged messages and bytes. */
 export function replicate(raft: Raft, effects: Effects): void {
   const { role } = raft;
   if (role.name !== "leader") return;
@@ -159,7 +159,7 @@ export function handleAppendEntriesAccepted(
   }
   if (matchIndex > follower.matchIndex) follower.matchIndex = matchIndex;
   if (follower.nextIndex <= matchIndex) follower.nextIndex = logIndex(matchIndex + 1);
-  // A delayed response does not help a follower whose next entry is compacted.
+  // Leaves the mode `snapshot` only if the log still has the follower's next entry. The response may be an old one.
   if (follower.nextIndex > raft.log.base.index) follower.mode = "replicate";
   const { pendingSnapshot } = follower;
   if (pendingSnapshot !== null && follower.matchIndex >= pendingSnapshot.index) follower.pendingSnapshot = null;
@@ -176,7 +176,10 @@ export function handleAppendEntriesAccepted(
   advanceCommitIndex(raft);
 }
 
-/** Ends the round if the follower has all entries that the leader had when it started (thesis, section 4.2.1). */
+/**
+ * Ends a round of catching up, once the follower has all entries that the leader had at the start of the round. A short
+ * round shows that the follower can keep up (thesis, section 4.2.1).
+ */
 function updateCatchUpRound(raft: Raft, follower: Progress): void {
   if (follower.matchIndex < follower.catchUpTarget) return;
   const roundMs = raft.nowMs - follower.catchUpStartMs;
@@ -202,7 +205,7 @@ export function handleAppendEntriesRejected(
   follower.nextIndex = logIndex(Math.max(follower.matchIndex + 1, Math.min(nextIndex, prevLogIndex)));
 }
 
-/** AppendEntries in flight may be lost: finds out again where the logs match. */
+/** Forgets the AppendEntries in flight, which may be lost, and searches again for the point where the logs match. */
 export function startProbing(follower: Progress): void {
   follower.mode = "probe";
   follower.inFlight = [];

@@ -10,12 +10,14 @@ import type { InstallSnapshot } from "./messages.ts";
 import type { Progress, Raft } from "./state.ts";
 import { type LogIndex, logIndex, type NodeId } from "./types.ts";
 
-/** The next entry that the follower needs is compacted. Repeats the message after an election timeout. */
+/**
+ * Tells a follower to fetch a snapshot, because its next entry is compacted. Repeats that after an election timeout.
+ */
 export function sendInstallSnapshot(raft: Raft, effects: Effects, follower: Progress): void {
   const isFirst = follower.mode !== "snapshot";
   if (!isFirst && raft.nowMs - follower.snapshotSentMs < raft.config.electionTimeoutMaxMs) return;
   const { pendingSnapshot } = follower;
-  // Names the same snapshot again, which the follower may have fetched in part, if the log still continues from it.
+  // Offers the same snapshot again while the log continues from it, because the follower may have fetched a part of it.
   const isUsable = pendingSnapshot !== null && pendingSnapshot.index >= raft.log.base.index;
   const { index, term } = isUsable ? pendingSnapshot : raft.snapshot;
   follower.pendingSnapshot = { index, term };
@@ -26,7 +28,9 @@ export function sendInstallSnapshot(raft: Raft, effects: Effects, follower: Prog
   if (isFirst) effects.events.push({ type: "snapshot-offered", term: raft.term, to: follower.id, index });
 }
 
-/** The leader has compacted entries that this follower needs. */
+/**
+ * Asks the driver to fetch the leader's snapshot, because the leader has compacted entries that this follower needs.
+ */
 export function handleInstallSnapshot(raft: Raft, effects: Effects, from: NodeId, message: InstallSnapshot): void {
   const { lastIndex, lastTerm } = message;
   if (lastIndex > raft.commitIndex) {
@@ -47,7 +51,8 @@ function sendAccepted(raft: Raft, effects: Effects, to: NodeId, matchIndex: LogI
  */
 export function handleSnapshotFetched(raft: Raft, effects: Effects, snapshot: Snapshot): void {
   const { index, term, configuration } = snapshot;
-  // The log must not have entries of a term that this server has not reached. It may have restarted since the request.
+  // Adopts the snapshot's term, because a log must not have entries of a later term than its server. This server's term
+  // can be lower if the server has restarted since it requested the snapshot.
   if (term > raft.term) adoptTerm(raft, effects, term);
   if (index > raft.commitIndex) {
     const isInLog = raft.log.termAt(index) === term;
@@ -95,7 +100,7 @@ export function handleCompact(raft: Raft, index: LogIndex): void {
 
 function compactLog(raft: Raft, index: LogIndex): void {
   raft.log.compact(index);
-  // Some of these entries were never written to the disk, and no longer need to be. The log on the disk skips them.
+  // If compacted entries were never written to the disk, the log on the disk has to skip them, so it is reset.
   if (raft.unpersistedFrom <= index) resetLogOnDisk(raft, raft.log.base);
 }
 

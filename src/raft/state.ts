@@ -23,7 +23,10 @@ export interface Progress {
   inFlightBytes: number;
   /** The next entries are being read from the disk. */
   isReadingDisk: boolean;
-  /** When the last response of this term arrived. At first, when the first heartbeat is due: entries wait for a flush. */
+  /**
+   * When the follower's last response in this term arrived. It starts as the time of the first heartbeat, because the
+   * follower can't respond earlier: its response to entries has to wait for a flush.
+   */
   lastContactMs: number;
   /** The last heartbeat round that the follower has responded to. */
   heartbeatRound: number;
@@ -35,10 +38,14 @@ export interface Progress {
    */
   pendingSnapshot: Position | null;
   snapshotSentMs: number;
-  /** Catching up takes rounds: each ends at the last entry that the leader had when it started (thesis, 4.2.1). */
+  /**
+   * The index that ends the present round of catching up: the leader's last entry when the round began (thesis, 4.2.1).
+   */
   catchUpTarget: LogIndex;
   catchUpStartMs: number;
-  /** The last round took less than an election timeout. As a voter, the follower would not delay commits for longer. */
+  /**
+   * The last round took less than an election timeout. So as a voter, the follower would not delay commits for long.
+   */
   canKeepUp: boolean;
 }
 
@@ -70,7 +77,7 @@ export interface Leader {
   heartbeatDeadlineMs: number;
   /** When to check whether a quorum still responds. */
   quorumDeadlineMs: number;
-  /** The last time at which a stall has postponed that check. */
+  /** The last time at which a stall of this process has postponed the quorum check. */
   stalledMs: number;
   /** The number of the last heartbeat sent. */
   heartbeatRound: number;
@@ -80,7 +87,7 @@ export interface Leader {
   queuedReads: ReadRequester[];
   /** Reads that wait for responses to heartbeat `round`. They may then be served at `index`. */
   readRound: { readonly round: number; readonly index: LogIndex; readonly requesters: readonly ReadRequester[] } | null;
-  /** Until then no other server can be elected (thesis, section 6.4.1). -Infinity without leases. */
+  /** Until this time, no other server can be elected (thesis, section 6.4.1). -Infinity without leases. */
   leaseUntilMs: number;
   /** The leader has sent a TimeoutNow, so another server may be elected at any time, in spite of the lease. */
   hasForfeitedLease: boolean;
@@ -105,7 +112,7 @@ export interface ConfigurationEntry {
 export interface PersistInFlight {
   readonly seq: number;
   readonly startMs: number;
-  /** The last entry of the log at that time. */
+  /** The last index of the log when the write started. */
   lastIndex: LogIndex;
   /** The write changes the term or the vote. */
   readonly hasNewVote: boolean;
@@ -126,8 +133,9 @@ export interface Raft {
   role: Role;
 
   /**
-   * Every other server has recorded the incarnation of this one. Before that, a server whose incarnation is not in the
-   * configuration does not vote: it may have lost its disk, and with it a vote or an acknowledgement that it has given.
+   * Whether every other server has recorded the incarnation of this server. Until then, this server votes only if the
+   * configuration has its incarnation. It may have lost its disk, and with the disk a vote or an acknowledgement that
+   * it has given.
    */
   isAdmitted: boolean;
   /** Servers to which a link is open. */
@@ -144,20 +152,25 @@ export interface Raft {
 
   /** When the leader was last heard from. -Infinity if never, or if its link was lost and leases are disabled. */
   leaderContactMs: number;
-  /** Up to this index the log equals that of the current leader. A heartbeat cannot commit more. */
+  /** Up to this index, the log is known to equal the leader's log. A heartbeat can't commit entries after it. */
   matchedIndex: LogIndex;
   /** Elections that this server has lost, or that have timed out, since it last had a leader. */
   failedElections: number;
-  /** Until then, voters may still be writing their votes of the current term. -Infinity once that election has ended. */
+  /**
+   * Until this time, voters may still be flushing their votes of the current term. -Infinity once that election has
+   * ended.
+   */
   votesDueMs: number;
-  /** Stalls since the last pre-vote or contact with a leader. */
+  /** The number of stalls of this process since its last pre-vote, or its last contact with a leader. */
   stalls: number;
   /** Whether this server has contact with a quorum: `lost` from `quorum-lost` until `quorum-regained`. */
   quorum: "starting" | "present" | "lost";
 
   /** Tickets of reads for which this follower has yet to ask the leader. */
   readsToForward: number[];
-  /** Tickets of reads for which it has asked, by the id of the ReadIndex request, oldest first. */
+  /**
+   * Tickets of reads for which this follower has asked the leader, by the id of the ReadIndex request, oldest first.
+   */
   readonly forwardedReads: Map<number, { readonly tickets: readonly number[]; readonly sentMs: number }>;
   /** The id of the last ReadIndex request. */
   lastReadId: number;
@@ -170,7 +183,7 @@ export interface Raft {
   pendingReset: Position | null;
   /** The `seq` of the last `Persist`. */
   persistSeq: number;
-  /** Oldest first. */
+  /** The writes that are not durable yet, oldest first. */
   persistsInFlight: PersistInFlight[];
   /** Up to this index the log is durable on this server. */
   durableIndex: LogIndex;
@@ -208,7 +221,8 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
   if (hardState.commitIndex > log.lastIndex) {
     throw new RangeError(`commit index ${hardState.commitIndex} is past the end of the log, ${log.lastIndex}`);
   }
-  // A fetched snapshot can become durable before the term in which it was sent. This server has not voted in that term.
+  // A fetched snapshot can reach the disk before the term in which it was sent. After a crash in between, the server
+  // adopts the snapshot's term. It has not voted in that term.
   const isOutdated = hardState.term < snapshot.term;
   const raft: Raft = {
     config,
@@ -247,7 +261,10 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
   return raft;
 }
 
-/** The only voter needs no election timeout, unless an uncommitted change made it so: another may still lead. */
+/**
+ * Sets the time of the first election. The only voter does not have to wait for a timeout, unless an uncommitted change
+ * has made it the only voter: then another server may still lead.
+ */
 export function awaitFirstLeader(raft: Raft, loneDelayMs = 0): void {
   const { index, configuration } = getConfigurationEntry(raft);
   const isOnlyVoter = getVoters(configuration).every((voter) => voter === raft.config.id);
@@ -255,7 +272,7 @@ export function awaitFirstLeader(raft: Raft, loneDelayMs = 0): void {
   becomeFollower(raft, null, raft.nowMs + (isAlone ? loneDelayMs : randomRetryTimeoutMs(raft)));
 }
 
-/** Makes this server a follower: of `leader`, or until it hears from one. */
+/** Makes this server a follower of `leader`. With null, it is a follower that has not heard from a leader yet. */
 export function becomeFollower(
   raft: Raft,
   leader: NodeId | null = null,
@@ -321,7 +338,7 @@ export function canKeepUp(raft: Raft, leader: Leader, id: NodeId): boolean {
   return follower.canKeepUp && raft.nowMs - follower.lastContactMs < raft.config.electionTimeoutMinMs;
 }
 
-/** Returns whether this server still knows all votes that were given under its name. See `Raft.isAdmitted`. */
+/** Returns whether this server may vote: it has not lost a disk with votes under its name. See `Raft.isAdmitted`. */
 export const canVote = (raft: Raft): boolean =>
   raft.isAdmitted || findMember(getConfiguration(raft), raft.config.id)?.incarnation === raft.config.incarnation;
 
@@ -349,8 +366,10 @@ export function randomElectionTimeoutMs(raft: Raft): number {
 }
 
 /**
- * The election timeout is long, so that a leader may pause. A server that has no leader waits for none that pauses, and
- * repeats its attempts sooner: after 300 to 600 ms, or from a tenth of a very long election timeout on.
+ * Returns the timeouts after which a server without a leader tries another election. The normal election timeout is
+ * long, so that a leader survives a pause of its process. Without a leader, there is no reason to wait that long.
+ *
+ * The result is 300 to 600 ms. If a tenth of `electionTimeoutMinMs` is longer than 300 ms, it is one to two tenths.
  */
 export function getRetryTimeouts(config: Pick<RaftConfig, "electionTimeoutMinMs" | "electionTimeoutMaxMs">): {
   readonly minMs: number;
@@ -361,7 +380,10 @@ export function getRetryTimeouts(config: Pick<RaftConfig, "electionTimeoutMinMs"
   return { minMs: Math.min(ms, electionTimeoutMinMs), maxMs: Math.min(2 * ms, electionTimeoutMaxMs) };
 }
 
-/** With leases, an earlier leader may still serve reads, so a server has to wait for a whole election timeout. */
+/**
+ * Returns a random time within `getRetryTimeouts`. With leases, it returns a whole election timeout instead, because an
+ * earlier leader may still serve reads.
+ */
 export function randomRetryTimeoutMs(raft: Raft): number {
   if (raft.config.maxClockDrift !== null) return randomElectionTimeoutMs(raft);
   const { minMs, maxMs } = getRetryTimeouts(raft.config);
@@ -370,7 +392,10 @@ export function randomRetryTimeoutMs(raft: Raft): number {
 
 const MAX_BACK_OFF_FACTOR = 32;
 
-/** Returns 1, doubled for each failed election: the voters may need more time, or the candidates more distance. */
+/**
+ * Returns the factor for election delays: 1, doubled for each failed election. An election can fail because the voters
+ * need more time, or because the candidates start too close to each other.
+ */
 export const getBackOffFactor = (raft: Raft): number => Math.min(2 ** raft.failedElections, MAX_BACK_OFF_FACTOR);
 
 /**

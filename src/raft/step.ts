@@ -177,7 +177,7 @@ function handlePersisted(raft: Raft, seq: number): void {
   advanceCommitIndex(raft);
 }
 
-/** Messages on a link are lost when it is replaced. */
+/** Called when a link is opened or lost. The messages that were on their way over the old link may be lost. */
 function forgetMessagesInFlight(raft: Raft, peer: NodeId): void {
   const follower = raft.role.name === "leader" ? raft.role.followers.get(peer) : undefined;
   if (follower !== undefined) startProbing(follower);
@@ -277,7 +277,8 @@ function handleTimers(raft: Raft, effects: Effects): void {
     return;
   }
   checkTransfer(raft, effects, role);
-  // Before the heartbeats: a leader that was suspended for long must not delay the election of its successor.
+  // Checks the quorum before sending heartbeats. Heartbeats from a leader that was suspended for long would only delay
+  // the election of its successor.
   if (nowMs >= role.quorumDeadlineMs) checkQuorum(raft, effects, role);
   if (raft.role !== role) return;
   if (nowMs >= role.heartbeatDeadlineMs) sendHeartbeats(raft, effects, role);

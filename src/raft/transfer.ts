@@ -27,7 +27,7 @@ const getCandidates = (raft: Raft): NodeId[] =>
 
 function chooseTarget(raft: Raft, leader: Leader, to: NodeId | null): NodeId | undefined {
   const matchIndexOf = (id: NodeId): number => leader.followers.get(id)?.matchIndex ?? 0;
-  // A follower that hangs may have the whole log, too.
+  // Prefers followers that have responded recently, because a follower that hangs may also have the whole log.
   const sinceMs = raft.nowMs - getRetryTimeouts(raft.config).minMs;
   const isResponsive = (id: NodeId): number =>
     Number((leader.followers.get(id)?.lastContactMs ?? -Infinity) >= sinceMs);

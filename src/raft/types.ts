@@ -35,7 +35,7 @@ export interface Entry {
   readonly payload: Uint8Array;
 }
 
-/** Added to the size of each payload where bytes are limited: an estimate of what index, term and kind take. */
+/** The estimated size of an entry's index, term and kind. Limits on bytes add it to the size of each payload. */
 export const ENTRY_OVERHEAD_BYTES = 32;
 
 export const entryBytes = (entry: Entry): number => entry.payload.byteLength + ENTRY_OVERHEAD_BYTES;
@@ -77,8 +77,9 @@ export interface RaftConfig {
    */
   readonly maxLogCacheBytes: number;
   /**
-   * How much faster one clock in the cluster may run than another: 0.01 for 1 %. Leaders then serve reads under a lease
-   * (thesis, section 6.4.1). Null disables leases. Must be the same on all servers: followers keep to the leases.
+   * How much faster one clock in the cluster may run than another: 0.01 for 1 %. With a number, leaders serve reads
+   * under a lease (thesis, section 6.4.1). Null disables leases. The value must be the same on all servers, because the
+   * followers have to wait for the leader's lease before they elect another leader.
    */
   readonly maxClockDrift: number | null;
 }

@@ -77,7 +77,10 @@ export class Announcer {
     this.#subscribers.remove(peer);
   }
 
-  /** The nodes that the directories knew at the last call. Each call asks them again. */
+  /**
+   * Returns the URLs of the nodes that the directories listed earlier, and asks the directories again for the next
+   * call.
+   */
   getKnownUrls(): string[] {
     for (const url of this.#connections.keys()) {
       this.#ref(url)
@@ -108,7 +111,8 @@ export class Announcer {
     this.#members = { type: "members", index, members: members.map(({ id, url }) => ({ name: id, url })) };
     for (const url of this.#connections.keys()) {
       this.#send(url, this.#members);
-      this.#claimLeadership(url); // The directory may have rejected it before it knew this node.
+      // Repeats the claim, which the directory may have rejected before it knew this node as a member.
+      this.#claimLeadership(url);
     }
   }
 
@@ -131,7 +135,7 @@ export class Announcer {
     this.#connections.delete(url);
   }
 
-  /** A directory that was restarted knows only its configuration. */
+  /** Sends everything that a directory has to know, because a restarted directory knows only its configuration. */
   #sendAll(url: string): void {
     this.#send(url, { type: "register", name: this.#context.raft.config.id, url: this.#context.url });
     if (this.#members !== null) this.#send(url, this.#members);
@@ -144,7 +148,7 @@ export class Announcer {
     this.#send(url, { type: "claim", term, id: leader.id, url: leader.url });
   }
 
-  /** If the directory cannot be reached, everything is sent again once it is connected. */
+  /** Sends a message to a directory. Ignores a failed connection, because `#sendAll` runs when the link is back. */
   #send(url: string, message: DirectoryMessage): void {
     this.#ref(url)
       .ask(message, { timeoutMs: TIMEOUT_MS })
@@ -168,7 +172,7 @@ export class Announcer {
     this.#context.onEvent({ type: "registered", directory: url });
   }
 
-  /** Reports each reason once, until it no longer applies. */
+  /** Reports a rejection, once for each reason, and schedules another attempt. */
   #handleRejected(url: string, type: DirectoryMessage["type"], error: ConclaveError): void {
     const connection = this.#connections.get(url);
     if (connection === undefined) return;
@@ -177,7 +181,7 @@ export class Announcer {
     connection.rejections.set(type, reason);
     if (isNew) this.#context.onEvent({ type: "rejected-by-directory", directory: url, reason });
     if (error.code === "STALE_CLAIM") return;
-    // The directory may learn from other nodes that this one is a member.
+    // A retry can succeed, because the directory may learn from other nodes that this node is a member.
     connection.backoff.fail(error);
     connection.retry?.cancel();
     connection.retry = this.#context.clock.setTimer(connection.backoff.remainingMs, () => this.#sendAll(url));

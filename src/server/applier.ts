@@ -12,16 +12,16 @@ export interface AppliedEntry {
   readonly entry: Entry;
   /** Null if the entry is not a command. */
   readonly applied: Applied | null;
-  /** How long it took. */
+  /** The time that applying the entry took. */
   readonly workMs: number;
 }
 
 export class Applier {
-  /** How long all entries so far have taken. */
+  /** The total time spent on applying entries. */
   workMs = 0;
   readonly #context: NodeContext;
   #commitIndex: LogIndex = NO_INDEX;
-  /** How many snapshots are being restored. */
+  /** The number of calls of `pause` without a `resume`. No entry is applied unless it is 0. */
   #pauses = 0;
   #isReading = false;
   /** Committed entries that were read from the disk. */
@@ -44,7 +44,7 @@ export class Applier {
     return this.#pauses > 0;
   }
 
-  /** Stops until `resume`, while a snapshot replaces the state. */
+  /** Stops applying entries until `resume`, for example while a snapshot replaces the state. */
   pause(): void {
     this.#pauses++;
   }
@@ -86,7 +86,7 @@ export class Applier {
   #getNext(): readonly Entry[] | null {
     const next = logIndex(this.appliedIndex + 1);
     const entries = this.#entriesRead.filter(({ index }) => index >= next);
-    // The state may have been replaced by an older one since they were read.
+    // Drops the entries from the disk unless they continue the state. An older snapshot may have replaced the state.
     this.#entriesRead = entries[0]?.index === next ? entries : [];
     if (this.#entriesRead.length > 0) return this.#entriesRead;
     return this.#context.raft.log.slice(next, MAX_SLICE_BYTES, this.#commitIndex);

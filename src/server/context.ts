@@ -55,11 +55,13 @@ export interface NodeResources {
   readonly configured: readonly { readonly id: string; readonly url: string }[];
   /** Members through which this node joins a cluster; empty if it is one of the first members. */
   readonly joinUrls: readonly string[];
-  /** The options have named `joinUrls`. Otherwise these are the configured nodes, which may be in another cluster. */
+  /**
+   * Whether `joinUrls` come from the options. Otherwise they are the configured nodes, which may be in another cluster.
+   */
   readonly hasJoinOption: boolean;
-  /** Null unless this node is a replica. */
+  /** Null unless this node has the option `discover`. */
   readonly discovery: DiscoveryResources | null;
-  /** Null unless other processes can take the storage of this node over. */
+  /** Null unless the storage is shared, such as a database, so that another process can take it over. */
   readonly shared: Pick<SharedStorage, "confirm"> | null;
   /** See `NodeOptions.hosting`. */
   readonly getHosting?: (() => Hosting) | undefined;
@@ -67,12 +69,12 @@ export interface NodeResources {
   readonly downtime?: Downtime | undefined;
   /** See `NodeOptions.processes`. */
   readonly processes?: ProcessWatch | undefined;
-  /** The largest quota that this node can hold; undefined if it has no limit. */
+  /** The largest memory quota for the state that this node can hold; undefined if the node has no limit. */
   readonly quotaBytes?: number | undefined;
   /** The state of the core. Only `step` changes it. */
   readonly raft: Raft;
   readonly replica: Replica;
-  /** The records of outcomes in the log. */
+  /** A summary of the log entries in which leaders have recorded the outcomes of commands. */
   readonly records: OutcomeRecords;
   readonly wal: Wal;
   readonly store: SnapshotStore;
@@ -95,28 +97,31 @@ export interface NodeSystem {
   readonly processId: string;
   /** Stores the cluster id, and replaces all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   adoptClusterId(clusterId: string): Promise<void>;
-  /** Restarts this node, so that it leaves its first start and joins this cluster. */
+  /** Restarts this node, which is in its first start, so that it joins the existing cluster with this id. */
   joinExisting(clusterId: string): void;
-  /** Restarts this node as the first one of a new cluster, with the state of its backup. Null if it has none. */
+  /** Restarts this node as the first node of a new cluster, with the state of its backup. Null if it has no backup. */
   readonly restore: (() => void) | null;
-  /** Restarts this replica as the first one of a new cluster, with the state of its backup if it has one. */
+  /** Restarts a node with `discover` as the first node of a new cluster, with the state of its backup if it has one. */
   foundCluster(): void;
-  /** Restarts this replica as the only member of a new generation, with its data. */
+  /** Restarts a node with `discover` as the only member of a forced cluster, which continues from the node's data. */
   forceCluster(): void;
-  /** Asks a node over a link for this request alone. */
+  /** Sends a request to a node over a temporary connection, and returns the answer. */
   ask(url: string, message: NodeMessage): Promise<NodeAnswer>;
-  /** Sends a request to a node with which this one has no link, unless another one is on its way there. */
+  /** Like `ask`, but ignores the answer. Does nothing while an earlier request to this URL is open. */
   tellOnce(url: string, message: NodeMessage): void;
-  /** Why the last attempt to connect to this URL has failed; null if none has. */
+  /** Returns why the last attempt to connect to this URL has failed; null if no attempt has failed. */
   getConnectFailure(url: string): string | null;
-  /** Stops the node, and every later start with its data. */
+  /** Stops the node, and records the failure on its disk, so that every later start with this data fails too. */
   stopForGood(failure: NodeFailure): void;
 }
 
 export interface NodeContext extends NodeResources {
   readonly peers: Peers;
   readonly state: NodeState;
-  /** These timers end when the node stops. `sleep` needs `clock`, because it has to return also then. */
+  /**
+   * Timers that are cancelled when the node stops. Pass `clock` to `sleep` instead, because a sleep has to end even
+   * then.
+   */
   readonly timers: Pick<Clock, "nowMs" | "setTimer">;
   /** Other actors, and the links to their processes. */
   readonly actor: Pick<ActorContext, "ref" | "keepLink" | "watch">;
@@ -133,7 +138,10 @@ export interface NodeContext extends NodeResources {
   readonly fail: (error: unknown) => void;
 }
 
-/** Whether this node is the only member. After the loss of its data, it may see a configuration in which it once was. */
+/**
+ * Whether this node is the only member. It also has to be able to vote, because a node that has lost its data may
+ * replay an old configuration in which it was the only member.
+ */
 export function isAlone(raft: Raft): boolean {
   const { members } = getConfiguration(raft);
   return members.length === 1 && members[0]?.id === raft.config.id && canVote(raft);
@@ -146,7 +154,10 @@ export const isFounder = ({
 }: Pick<IdentityFile, "clusterId" | "initialMembers">): boolean =>
   clusterId === null ? initialMembers.length > 0 : isFoundedBy(clusterId, initialMembers);
 
-/** Whether this node waits for other initial members, and may join another cluster: it has promised nothing yet. */
+/**
+ * Whether this node still waits for the other initial members. It has neither a term nor an entry then, so it may join
+ * another cluster.
+ */
 export const canLeaveFirstStart = ({ identity, raft }: Pick<NodeContext, "identity" | "raft">): boolean =>
   isFounder(identity) && identity.initialMembers.length > 1 && raft.term === 0 && raft.log.lastIndex === 0;
 

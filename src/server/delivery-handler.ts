@@ -43,7 +43,10 @@ export class DeliveryHandler {
   readonly #context: NodeContext;
   readonly #parts: NodeParts;
   readonly #getStatus: () => NodeStatus;
-  /** Peers that have sent an invalid message. Only the first one of each is reported, so that no peer can flood the log. */
+  /**
+   * The peers that have sent an invalid message. Only a peer's first invalid message is reported, so it can't flood the
+   * log.
+   */
   readonly #reported = new WeakSet<Peer>();
 
   constructor(context: NodeContext, parts: NodeParts, getStatus: () => NodeStatus) {
@@ -85,9 +88,10 @@ export class DeliveryHandler {
   }
 
   /**
-   * Connects the sender of a message if it is a node that is not connected yet. This node keeps links to the members that it
-   * knows, but others may have opened the link: the leader of a cluster that this node is joining, a member that has moved, or
-   * one that was removed and does not know it.
+   * Adds the sender of a message to `Peers`, if it is a node that is not there yet. Returns whether it was added.
+   *
+   * This node keeps links to the members that it knows, but another node may have opened the link: the leader of a
+   * cluster that this node is joining, a member that has moved, or a removed member that does not know of its removal.
    */
   #connectSender(peer: Peer): boolean {
     if (!this.#isNode(peer) || this.#context.peers.hasIncarnation(peer)) return false;
@@ -114,13 +118,16 @@ export class DeliveryHandler {
     for (const input of this.#context.peers.update()) this.#context.submit(input);
   }
 
-  /** Clients have no URL. Whatever answers at the URL of a directory is not a node, even if it says so. */
+  /**
+   * Whether a peer is another node. Clients have no URL, and a process at the URL of a directory never counts as a
+   * node.
+   */
   #isNode({ hello, url }: Peer): boolean {
     const { raft, directories } = this.#context;
     return hello.url !== null && url !== null && hello.name !== raft.config.id && !directories.includes(url);
   }
 
-  /** Does not throw: an error would drop the rest of the batch. */
+  /** Handles one message, and never throws, because an error would drop the other messages of the turn. */
   #handleMessage(message: NodeMessage, sender: Sender, answer: Answer<NodeAnswer> | null): void {
     try {
       if (answer !== null) this.#handleRequest(message, sender, answer);
@@ -193,7 +200,7 @@ export class DeliveryHandler {
         if (peers.isTrusted(peer)) stateCheck.handleDigest(peer.hello.name, message);
         return;
       default:
-        return; // A request without an answer has no effect.
+        return; // Ignores a request that was sent without expecting an answer.
     }
   }
 
@@ -319,7 +326,7 @@ export class DeliveryHandler {
         this.#parts.machineActivation.pin(message, peer, answer);
         return;
       case "take-snapshot":
-        // The snapshot contains everything that any node has acknowledged before.
+        // Catches up first, so that the snapshot contains every write that any node has acknowledged before.
         reads.catchUp(peer).then(() => this.#parts.snapshots.served.begin(peer, answer), answer.fail);
         return;
       case "record-backup":
@@ -352,7 +359,9 @@ export class DeliveryHandler {
     return this.#parts.discovery;
   }
 
-  /** Nodes read several parts at a time if they need to, clients only one. */
+  /**
+   * Answers a request for a part of a snapshot. A node may read several parts at a time, and a client only one part.
+   */
   #readSnapshot(index: number, offset: number, peer: Peer | null, answer: Answer<NodeAnswer>): void {
     const { snapshots } = this.#parts;
     if (peer === null || !this.#context.peers.has(peer)) {

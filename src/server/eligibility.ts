@@ -12,7 +12,8 @@ export function announceState(context: NodeContext, to: readonly Peer[] = contex
 }
 
 export function handlePeerState(context: NodeContext, peer: Peer, state: ReplicaState["name"]): void {
-  // The peer has dropped the first message if it still had a link to the last process of this node.
+  // Answers a peer's first report with this node's state. The peer may have dropped the earlier message, if it still
+  // had a link to the previous process of this node.
   if (context.peers.setState(peer, state)) announceState(context, [peer]);
   else submitIneligible(context);
 }

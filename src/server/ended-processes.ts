@@ -1,6 +1,7 @@
 /**
- * Writes to the log which processes of clients have ended, so that their leases and jobs end without waiting for their
- * deadlines. A lost link is only the reason to look: the proof comes from `ProcessWatch`, and never from a client.
+ * Writes to the log which client processes have ended, so that their leases and jobs end without waiting for a timeout.
+ * A lost link does not prove that a process has ended, and only starts a check. The proof comes from `ProcessWatch`,
+ * and never from a client.
  */
 
 import type { NodeContext } from "./context.ts";
@@ -12,7 +13,10 @@ export class EndedProcesses {
   readonly #context: NodeContext;
   readonly #proposals: Pick<Proposals, "propose">;
   #isPending = false;
-  /** The last term whose first tick was proposed. No entry of a term may precede that. */
+  /**
+   * The last term in which this node has proposed its first tick (see `ticker.ts`). Other entries have to wait for that
+   * tick.
+   */
   #tickedTerm = 0;
 
   constructor(context: NodeContext, proposals: Pick<Proposals, "propose">) {

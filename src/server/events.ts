@@ -5,13 +5,24 @@ import type { RaftEvent } from "../raft/index.ts";
 import type { ActorEvent } from "../transport/mailbox/index.ts";
 
 export type MembershipEvent =
-  /** First start: the node does not vote until these members have registered it. */
+  /**
+   * In its first start, the node waits for these members. It does not vote until all of them have stored the id of its
+   * data.
+   */
   | { readonly type: "first-start"; readonly waitsFor: readonly string[] }
-  /** First start of a bootstrapped node: it does not lead until a majority of these nodes, itself included, belongs to its cluster. */
+  /**
+   * A bootstrapped node has started. It does not lead until a majority of these nodes, including itself, has joined its
+   * cluster.
+   */
   | { readonly type: "bootstrapped"; readonly nodes: readonly string[] }
-  /** All other members have registered this node, or a majority has joined the bootstrapped one, so that it may vote. */
+  /**
+   * The node may vote now: all other members have stored the id of its data, or a majority has joined it after a
+   * bootstrap.
+   */
   | { readonly type: "admitted" }
-  /** The members know other data under this node's name. It has lost its data, and joins again as a new node. */
+  /**
+   * The node `by` knows other data under this node's name. So this node has lost its data, and joins the cluster again.
+   */
   | { readonly type: "unrecognized"; readonly by: string }
   /** The option `restore` has no effect, because the node belongs to a cluster, or joins one that exists. */
   | { readonly type: "restore-skipped"; readonly file: string; readonly reason: string }
@@ -21,7 +32,10 @@ export type MembershipEvent =
   | { readonly type: "no-leader"; readonly reason: string }
   /** A replica of another cluster answers under the name in `discover`. The two clusters share nothing. */
   | { readonly type: "second-cluster"; readonly id: string; readonly url: string }
-  /** This replica stops with its vote: it has reached no leader, or its process exits and its node has no thread. */
+  /**
+   * This replica stops without handing its vote to another replica. Either it has reached no leader, or its process is
+   * exiting and its node has no thread of its own.
+   */
   | { readonly type: "vote-kept" }
   /** The node was removed from the cluster, and stops. */
   | { readonly type: "removed" };
@@ -29,7 +43,7 @@ export type MembershipEvent =
 /** A client has asked for something that only administrators may do. */
 export interface AdminEvent {
   readonly type: "admin-request";
-  /** `change`: of the members. `take-snapshot`: for a backup. */
+  /** The action. `change` is a change of the members, and `take-snapshot` is the start of a backup. */
   readonly request:
     | "change"
     | "transfer"
@@ -50,7 +64,7 @@ export type RegistrationEvent =
 
 export type SnapshotEvent =
   | { readonly type: "snapshot-taken"; readonly index: number; readonly bytes: number; readonly tookMs: number }
-  /** Tried again later. Until then the log keeps growing. */
+  /** A snapshot could not be written. The node tries again later, and its log keeps growing until then. */
   | { readonly type: "snapshot-failed"; readonly reason: string }
   | { readonly type: "compacted"; readonly through: number; readonly logBytes: number }
   | { readonly type: "fetching-snapshot"; readonly from: string; readonly index: number; readonly resumedAt: number }
@@ -58,13 +72,16 @@ export type SnapshotEvent =
   /** A snapshot on this node's disk, or a part that it has received, is damaged. */
   | { readonly type: "snapshot-damaged"; readonly index: number; readonly reason: string };
 
-/** See the folder `divergence`. */
+/** Events of the checks that all nodes have the same state, and of the repair of a node whose state differs. */
 export type StateEvent =
   | { readonly type: "states-agree"; readonly index: number; readonly nodes: readonly string[] }
   /** No majority has the same state. An operator has to decide which one is right. */
   | { readonly type: "states-differ"; readonly index: number; readonly groups: readonly (readonly string[])[] }
   | { readonly type: "comparison-failed"; readonly index: number; readonly reason: string }
-  /** `others`: the nodes that agree on another state; empty if the difference was found before the last start. */
+  /**
+   * The state of this node differs from the cluster's state. `others` are the nodes that agree with each other. The
+   * list is empty if the difference was found before the last start.
+   */
   | { readonly type: "diverged"; readonly index: number; readonly others: readonly string[] }
   /** Commands of a machine had other outcomes on this node than on the leader. The node copies the state of the leader. */
   | {
@@ -75,16 +92,18 @@ export type StateEvent =
     }
   /** An operator has decided that the cluster continues with the state of the node `from`. All other nodes copy it. */
   | { readonly type: "state-adopted"; readonly index: number; readonly from: string }
-  /** The repair is retried. */
+  /** An attempt to copy the state of the leader has failed. The node tries again. */
   | { readonly type: "repair-delayed"; readonly reason: string }
   | { readonly type: "state-replaced"; readonly index: number; readonly from: string }
   | { readonly type: "repaired"; readonly index: number };
 
 export type MachineEvent =
-  /** All members read this protocol version. From now on, older releases cannot read the data. */
+  /**
+   * All members can read this protocol version, so the cluster now uses it. Older releases can no longer read the data.
+   */
   | { readonly type: "protocol-activated"; readonly version: number }
   | { readonly type: "machine-failed"; readonly index: number; readonly error: string }
-  /** The only member of a cluster has run a command twice, as it does now and then, and got two outcomes. */
+  /** A command gave two different outcomes. A node that is alone finds that by running some commands twice. */
   | {
       readonly type: "command-not-deterministic";
       readonly machine: string;
@@ -92,8 +111,9 @@ export type MachineEvent =
       readonly index: number;
     }
   /**
-   * The log does not say that this command was completed before the node started. It runs as soon as the listener returns,
-   * so log this synchronously: the command may never end. `id` is its name in the option `skipCommands`.
+   * The node is about to run a command again, and the log does not show that the command ended before the restart. The
+   * command runs as soon as the listener returns, and may never end, so log this event synchronously. To skip the
+   * command, pass `id` in the option `skipCommands`.
    */
   | {
       readonly type: "command-resumed";
@@ -102,7 +122,10 @@ export type MachineEvent =
       readonly index: number;
       readonly id: string;
     }
-  /** An operator has pinned a machine at this version. With 0 it was removed, and with null it was unpinned. */
+  /**
+   * An operator has pinned a machine at this version. Version 0 means that it was removed, and null that it was
+   * unpinned.
+   */
   | { readonly type: "machine-pinned"; readonly name: string; readonly version: number | null }
   /** A version of a machine is not activated, because its initial state or `upgrade` throws. */
   | ({ readonly type: "activation-failed"; readonly reason: string } & MachineVersion);
@@ -131,7 +154,7 @@ export type NodeProcessEvent =
   /** The process has no free file descriptor. Writes that need a new file wait until `can-open-files`. */
   | { readonly type: "too-many-open-files" }
   | { readonly type: "can-open-files" }
-  /** The event loop was blocked `count` times since the last event, for at most `lagMs`. */
+  /** The event loop was blocked `count` times since the last such event. `lagMs` is the longest of these delays. */
   | { readonly type: "stalled"; readonly lagMs: number; readonly count: number }
   | { readonly type: "invalid-message"; readonly from: string; readonly reason: string }
   | { readonly type: "sessions-expired"; readonly count: number };

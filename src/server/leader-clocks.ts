@@ -1,12 +1,14 @@
 /**
- * Follows the monotonic clocks of recent leaders, so that the next one can say how much time has passed since the last
- * entry, whatever the wall clocks show. See `machine/cluster-time.ts`.
+ * Follows the monotonic clocks of recent leaders. With that, the next leader can tell how much time has passed since
+ * the last entry, whatever the wall clocks show. See `machine/cluster-time.ts`.
  *
- * Each entry that arrives from its own leader is a reading of that leader's clock. A node measures the age of the
- * reading with its own clock, from the arrival. So the age may be too short by a network delay, but is never too long.
+ * Each entry carries the time of its leader's clock. An entry that arrives from that leader is a reading of the clock.
+ * A node measures the age of a reading with its own clock, from the arrival of the entry. So the age may be too short
+ * by a network delay, but is never too long.
  *
- * Nodes pass their readings on when a link opens, before they vote, and when they are elected. So readings outlast a
- * rolling restart of an idle cluster, and a node that is elected right after its start has those of its voters.
+ * Nodes pass their readings on when a link opens, before they vote, and when they are elected. So the readings survive
+ * a rolling restart of an idle cluster, and a node that is elected right after its start has the readings of its
+ * voters.
  */
 
 import { type Entry, EntryKind } from "../raft/index.ts";
@@ -16,7 +18,10 @@ import type { NodeContext } from "./context.ts";
 
 export class LeaderClocks {
   readonly #context: NodeContext;
-  /** The last reading of each term, and a time of this node's clock by which it had been taken. */
+  /**
+   * The last reading of each term. `clockMs` is on the leader's clock. `takenMs` is on this node's clock, and is not
+   * earlier than the moment of the reading.
+   */
   readonly #readings = new Map<number, { readonly clockMs: number; readonly takenMs: number }>();
 
   constructor(context: NodeContext) {
@@ -43,13 +48,16 @@ export class LeaderClocks {
   /** Called with the entries that are appended to the log. */
   handleEntries(entries: readonly Entry[]): void {
     const last = entries.findLast(({ kind }) => kind === EntryKind.command);
-    // An entry of an earlier term may have waited on a disk while all nodes were down.
+    // Ignores entries of earlier terms, because such an entry may have waited on a disk while all nodes were down.
     if (last?.term !== this.#context.raft.term) return;
     const times = timesOf(last.payload);
     if (times !== null) this.add({ term: last.term, clockMs: times.clockMs, ageMs: 0 });
   }
 
-  /** Keeps the later reading of a term, and of two equal ones that with less delay. */
+  /**
+   * Stores a reading if it is later than the known reading of its term. Of two equal readings, keeps the one that
+   * arrived first.
+   */
   add({ term, clockMs, ageMs }: ClockReading): void {
     const takenMs = this.#context.clock.nowMs() - ageMs;
     const known = this.#readings.get(term);

@@ -1,8 +1,10 @@
 /**
- * Backups that end with a part of the log. A process that lacks the machines of a stopped node can't compute its state,
- * so it saves the last snapshot and the entries after it. The restore applies them.
+ * Writes and loads backups that consist of a snapshot and the log entries after it.
  *
- * Each entry is one more piece of the snapshot: u53 term, u8 kind, payload.
+ * The command line uses them for a stopped program with machines of its own. It lacks the code of these machines, so it
+ * can't compute the present state. The restore applies the entries instead.
+ *
+ * In the file, each entry is one more piece after the pieces of the snapshot: u53 term, u8 kind, payload.
  */
 
 import type { Replica } from "../machine/index.ts";
@@ -32,8 +34,8 @@ interface Place {
 }
 
 /**
- * Writes a backup from the files of the only member of a cluster, which commits its whole log. The caller has their lock.
- *
+ * Writes a backup from the files of a stopped node. The node has to be the only member of its cluster, so that its
+ * whole log counts as committed. The caller has to hold the lock of the data directory.
  * @throws ConclaveError `INVALID_ARGUMENT` without data, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FULL`, `DISK_FAILED`
  */
 export async function writeLogBackup({ disk, path: folder }: Place, target: Place, clock: Clock): Promise<void> {

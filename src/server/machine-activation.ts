@@ -1,14 +1,16 @@
 /**
- * Activates named state machines. The leader proposes the newest version of each machine that all members can run. A member
- * that is disconnected counts with the versions that it had last, because it may come back with the same program. If a member was
- * never connected to this leader, no machine is upgraded: its host may still have the previous program, and a rolling upgrade can be
- * undone until the last member is upgraded. But new machines start.
+ * Decides which version of each named state machine the cluster runs. The leader proposes, or activates, the newest
+ * version that all members can run.
  *
- * Activates protocol versions in the same way, but only while all members are connected.
+ * A disconnected member counts with the versions that it had last, because it may come back with the same program. If a
+ * member was never connected to this leader, no machine is upgraded, because that member may still have the previous
+ * program. So a rolling upgrade can be undone until the last member is upgraded. A new machine starts even then.
  *
- * An operator can pin a machine at a version, remove it, or unpin it. Nothing else takes a machine back. An older program
- * can't apply the log before a pin, so each node that applies one replaces that log by a snapshot. The older program starts
- * from this snapshot, and a new member receives it.
+ * Protocol versions are activated in the same way, but only while all members are connected.
+ *
+ * An operator can pin a machine at a version, remove it, or unpin it. A pin is the only way back to an older version.
+ * An older program can't apply the log before the pin, so each node replaces that log by a snapshot when it applies the
+ * pin. The older program starts from this snapshot, and a new member receives it.
  */
 
 import type { SupportedMachine } from "../machine/index.ts";
@@ -24,13 +26,15 @@ import type { NodeContext } from "./context.ts";
 import type { Proposals } from "./requests/proposals.ts";
 import type { Snapshots } from "./snapshots/snapshots.ts";
 
-/** A member has this much time for its snapshot, in addition to twice the time that the leader has needed. */
+/**
+ * How long a member may take for its snapshot after a pin, in addition to twice the time that the leader has needed.
+ */
 const SNAPSHOT_WAIT_MS = 10_000;
 const POLL_MS = 50;
 
 /** The versions of a machine that a program can run. */
 type MachineVersions = Pick<SupportedMachine, "name" | "versions" | "downgrades">;
-/** By name of the machine. */
+/** The versions that one program can run, by the name of the machine. */
 type SupportedVersions = ReadonlyMap<string, MachineVersions>;
 
 interface ActivationParts {
@@ -48,7 +52,7 @@ export class MachineActivation {
   readonly #proposed = new Map<string, number>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
-  /** The entry of the last pin, and whether this node has written its snapshot. */
+  /** The log index of the last pin, and whether this node has written the snapshot that follows it. */
   #lastPin = { index: 0, isSaved: Promise.resolve(true) };
 
   constructor(context: NodeContext, parts: ActivationParts) {
@@ -63,7 +67,8 @@ export class MachineActivation {
 
   /** Handles the versions that another node can run. */
   handleVersions(peer: Peer, machines: readonly MachineVersions[]): void {
-    // The peer has dropped the first message if it still had a link to the last process of this node.
+    // Answers a peer's first report with this node's versions. The peer may have dropped the earlier message, if it
+    // still had a link to the previous process of this node.
     if (!this.#connected.has(peer)) this.#sendVersions(peer);
     this.#connected.set(peer, new Map(machines.map((one) => [one.name, one])));
     this.checkAgain();
@@ -80,7 +85,10 @@ export class MachineActivation {
     this.#hasChanged = true;
   }
 
-  /** Handles an operator's request to the leader. @throws ConclaveError `INVALID_ARGUMENT`, `MACHINE_FAILED`, `BUSY` */
+  /**
+   * Pins, removes or unpins a machine, at an operator's request to the leader.
+   * @throws ConclaveError `INVALID_ARGUMENT`, `MACHINE_FAILED`, `BUSY`
+   */
   pin({ name, version }: Omit<Pin, "from">, peer: Peer | null, answer: Answer<NodeAnswer>): void {
     const { raft, replica } = this.#context;
     if (raft.role.name === "leader" && replica.appliedIndex < raft.role.noopIndex) {
@@ -94,13 +102,13 @@ export class MachineActivation {
       .then((unprepared) => answer.ok({ type: "pinned", unprepared }), answer.fail);
   }
 
-  /** Called on every node after the entry at `index`. */
+  /** Called on every node after it has applied an activation or a pin, at `index`. */
   handleApplied({ entry, hasEffect }: Extract<Applied, { type: "machine-switched" }>, index: number): void {
     const { type, name, version } = entry;
     const { snapshots } = this.#parts;
     this.checkAgain();
     if (hasEffect) this.#proposed.delete(name);
-    // Then a start needs neither the previous version, nor the `upgrade` as it is now.
+    // Takes a snapshot, so that a restart needs neither the previous version, nor the present code of `upgrade`.
     if (!hasEffect || (type === "activate" && version > 1)) snapshots.take().catch(() => {});
     if (type !== "pin" || !hasEffect) return;
     this.#context.onEvent({ type: "machine-pinned", name, version });
@@ -113,7 +121,9 @@ export class MachineActivation {
     this.checkAgain();
   }
 
-  /** Whether the program of another member has the active version of every machine. Otherwise it is going to stop. */
+  /**
+   * Whether the program of another member has the active version of every machine. A member that lacks one will stop.
+   */
   canRunActive(id: string): boolean {
     return this.#context.replica.supported.every(
       ({ name, active }) => active === null || this.#versionsOf(id, name)?.versions.includes(active) === true,
@@ -127,7 +137,7 @@ export class MachineActivation {
     return [...(isProtocolDue ? [protocol] : []), ...this.#getDueMachines()];
   }
 
-  /** The highest protocol version of all members; 0 if one is not connected. */
+  /** Returns the highest protocol version that all members support; 0 if a member is not connected. */
   #getCommonProtocolVersion(): number {
     const { raft, peers } = this.#context;
     const others = getConfiguration(raft).members.filter(({ id }) => id !== raft.config.id);
@@ -150,7 +160,7 @@ export class MachineActivation {
     });
   }
 
-  /** Returns false if the same entry is already proposed. */
+  /** Notes that a version is being proposed. Returns false if it is already proposed. */
   #addProposal({ name, version }: Activation): boolean {
     const isNew = this.#proposed.get(name) !== version;
     this.#proposed.set(name, version);
@@ -167,7 +177,7 @@ export class MachineActivation {
     if (machines.length > 0) peers.send(peer, { type: "machines", machines });
   }
 
-  /** Tries an activation on this node, so that one that fails does not take the time of all nodes. */
+  /** Tries an activation on this node first, so that an activation that fails does not take the time of all nodes. */
   #canActivate(activation: Activation): boolean {
     const { replica, onEvent } = this.#context;
     try {
@@ -188,7 +198,10 @@ export class MachineActivation {
     return (peer === null ? this.#disconnected.get(id) : this.#connected.get(peer))?.get(name);
   }
 
-  /** A `downgrade` needs no new version, so some members may lack it. They would stop when they apply the pin. */
+  /**
+   * Throws unless all connected members have the `downgrade` functions that a pin needs. A `downgrade` can be added
+   * without a new version, so some members may lack it. They would stop when they apply the pin.
+   */
   #checkDowngrades({ name, version, from }: Pin): void {
     if (version === null || version === NO_VERSION) return;
     const { peers } = this.#context;
@@ -204,7 +217,7 @@ export class MachineActivation {
     );
   }
 
-  /** Waits for the snapshots after the last pin, and returns the members that have none. */
+  /** Waits until the members have written their snapshots after the last pin. Returns the members that have not. */
   async #findUnprepared(): Promise<string[]> {
     const { clock, raft } = this.#context;
     const { index, isSaved } = this.#lastPin;

@@ -1,10 +1,10 @@
 /**
- * The work of a node apart from client calls and replication: it keeps links to the members, announces the leader, joins the
- * cluster, activates machines, and more. Most turns do not need it.
+ * Maintenance is the work of a node apart from client calls and replication. It keeps links to the members, announces
+ * the leader, joins the cluster, activates machines, and more. Most turns do not need it.
  *
- * Maintenance depends on the links, the time, and the part of the core's state in `Situation`. It is due after every delivery
- * and input that is not routine. Routine ones, such as Raft messages, require it only if the step has changed the situation,
- * for example if there is a new leader.
+ * This work depends on the links, the time, and the part of the Raft state that is in `Situation`. So maintenance runs
+ * after every message and input that is not listed as routine below. After a routine message, such as a Raft message,
+ * it runs only if the step has changed the situation, for example because there is a new leader.
  */
 
 import {
@@ -50,7 +50,10 @@ interface Situation {
   readonly role: Raft["role"]["name"];
   readonly leader: string | null;
   readonly configuration: ConfigurationEntry;
-  /** Grows until the newest configuration, and on a leader the first entry of its term, are committed. */
+  /**
+   * The commit index, but at most the index of the newest configuration, or of a leader's no-op if that is later. So
+   * the situation changes when these entries are committed, but not with every later commit.
+   */
   readonly settledIndex: number;
 }
 
@@ -77,7 +80,7 @@ export class Maintenance {
     return this.#role;
   }
 
-  /** In Unix time. */
+  /** When the node got its present role, in milliseconds since 1970. */
   get roleSince(): number {
     return this.#roleSince;
   }
@@ -92,7 +95,7 @@ export class Maintenance {
     });
   }
 
-  /** Makes maintenance due in this turn, or in the next one if `run` was called. */
+  /** Makes maintenance run in this turn, or in the next turn if `run` was already called in this turn. */
   request(): void {
     this.#isDue = true;
   }
@@ -147,7 +150,8 @@ export class Maintenance {
     if (role !== this.#role) this.#roleSince = clock.timeMs();
     this.#role = role;
     this.#parts.memberHealth.maintain();
-    this.#parts.memberKeeper.maintain(); // First: it answers replicas to which the next call closes the links.
+    // Has to answer the nodes that leave before `updateLinks` closes the links to them.
+    this.#parts.memberKeeper.maintain();
     membership.updateLinks();
     for (const input of peers.update()) submit(input);
     membershipChanges.recordIncarnations();
@@ -175,7 +179,10 @@ export class Maintenance {
     announceState(this.#context);
   }
 
-  /** When this node's disk became full, those of the others may have been full as well. Its memory would fill with entries. */
+  /**
+   * Transfers leadership from this node, whose disk is full, to a voter with space. The first attempt may have failed
+   * because the other disks were full too. If this node kept leading, unwritten entries would fill its memory.
+   */
   #transferToFreeDisk(): void {
     const { raft, peers, submit } = this.#context;
     const { admission, membership } = this.#parts;
@@ -193,7 +200,7 @@ export class Maintenance {
     this.#parts.endedProcesses.run();
     const quota = this.#parts.quota.getDue();
     if (quota !== null) proposals.propose(quota);
-    // An upgrade is tried on the state first, which has to include the entries of earlier terms.
+    // Activations wait until the entries of earlier terms are applied, because an upgrade is first tried on the state.
     const { raft, replica } = this.#context;
     const isReplayed = raft.role.name === "leader" && replica.appliedIndex + 1 >= raft.role.noopIndex;
     for (const machine of isReplayed ? machineActivation.getDue() : [])

@@ -1,6 +1,6 @@
 /**
- * A node has two states beside its role in Raft: that of its replica, and that of its membership. This file owns both, and
- * has the one table that says what they allow. `src/guides/how-it-works/node-states.md` draws them.
+ * A node has two states beside its role in Raft: the state of its replica, and its state as a member. This file owns both,
+ * and has the table of what they allow. `src/guides/how-it-works/node-states.md` draws them.
  */
 
 import { busy, ConclaveError } from "../platform/errors.ts";
@@ -74,7 +74,7 @@ export class NodeState {
     return this.#stop.signal;
   }
 
-  /** The entry since which the state is wrong; null unless the replica is `diverged` or `adopting`. */
+  /** The index of the entry since which the state is wrong; null unless the replica is `diverged` or `adopting`. */
   get divergedAt(): number | null {
     return "index" in this.#replica ? this.#replica.index : null;
   }
@@ -98,12 +98,12 @@ export class NodeState {
   }
 
   may(action: Action): boolean {
-    // Before its first start ends, a node has no log to replay.
+    // In its first start, a node has no log to replay, so its replica counts as `serving`.
     const replica = this.#member === "first-start" && this.replica === "replaying" ? "serving" : this.replica;
     return ALLOWED[replica].includes(action) && ALLOWED[this.#member].includes(action);
   }
 
-  /** Checks a request. @throws ConclaveError that of `getRejection` */
+  /** Rejects a request that the states do not allow. @throws ConclaveError `DIVERGED`, `BUSY` */
   check(action: Action): void {
     if (!this.may(action)) throw this.getRejection();
   }
@@ -115,7 +115,10 @@ export class NodeState {
     return new ConclaveError("DIVERGED", `${cause} It rejects requests until it has copied the state of the leader.`);
   }
 
-  /** Checks the node's own conduct. @throws Error which stops the node, because only a bug can break the table */
+  /**
+   * Asserts that the states allow what the node is doing. @throws Error which stops the node, because only a bug can
+   * cause it
+   */
   assert(action: Action): void {
     if (!this.may(action))
       throw new Error(`"${action}" is not allowed in the states ${this.replica} and ${this.#member}`);

@@ -1,13 +1,14 @@
 /**
- * The node actor: one replica of the cluster. It works in turns. A turn receives what has arrived, passes the resulting inputs
- * to the core (`step`), and carries out the effects: writes to the log, messages to other nodes, entries for the state machine,
- * and answers to clients. `parts.ts` lists the parts that do this.
+ * The actor of a node. It works in turns. A turn receives the messages that have arrived, passes the resulting inputs
+ * to the Raft core (`step`), and carries out the effects: writes to the log, messages to other nodes, entries for the
+ * state machine, and answers to clients. `parts.ts` lists the parts that do this.
  *
- * Most turns only pass entries or heartbeats on. So a part is called when its input has changed:
- *
- * - with the effects of the step that concern it;
- * - by `maintenance.ts`, if it depends on the leader, the members or the links;
- * - by `#advance`, if it depends on the replicated state. That also runs after maintenance, and after a call of `requestAdvance`.
+ * Most turns only pass entries or heartbeats on. To keep these turns cheap, a part is called only when its input has
+ * changed:
+ * - A part gets the effects of a step that concern it.
+ * - `maintenance.ts` calls the parts that depend on the leader, the members or the links.
+ * - `#advance` calls the parts that depend on the replicated state. It runs when there are entries to apply, after
+ * maintenance, and after a call of `requestAdvance`.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
@@ -46,7 +47,7 @@ export class NodeActor {
   readonly #revokedSecrets = new Set<string>();
   /** The inputs for the next step. */
   readonly #inputs: RaftInput[] = [];
-  /** A turn was requested, or is collecting inputs. Then no other one has to be requested. */
+  /** True if a turn is already requested, or is collecting its inputs. A new input then needs no further request. */
   #isAwake = false;
   /** `#advance` has to run, even if there is nothing to apply. */
   #isAdvanceDue = true;
@@ -78,7 +79,7 @@ export class NodeActor {
     this.#maintenance = new Maintenance(this.#context, this.#parts);
     this.reports = new Reports(this.#context, this.#parts, this.#maintenance);
     this.#deliveries = new DeliveryHandler(this.#context, this.#parts, () => this.reports.status());
-    // If the event loop was blocked, the tick is late. Then messages that have already arrived are handled first.
+    // The tick is deferred, so that messages that arrived while the event loop was blocked are handled before timeouts.
     this.#tickAlarm = new Alarm(this.#context.timers, () => clock.defer(() => this.#submit({ type: "tick" })));
   }
 
@@ -86,7 +87,7 @@ export class NodeActor {
     return keepsVote(this.#context);
   }
 
-  /** One turn. */
+  /** Runs one turn, with all messages that have arrived since the last turn. */
   readonly behaviour: Behaviour<NodeMessage, NodeAnswer, WakeUp> = (batch) => {
     if (this.#context.state.isStopped) return this.#rejectAll(batch);
     const { clock, raft } = this.#context;
@@ -95,7 +96,7 @@ export class NodeActor {
       const effects = step(raft, inputs, clock.nowMs());
       this.#carryOut(effects);
     } catch (error) {
-      // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
+      // The node has to stop, because the core assumes that all its effects were carried out, such as a write to disk.
       const isKnown = hasCode(error, "MACHINE_CHANGED", "MACHINE_MISSING", "DATA_TOO_NEW");
       const failure = `The node failed: ${messageOf(error)}`;
       this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
@@ -124,7 +125,8 @@ export class NodeActor {
     if (this.#revokedSecrets.size > 0) this.#rejectRevokedSecrets();
     this.#passOutcomes(effects);
     if (this.#maintenance.run()) this.#isAdvanceDue = true;
-    // The core learns of a new state in the next step.
+    // Skips the assertion if the replica's state has changed in this turn, because the core learns that only in the
+    // next step.
     if (state.replica === stateInStep) this.#assertAllowed(effects);
 
     if (effects.messages.length > 0) outbox.send(effects.messages);
@@ -169,8 +171,8 @@ export class NodeActor {
   }
 
   /**
-   * Applies committed entries, and calls the parts that depend on the state. A follower that writes does so in the next
-   * turn, because the cluster waits for its disk.
+   * Applies committed entries, and calls the parts that depend on the state. A follower that has just started a write
+   * postpones this work by one turn, because the cluster is waiting for that write.
    */
   #advance(isWriting: boolean): void {
     this.#hasDelayedAdvance = isWriting && !this.#isLeader && !this.#hasDelayedAdvance;
@@ -204,15 +206,17 @@ export class NodeActor {
         recorder.observeFlush(clock.nowMs() - startMs);
         admission.completeWrite(bytes);
         submit({ type: "persisted", seq });
-        outbox.handlePersisted(seq); // At once, because other nodes wait for these messages.
+        // Sends the held messages without waiting for the next turn, because other nodes wait for them.
+        outbox.handlePersisted(seq);
       },
       (error) => this.#fail(error),
     );
   }
 
   /**
-   * A follower rejects a secret as soon as its log has the revocation: it may be elected, and accept commands, before it applies
-   * that entry. The leader waits until it has applied it, so that a client that revokes its own secret gets the answer.
+   * A follower rejects a revoked secret as soon as its log has the revocation, because it may be elected, and accept
+   * commands, before it applies that entry. The leader waits until it has applied the entry, so that a client that
+   * revokes its own secret still gets the answer.
    */
   #rejectRevokedSecrets(): void {
     if (this.#isLeader) return;
@@ -247,7 +251,10 @@ export class NodeActor {
     }
   }
 
-  /** Tells the core and the other nodes, and fails the requests that the new state does not allow. */
+  /**
+   * Announces a new state of the replica to the core and the other nodes, and fails the requests that it does not
+   * allow.
+   */
   #handleStateChange(): void {
     const { state } = this.#context;
     const { proposals, reads, polls } = this.#parts;
@@ -256,7 +263,7 @@ export class NodeActor {
     const error = state.getRejection();
     reads.rejectAll(error);
     polls.rejectAll(error);
-    // Another leader knows the outcome from its state.
+    // The client sends the command again to the next leader, which knows the right outcome.
     const message = "The state of this node is wrong, so it does not know the outcome of the command.";
     proposals.abandon(new ConclaveError("UNKNOWN_OUTCOME", message));
   }
@@ -296,7 +303,9 @@ export class NodeActor {
     this.#onFatal(failure);
   }
 
-  /** After a failure the process may continue to run. Callers learn why this node does not answer. */
+  /**
+   * Answers all requests with the reason why the node has stopped. The process may keep running after such a failure.
+   */
   #rejectAll(batch: readonly NodeDelivery[]): void {
     const { failure } = this.reports;
     if (failure === null) return;
@@ -313,7 +322,7 @@ export class NodeActor {
     return this.#context.raft.role.name === "leader";
   }
 
-  // The calls of `run.ts`, between the turns.
+  // `run.ts` calls the following methods, between the turns.
 
   start(): void {
     const { membership, watermarks, conflicts, announcer, stallDetector, stateRepair } = this.#parts;
@@ -343,7 +352,10 @@ export class NodeActor {
     return handOver(this.#context);
   }
 
-  /** Rejects further commands first, so that a diverged follower can complete its repair, and take over. */
+  /**
+   * Hands leadership over, and completes the pending work. New commands are rejected first, so that a diverged follower
+   * can complete its repair, and take over.
+   */
   async prepareToStop(): Promise<void> {
     this.#context.state.stepReplica({ type: "close" });
     await handOver(this.#context);

@@ -24,12 +24,12 @@ export interface Timing {
   readonly electionTimeoutMaxMs: number;
 }
 
-/** Makes a node a replica, which finds the others by name. See `discovery/discovery.ts`. */
+/** The options of a node with `discover`, which finds the other nodes by a DNS name. See `discovery/discovery.ts`. */
 export interface DiscoveryOptions {
   /** URLs whose host names have the addresses of all replicas. */
   readonly urls: readonly string[];
   readonly place: Place;
-  /** Returns true for the one replica that founds the cluster. */
+  /** Returns true if the node with this id may start a new cluster. It must return true for only one node. */
   readonly claim?: ((id: string) => boolean | Promise<boolean>) | undefined;
 }
 
@@ -38,28 +38,30 @@ export interface DiscoveryOptions {
  * cluster. After a takeover, its writes fail.
  */
 export interface SharedStorage {
-  /** Has the data of the node. Backups remain on the disk of the environment. */
+  /** The disk with the data of the node. Backups are still read from the disk of the environment. */
   readonly disk: Disk;
   /** The folder of the node on that disk. */
   readonly folder: string;
   /** The storage has lost writes, so the node has to start a new generation. */
   readonly needsNewGeneration: boolean;
   /**
-   * Resolves if no other process had taken over at some time after the call. For linearizable reads, this replaces the
-   * round of heartbeats (thesis, section 6.4).
+   * Resolves if this process still owned the storage at some time after the call. For linearizable reads, this replaces
+   * the round of heartbeats (thesis, section 6.4).
    */
   confirm(): Promise<void>;
 }
 
-/** Finds the processes of clients that have provably ended. A paused or disconnected process has not. */
+/**
+ * Finds the client processes that have certainly ended. A process that is only paused or disconnected does not count.
+ */
 export interface ProcessWatch {
-  /** The `Environment.processId` of each, until it is forgotten. */
+  /** The `Environment.processId` of each process that has ended, until `forget` is called for it. */
   readonly ended: ReadonlySet<string>;
   /** Called after a process was added to `ended`. */
   onEnd: () => void;
-  /** Resolves when all present processes are in `ended`, or are watched until they end. Never rejects. */
+  /** Checks the processes. Resolves when each one is either in `ended`, or is watched until it ends. Never rejects. */
   look(): Promise<void>;
-  /** The log has the end of this process. */
+  /** Removes a process from `ended`. Called once the log records its end. */
   forget(id: string): void;
   close(): void;
 }
@@ -80,13 +82,13 @@ export interface NodeOptions extends ReplayOptions {
   readonly url?: string | undefined;
   /** URLs of running members through which a new node joins the cluster. Later starts need none. */
   readonly joinUrls?: readonly string[] | undefined;
-  /** In place of `members` and `joinUrls`. */
+  /** Finds the other nodes by a DNS name, in place of `members` and `joinUrls`. */
   readonly discovery?: DiscoveryOptions | undefined;
   /**
-   * Forces a new cluster from the data of this node alone, after the majority was lost for good. The value is the id of the
-   * node, as a confirmation. Entries that this node does not have are lost, and all that it has count as committed. The other
-   * nodes have to delete their data, and join the new cluster with `joinUrls`. Remove the option after the start:
-   * a second one is rejected.
+   * Forces a new cluster from the data of this node alone, after the majority was lost for good. The value is the id of
+   * the node, as a confirmation. Entries that this node does not have are lost, and all entries that it has count as
+   * committed. The other nodes have to delete their data, and join the new cluster with `joinUrls`. Remove the option
+   * after the start, because a second start with the same value fails.
    */
   readonly forceNewCluster?: string | undefined;
   /** A backup from which the cluster starts if none of the `members` has data, see `membership/restore.ts`. */
@@ -101,13 +103,19 @@ export interface NodeOptions extends ReplayOptions {
   readonly allowedOrigins: readonly string[];
   /** The data directory of this node. No other node may use it. */
   readonly dataDir: string;
-  /** In place of the disk of the environment. */
+  /** Keeps the data in shared storage, such as a database, and not on the disk of the environment. */
   readonly shared?: SharedStorage | undefined;
-  /** @internal For the only node of a cluster, if processes take turns to run it. Leases then age while none does. */
+  /**
+   * @internal For the only node of a cluster, if processes take turns to run it. Lets leases expire while no process
+   * runs it.
+   */
   readonly downtime?: Downtime | undefined;
-  /** @internal For such a node: with this, it frees at once what a process has held at its end. */
+  /**
+   * @internal For the only node of a cluster. Lets it release the leases of a process as soon as that process has
+   * ended.
+   */
   readonly processes?: ProcessWatch | undefined;
-  /** @internal For such a node: the names that its status shows. */
+  /** @internal For the only node of a cluster. The names of its storage and its process, which its status shows. */
   readonly hosting?: Pick<Hosting, "storage" | "holder"> | undefined;
   readonly machine: StateMachine;
   readonly timing: Timing;
@@ -129,15 +137,21 @@ export interface NodeOptions extends ReplayOptions {
   readonly onStart?: ((raft: Raft, replica: Replica) => void) | undefined;
   /** @internal Called when the node has locked its data, before it reads it. An error ends the start. */
   readonly checkData?: ((disk: Disk, folder: string) => Promise<void>) | undefined;
-  /** @internal False if no client of an earlier generation can exist, so that new leases need not wait for theirs. */
+  /**
+   * @internal False if no client of the cluster before a restore can still run. New leases then do not wait for old
+   * leases to expire.
+   */
   readonly hasGracePeriod?: boolean | undefined;
-  /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */
+  /** @internal Records the node's activity for the live page. The simulator passes a recorder with its virtual time. */
   readonly recorder?: Recorder | undefined;
   /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */
   readonly onFatal: (error: ConclaveError) => void;
 }
 
-/** A node that joins an existing cluster learns the members from the log. */
+/**
+ * Returns the members of the first start. The list is empty for a node that joins, which learns the members from the
+ * log.
+ */
 export const getInitialMembers = ({
   members,
   joinUrls = [],

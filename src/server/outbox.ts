@@ -14,7 +14,7 @@ interface EncodedMessage {
 export class Outbox {
   readonly #context: NodeContext;
   readonly #roundTrips: Pick<RoundTrips, "handleSent">;
-  /** Messages by the number of the write on which they depend. */
+  /** The messages that wait, each with the `seq` of the write that has to be durable first. */
   readonly #held: { readonly seq: number; readonly messages: readonly OutgoingMessage[] }[] = [];
   #durableSeq = 0;
 
@@ -23,7 +23,7 @@ export class Outbox {
     this.#roundTrips = roundTrips;
   }
 
-  /** An AppendEntries that is the same for several followers is encoded once. */
+  /** Sends messages at once. An AppendEntries that is the same for several followers is encoded only once. */
   send(messages: readonly OutgoingMessage[]): void {
     const { peers, recorder } = this.#context;
     const appends: EncodedMessage[] = [];
@@ -66,8 +66,9 @@ export class Outbox {
   }
 
   /**
-   * The core repeats what is not acknowledged in time. If a follower reads slowly, the first copy is still in the send buffer,
-   * and repetitions would fill it until the link breaks. Dropping them is safe: the core will repeat them later.
+   * Whether an AppendEntries is dropped because the send buffer of the link is full. The core repeats entries that are
+   * not acknowledged in time. If a follower reads slowly, these repetitions would fill the buffer until the link
+   * breaks. Dropping is safe, because the core repeats the entries again later.
    */
   #isClogged(peer: Peer, message: Message): boolean {
     const { maxAppendBytesInFlight } = this.#context.raft.config;
@@ -75,7 +76,10 @@ export class Outbox {
   }
 }
 
-/** Entries in memory are the same objects in every message. Entries from the disk are not, and are encoded again. */
+/**
+ * Whether two messages are the same AppendEntries. Compares entries by identity, so entries that were read from the
+ * disk never match, and are encoded again.
+ */
 function isSameAppend(a: Message, b: Message): boolean {
   if (a.type !== "append-entries" || b.type !== "append-entries") return false;
   return (

@@ -56,10 +56,10 @@ export function createParts(context: NodeContext) {
 
   // The replicated state.
   const applier = new Applier(context);
-  // The only dependencies on later parts: a snapshot of the leader replaces the state that they know.
+  // These callbacks are the only uses of parts that are created later. They run when a snapshot replaces the state.
   const snapshots: Snapshots = new Snapshots(context, applier, {
     onDiverged: (index) => {
-      stateRepair.diverge(index + 1); // Only a later snapshot repairs this node.
+      stateRepair.diverge(index + 1); // With `index + 1`, only a later snapshot can repair this node.
       return stateRepair.markDisk();
     },
     onRestored: (index) => {

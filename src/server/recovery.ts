@@ -70,9 +70,12 @@ const toPosition = (index: number, positionTerm: number): Position => ({
 });
 
 /**
- * Receives the records of the log file, and returns the state with which the core starts: the newest snapshot, and the entries
- * after it. Earlier entries only show whether the log continues the snapshot. It does not if the node crashed after it had
- * written a received snapshot, and before it reset the log. Then the entries of the log are dropped.
+ * Receives the records of the log file, and returns the state with which the core starts: the newest snapshot, and the
+ * entries after it.
+ *
+ * The entries up to the snapshot only serve to check that the log continues the snapshot. The log does not continue it
+ * if the node crashed after it had stored a fetched snapshot, and before it had reset the log. All entries of the log
+ * are dropped then.
  */
 export class Recovery implements LogHandler {
   /** The secrets that entries after the snapshot revoke, committed or not. */
@@ -83,7 +86,7 @@ export class Recovery implements LogHandler {
   readonly #maxCacheBytes: number;
   #configurations: ConfigurationEntry[] = [];
   #hardState: HardState = { term: NO_TERM, votedFor: null, commitIndex: NO_INDEX };
-  /** The end of the log file so far. */
+  /** The position of the last entry that was read from the file so far. */
   #last: Position = { index: NO_INDEX, term: NO_TERM };
   /** The log file contains the last entry of the snapshot, or starts after it. */
   #continuesSnapshot: boolean;
@@ -104,12 +107,12 @@ export class Recovery implements LogHandler {
   };
 
   readonly entry = (stored: WalEntry): void => {
-    // The payload is copied, because it is a slice of the whole file.
+    // Copies the payload, because a view of the file's buffer would keep the whole file in memory.
     const entry = toEntry({ ...stored, payload: stored.payload.slice() });
     if (entry.index > this.#last.index + 1) throw new RangeError(`entry ${entry.index} follows ${this.#last.index}`);
     this.#last = { index: entry.index, term: entry.term };
     if (entry.index <= this.#snapshot.index) {
-      this.#clear(); // The entry replaces all later ones that were written before it.
+      this.#clear(); // This entry replaces all entries with a higher index that came earlier in the file.
       this.#continuesSnapshot = this.#isEndOfSnapshot(this.#last);
       return;
     }
@@ -150,7 +153,9 @@ export class Recovery implements LogHandler {
     return replica;
   }
 
-  /** The next entry follows this position, whose entry is not in the file. */
+  /**
+   * Notes that the entries in the file continue after `position`. The entry at `position` itself is not in the file.
+   */
   #continueAfter(position: Position): void {
     const { index } = this.#snapshot;
     if (position.index > index) {

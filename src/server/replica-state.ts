@@ -1,15 +1,17 @@
 /** The states of a node's replica, and their transitions. `node-state.ts` owns the state, and says what each allows. */
 
 export type ReplicaState =
-  /** It applies the log after a start or a snapshot, and has not caught up with a leader yet. */
+  /** The replica applies the log after a start or a snapshot, and has not caught up with a leader yet. */
   | { readonly name: "replaying" }
-  /** It has caught up, with the outcomes that the log records. */
+  /** The replica has caught up, and its outcomes equal those that the log records. */
   | { readonly name: "serving" }
-  /** It loads a snapshot of the leader, because its log was too far behind. */
+  /** The replica loads a snapshot of the leader, because the node's log was too far behind. */
   | { readonly name: "restoring" }
-  /** Its state is wrong since the entry `index`. It waits for a copy from the leader. */
+  /** The state is wrong since the entry at `index`. The replica waits for a copy of the leader's state. */
   | { readonly name: "diverged"; readonly index: number }
-  /** It had diverged, and an operator has chosen its state for the whole cluster. See `divergence/adoption.ts`. */
+  /**
+   * The replica had diverged, and an operator has chosen its state for the whole cluster. See `divergence/adoption.ts`.
+   */
   | { readonly name: "adopting"; readonly index: number }
   /** The node is about to stop. It completes the commands that it has accepted. */
   | { readonly name: "stopping" }
@@ -28,7 +30,10 @@ export type ReplicaEvent =
   | { readonly type: "close" }
   | { readonly type: "stop" };
 
-/** @param divergedAt the index in the mark on the disk; null if there is none */
+/**
+ * Returns the state at the start of a node.
+ * @param divergedAt the index at which the disk records a divergence; null if it records none
+ */
 export const initialReplicaState = (divergedAt: number | null): ReplicaState =>
   divergedAt === null ? { name: "replaying" } : { name: "diverged", index: divergedAt };
 

@@ -3,7 +3,7 @@
 import { countsAsVoter, findMember, getConfiguration, type Raft } from "../raft/index.ts";
 import type { NodeStatus } from "../transport/protocol/node.ts";
 
-/** A follower without a vote is a learner, or has not joined its cluster yet. */
+/** Returns the role in Raft, except that a follower without a vote is shown as `learner` or `joining`. */
 export function getRole(raft: Raft): NodeStatus["role"] {
   const { name } = raft.role;
   if (name !== "follower" || countsAsVoter(raft)) return name;

@@ -38,15 +38,15 @@ export interface RunningNode {
   status(): NodeStatus;
   /** Resolves once another node leads, or if that takes too long. */
   transferLeadership(): Promise<void>;
-  /** A replica gives its vote away, and leaves the cluster. Other nodes do nothing. */
+  /** Hands the vote of a node with `discover` to another node, and leaves the cluster. Does nothing on other nodes. */
   leave(): Promise<void>;
-  /** Whether this is a running replica that has a vote, and other members that would miss it. */
+  /** Whether this is a running node with `discover` that still has a vote, in a cluster with other members. */
   keepsVote(): boolean;
   /** Leaves, transfers leadership if this node has it, closes all connections, and closes the log. */
   close(): Promise<void>;
 }
 
-/** One run of a node's actor. A node restarts it when it leaves its first start. */
+/** One run of a node's actor. The node begins a new run when it changes to another cluster, see `Restarts`. */
 export interface NodeRun extends RunningNode {
   /** Stops the actor. The node still answers health checks. */
   stop(): void;
@@ -59,12 +59,15 @@ export type Restarts = Pick<NodeSystem, "joinExisting" | "foundCluster" | "force
   restore(file: string): void;
 };
 
-/** After a lost link or a split vote, an election starts within this time. A longer one separates rival candidates better. */
+/**
+ * After a lost link or a split vote, an election starts at a random moment within this time. A longer time would make
+ * split votes rarer, but failovers slower.
+ */
 const EARLY_ELECTION_DELAY_MAX_MS = 30;
 const MAX_CONNECT_FAILURES = 1_000;
 const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
 
-/** A first start that fails leaves no files. */
+/** Returns an error handler that removes the identity file of a failed first start, and then throws the error again. */
 export const undoFirstStart =
   (identity: IdentityFile) =>
   async (error: unknown): Promise<never> => {
@@ -72,7 +75,9 @@ export const undoFirstStart =
     throw error;
   };
 
-/** The log needs the actor, to report a full disk, and is opened before the actors exist. */
+/**
+ * Gives callbacks access to actors that do not exist yet. The log is opened first, but reports a full disk to the node.
+ */
 interface ActorHolder {
   node: NodeActor | null;
   topics: Topics | null;
@@ -131,9 +136,9 @@ async function startActor(
   const replica = recovery.prepareReplica({ ...options, onEvent });
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
   if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
-  // No other member has to register a node that has started its cluster alone.
+  // A node that has started its cluster alone may vote at once, because there is no other member to ask.
   const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
-  // No member of another cluster looks for this node at a port that the system chooses.
+  // Needs no delay at the start, because no old member can find a node at a random port, or with shared storage.
   const isAlone = port === 0 || shared !== null;
   const state = { ...recovered, isAdmitted, loneStartDelayMs: isAlone ? 0 : getLoneStartDelayMs(options.timing) };
   const seed = Math.floor(random.next() * 2 ** 32);
@@ -151,7 +156,11 @@ async function startActor(
 
   let hasFailed = false;
   let fileWatch: Timer | null = null;
-  /** @param recorded the program learns of the error after this, because it may end the process */
+  /**
+   * Stops the node, and reports the error to the program.
+   * @param recorded the write that records the failure. The report waits for it, because the program may end the
+   * process
+   */
   const onFatal = (error: ConclaveError, recorded?: Promise<void>): void => {
     if (hasFailed) return;
     hasFailed = true;
@@ -162,7 +171,7 @@ async function startActor(
     if (recorded === undefined) report();
     else recorded.then(report, report);
   };
-  /** With a full disk only the link is closed. The next attempt may find space. */
+  /** Stops the node after a disk error in a handshake. A full disk only closes the link, because space may return. */
   const checkDisk = (error: unknown): never => {
     if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
     throw error;
@@ -230,7 +239,7 @@ async function startActor(
     if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
     throw new ConclaveError(error.code, `${id}: ${error.message}`, { cause: error });
   }
-  // Before the first command, so that a script finds the lock free that its last run has left.
+  // Finds the ended processes before the first command, so that a script does not wait for a lock of its own last run.
   if (options.processes !== undefined) await options.processes.look();
   const resources = {
     clock,
@@ -309,7 +318,7 @@ function getRaftConfig(
   { id, timing, limits, maxClockDrift = null }: NodeOptions,
   { incarnation }: IdentityFile,
 ): RaftConfig {
-  // `timing` may be an object with other settings, which the core does not need.
+  // Picks the three fields, because `timing` may be an object with further settings.
   const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = timing;
   return {
     id,
@@ -326,7 +335,10 @@ function getRaftConfig(
   };
 }
 
-/** A node that has left its first start for an existing cluster finds it through the configured nodes. */
+/**
+ * Returns the URLs through which the node joins. A node that has left its first start to join an existing cluster has
+ * no `joinUrls`, so it uses the other configured nodes.
+ */
 const getJoinUrls = (
   { id, members, joinUrls = [] }: NodeOptions,
   { initialMembers }: IdentityFile,

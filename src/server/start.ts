@@ -12,17 +12,16 @@ import { prepareRestore, reportIfNotRestored, restoreBackup } from "./membership
 import { getInitialMembers, type NodeOptions, urlOf } from "./options.ts";
 import { type Restarts, type RunningNode, startRun, undoFirstStart } from "./run.ts";
 
-/** A replica that has a leader, and does not become ready, lets its program start after this time. */
+/** The longest time that `settle` waits. After it, the program starts even if its node is not ready. */
 const MAX_SETTLE_MS = 300_000;
 const SETTLE_POLL_MS = 20;
 
 export interface StartedNode extends RunningNode {
   /**
-   * Waits until a replica is ready, has reported that it has no leader, or leaves. Without a readiness probe, a
-   * deployment stops old replicas as soon as the programs of the new ones answer.
-   *
-   * @param awaitsReadiness the wait ends when this returns false. By default only replicas wait
-   * @throws ConclaveError the failure of a replica that stops before that
+   * Waits until the node is ready, has reported that it has no leader, or leaves. This delays the program, because a
+   * deployment without a readiness probe stops the old replicas as soon as the new programs answer.
+   * @param awaitsReadiness the wait ends when this returns false. By default, only nodes with `discover` wait
+   * @throws ConclaveError the failure of a node with `discover` that stops during the wait
    */
   settle(awaitsReadiness?: () => boolean): Promise<void>;
 }
@@ -42,7 +41,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
     canWait: () => isRunning,
     onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
   });
-  /** The failures of a replica that waits to become ready. `settle` rejects with the first one. */
+  /** Collects the failures of a node with `discover` until `settle` ends, which then throws the first failure. */
   let startFailures: ConclaveError[] | null = given.discovery === undefined ? null : [];
   const onFatal = (error: ConclaveError): void => void (startFailures?.push(error) ?? given.onFatal(error));
   let options: NodeOptions = { ...given, environment: { ...given.environment, disk }, onEvent, onFatal };
@@ -94,7 +93,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
         restartAfter(async () => {
           await running.close();
           const { term, lastIndex } = running.status();
-          // Until it was closed, it could still vote in its first start.
+          // Checks again that the node has no term and no entry, because it could still vote until it was closed.
           if (term === 0 && lastIndex === 0) await identity.joinExisting(newId);
           reportIfNotRestored(options, newId);
         }),
@@ -106,7 +105,8 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
         }),
       foundCluster: () =>
         restartAfter(async () => {
-          // It listens while it restores a backup, so that a second command finds a process here, and is refused.
+          // The old run keeps listening during a restore, so that a second `conclave bootstrap` finds it, and is
+          // rejected.
           running.stop();
           await identity.flush();
           try {
@@ -128,7 +128,8 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
       await restart;
       const run = running;
       await run.leave();
-      if (restart !== null || running !== run) await leave(); // It has founded or found a cluster in that time.
+      // Leaves again, because the node has started or joined a cluster in the meantime.
+      if (restart !== null || running !== run) await leave();
     };
     const close = async (): Promise<void> => {
       if (isClosed) return;
@@ -151,7 +152,8 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
         const isSettling = (): boolean => awaitsReadiness() && (restart !== null || !running.hasSettled());
         while (clock.nowMs() < endMs && !isLeaving && isSettling()) await sleep(clock, SETTLE_POLL_MS);
         if (startFailures !== null && !isClosed && restart === null && running.status().role === "stopped") {
-          await close().catch(() => {}); // It reports some failures only after it has recorded them.
+          // Closes the node first, because it reports some failures only after it has recorded them on disk.
+          await close().catch(() => {});
           throw startFailures[0];
         }
         startFailures = null;

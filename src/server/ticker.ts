@@ -1,6 +1,7 @@
 /**
- * Proposes ticks on the leader: entries that carry only its time, and fire the deadlines that are due then. At most one
- * is on its way at a time. Waiting costs one alarm, however many deadlines there are.
+ * Proposes ticks on the leader. A tick is an entry that carries only the leader's time, and so fires the deadlines that
+ * are due at that time. At most one tick is pending at a time. One alarm waits for the next deadline, however many
+ * deadlines there are.
  */
 
 import { Alarm } from "../platform/runtime/alarm.ts";
@@ -9,9 +10,11 @@ import type { NodeContext } from "./context.ts";
 import type { LeaderClocks } from "./leader-clocks.ts";
 import type { Proposals } from "./requests/proposals.ts";
 
-/** Deadlines within this time share a tick. It also leaves time for other work while very many are due. */
+/**
+ * The shortest time between two ticks. Close deadlines share a tick, and many due deadlines leave time for other work.
+ */
 const MIN_INTERVAL_MS = 5;
-/** A wall clock that has moved by more than this against the monotonic one was set. */
+/** If the wall clock moves by more than this against the monotonic clock, it counts as having been set. */
 const WALL_STEP_MS = 1_000;
 const FIRST_PROGRESS_MS = 1_000;
 
@@ -22,7 +25,7 @@ export class Ticker {
   readonly #alarm: Alarm;
   #isPending = false;
   #tickedMs = Number.NEGATIVE_INFINITY;
-  /** When this leader has resumed a cluster whose nodes had all restarted; null if it has not. */
+  /** When this node became leader after all nodes had restarted; null if some node kept running. */
   #resumedMs: number | null = null;
 
   constructor(context: NodeContext, proposals: Pick<Proposals, "propose">, leaderClocks: LeaderClocks) {
@@ -33,7 +36,9 @@ export class Ticker {
     context.clock.test?.onSkip(context.requestAdvance);
   }
 
-  /** Called when entries were applied, at its alarm, and after an election before anything else is proposed. */
+  /**
+   * Proposes a tick if one is due. Called after entries were applied, by the alarm, and first of all after an election.
+   */
   run(): void {
     const { clock, raft, replica } = this.#context;
     const { role, term } = raft;
@@ -46,7 +51,9 @@ export class Ticker {
     }
   }
 
-  /** Proposes the first tick of a term, which links the clock of its leader to that of the last one. */
+  /**
+   * Proposes the first tick of a term. That tick relates the clock of this leader to the clock of the previous leader.
+   */
   #linkClocks(noopIndex: number): void {
     const { clock, raft, replica, downtime } = this.#context;
     const { term } = raft;
@@ -60,10 +67,12 @@ export class Ticker {
   #getNextMs(): number {
     const { clock, replica } = this.#context;
     const { time, firstDueInMs, needsUptime } = replica.deadlines;
-    // Downtime would be measured from the time of day in the last entry.
+    // Ticks at once if the wall clock was set, because a later downtime is measured from the wall time in the last
+    // entry.
     if (Math.abs(clock.timeMs() - time.timeMs - (clock.nowMs() - time.clockMs)) > WALL_STEP_MS) return time.clockMs;
     if (this.#resumedMs === null || !needsUptime) return time.clockMs + firstDueInMs;
-    // A restart of all nodes loses the uptime since the last entry. Leases have to end even if that keeps happening.
+    // Ticks more often after a restart of all nodes. Such a restart loses the uptime since the last entry, and leases
+    // have to expire even if the nodes keep restarting.
     return time.clockMs + Math.min(firstDueInMs, Math.max(FIRST_PROGRESS_MS, time.clockMs - this.#resumedMs));
   }
 

@@ -25,7 +25,7 @@ import {
 
 const FORMAT_VERSION = 1;
 const MAGIC = new TextEncoder().encode("CONCBACK");
-/** The header can be read before the cluster is known. */
+/** The header of a backup uses no salt, because it has to be read before the name of the cluster is known. */
 const NO_SALT = 0;
 
 /** Where and when a backup was saved. */
@@ -33,9 +33,9 @@ export interface BackupOrigin {
   /** The name of the cluster. The checksums of the snapshot depend on it. */
   readonly cluster: string;
   readonly clusterId: string;
-  /** The time of day at the node that has sent it, in milliseconds since 1970. */
+  /** When the backup was saved, by the clock of the node that sent it, in milliseconds since 1970. */
   readonly savedAt: number;
-  /** If it was saved from the files of a stopped node: how many log entries follow the state. */
+  /** The number of log entries after the snapshot. Only a backup from the files of a stopped node has any. */
   readonly entries?: number;
 }
 

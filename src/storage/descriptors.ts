@@ -1,6 +1,6 @@
 /**
- * Waits while the process or the system has no free file descriptors, for example during a burst of connections. The
- * operation that needs one has had no effect, so it can be repeated.
+ * Lets disk operations wait while the process or the system has no free file descriptor, for example during a burst of
+ * connections. An operation that fails for this reason has had no effect, so it is safe to repeat.
  */
 
 import { sleep } from "../platform/runtime/abort.ts";
@@ -13,7 +13,7 @@ export interface DescriptorOptions {
   readonly clock: Pick<Clock, "setTimer">;
   /** While this returns false, operations fail instead of waiting. */
   canWait(): boolean;
-  /** Called when the first operation starts to wait, and when the last one no longer does. */
+  /** Called with true when the first operation starts to wait, and with false when no operation waits any longer. */
   onWaiting(isWaiting: boolean): void;
 }
 

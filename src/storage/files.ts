@@ -67,7 +67,10 @@ export function dataError(file: string, offset: number, why: unknown, advice = "
   return new ConclaveError("DATA_CORRUPT", advice === "" ? message : `${message} ${advice}`, { details });
 }
 
-/** Without the URL of a member, a node whose configuration lists only itself would start a second cluster. */
+/**
+ * The end of a sentence that says how to give a node fresh data. The URL matters: without it, a node whose
+ * configuration lists only itself would start a second cluster.
+ */
 export const REJOIN_ADVICE =
   "empty its data directory, and start it with the URL of a running member in --join or joinUrls: it copies the data " +
   "from the others.";
@@ -86,7 +89,9 @@ export const missingFileError = (file: string): ConclaveError =>
     details: { file, offset: 0, why: "the file is missing" },
   });
 
-/** A data directory, and the value that the checksums of its files start from: see `nodeSaltOf` and `clusterSaltOf`. */
+/**
+ * A data directory, and the salt: the start value of the checksums of its files. See `nodeSaltOf` and `clusterSaltOf`.
+ */
 export interface DataFolder {
   readonly disk: Disk;
   readonly folder: string;

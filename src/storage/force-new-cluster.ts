@@ -52,8 +52,7 @@ export async function writeNewClusterSnapshot(
 
 /**
  * Installs the first snapshot of a new cluster, if that has not been done yet.
- *
- * @param clusterId the one in the identity of the node
+ * @param clusterId the cluster id in the node's identity file
  * @throws ConclaveError `DATA_CORRUPT`, `DISK_FAILED`
  */
 export async function installNewClusterSnapshot({ disk, folder, salt }: DataFolder, clusterId: string): Promise<void> {
@@ -64,7 +63,7 @@ export async function installNewClusterSnapshot({ disk, folder, salt }: DataFold
     const { index } = await readSnapshotInfo(disk, draft, salt);
     const old = [...segmentNumbers(names).map(segmentName), ...names.filter(isSnapshotFile)];
     for (const name of old) await disk.remove(`${folder}/${name}`);
-    // The old files must be gone for good before the new snapshot has its final name.
+    // Makes the deletions durable first, so that a crash can't leave the new snapshot beside the old files.
     await disk.syncFolder(folder);
     await disk.rename(draft, `${folder}/${snapshotName(index)}`);
     await disk.syncFolder(folder);

@@ -44,7 +44,10 @@ const identitySchema = v.strictObject({
   admitted: v.boolean(),
   /** Whether this node was removed from the cluster. It must not start again with this data. */
   removed: v.boolean(),
-  /** Whether this node has created its log. Stored only if `members` does not show that. */
+  /**
+   * Whether this node has created its log, so that a missing log counts as damage. An entry in `members` shows that
+   * too.
+   */
   hasLog: v.boolean(),
   /** Why this node has stopped for good: it has proof that its data is wrong. */
   failure: v.nullable(v.strictObject({ code: v.picklist(FAILURE_CODES), message: v.string() })),
@@ -211,15 +214,15 @@ export class IdentityFile {
     return identity;
   }
 
-  /** Deletes the identity if `open` has created it, and there is no log yet. */
+  /** Deletes the identity file if `open` has created it, and there is no log yet. Undoes a failed first start. */
   async removeIfNew(): Promise<void> {
     if (this.#isNew && !(await hasWal(this.#disk, this.#folder))) await this.#disk.remove(`${this.#folder}/${FILE}`);
   }
 
   /**
-   * A node that is alone has no records of other members, which would show that a missing log was lost. With a full
-   * disk, the next start tries again.
-   *
+   * Records that the log exists, so that a later start notices if the log is lost. Only a node that starts alone needs
+   * this. On other nodes, the registered members show that there was a log. With a full disk, the next start tries
+   * again.
    * @throws ConclaveError `DISK_FAILED`
    */
   async markLogCreated(): Promise<void> {
@@ -248,10 +251,9 @@ export class IdentityFile {
   }
 
   /**
-   * Registers the incarnation of a member at the first contact, durably. Returns whether the registered incarnation of the
-   * member is this one.
-   *
-   * @throws ConclaveError `DISK_FULL`, and then it can be called again; `DISK_FAILED`
+   * Stores the incarnation of a member durably, unless one is stored already. Returns whether the stored incarnation
+   * equals `incarnation`.
+   * @throws ConclaveError `DISK_FULL`, after which it can be called again; `DISK_FAILED`
    */
   async registerMember(member: string, incarnation: string): Promise<boolean> {
     if (this.incarnationOf(member) === null) {
@@ -271,9 +273,9 @@ export class IdentityFile {
     return this.#observation.members;
   }
 
-  /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  /** Stores the watermarks of the other members durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   async storeObserved(members: readonly ObservedMember[]): Promise<void> {
-    // A node that has joined has registered no members, which would show that a missing log was lost.
+    // Also records that the log exists, because a node that has joined later has no registered members that show it.
     await this.#change((stored) => (stored.hasLog || stored.members.length > 0 ? null : { hasLog: true }));
     await this.#write(async () => {
       const observation = { sequence: this.#observation.sequence + 1, members };
@@ -292,7 +294,7 @@ export class IdentityFile {
     return this.#stored.clusterId;
   }
 
-  /** Stores the id of the cluster that this node founds or joins. Does nothing if it has one. */
+  /** Stores the id of the cluster that this node starts or joins. Does nothing if the node has a cluster id already. */
   async adoptClusterId(clusterId: string): Promise<void> {
     await this.#change((stored) => (stored.clusterId === null ? { clusterId } : null));
   }
@@ -304,7 +306,9 @@ export class IdentityFile {
     );
   }
 
-  /** Replaces the initial members of a node that has no cluster yet, and so has promised nothing. */
+  /**
+   * Replaces the initial members. That is safe only while the node has no cluster, and so has no votes and no entries.
+   */
   async repeatFirstStart(members: readonly InitialMember[]): Promise<void> {
     await this.#change({ initialMembers: members.map(({ id, url, priority }) => [id, url, priority]) });
   }
@@ -316,7 +320,7 @@ export class IdentityFile {
     await this.#change({ clusterId, initialMembers: own, admitted: initialMembers.length === 1 });
   }
 
-  /** Lets this node join a cluster that exists already. The same conditions apply. */
+  /** Lets this node join a cluster that exists already. The node must not have voted yet, nor have log entries. */
   async joinExisting(clusterId: string): Promise<void> {
     await this.#change({ clusterId, initialMembers: [], members: [], admitted: false });
   }
@@ -334,7 +338,8 @@ export class IdentityFile {
       members: [],
       failure: null,
     });
-    this.#observation = NOTHING_OBSERVED; // The files have the salt of the old incarnation.
+    // The stored watermarks are no longer valid, because their files have the salt of the old incarnation.
+    this.#observation = NOTHING_OBSERVED;
   }
 
   /** Whether this node was removed from the cluster. */
@@ -370,7 +375,7 @@ export class IdentityFile {
 
   /** Resolves once no write is in progress. */
   async flush(): Promise<void> {
-    await this.#writing.catch(() => {}); // The caller of the change has got the error.
+    await this.#writing.catch(() => {}); // The caller of the failed write has received the error.
   }
 
   /** Writes new values of some fields; a function may return null to write nothing. */
@@ -407,7 +412,8 @@ const encode = (stored: Stored): Uint8Array =>
 function decode(bytes: Uint8Array): Stored {
   const content: unknown = JSON.parse(new TextDecoder().decode(bytes));
   const { version, checksum } = v.parse(v.looseObject({ version: v.number(), checksum: v.number() }), content);
-  // A damaged incarnation would make the log unreadable, and this node unknown to the others.
+  // Checks the checksum, because a damaged incarnation would make the log unreadable, and this node unknown to the
+  // members.
   if (checksum !== checksumOf(Object(content))) throw new Error("the checksum does not match");
   checkVersion(version, FORMAT_VERSION);
   return v.parse(identitySchema, content);

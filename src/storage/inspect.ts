@@ -25,7 +25,7 @@ export interface SegmentReport {
   readonly file: string;
   readonly bytes: number;
   readonly frames: Range;
-  /** The lowest and the highest index of its entries, overwritten ones included. */
+  /** The lowest and the highest index of the segment's entries, including entries that were replaced later. */
   readonly entries: Range;
   readonly terms: Range;
 }
@@ -92,7 +92,7 @@ export async function inspect(
     try {
       return await inspectOnce(disk, folder, onEntry);
     } catch (error) {
-      // A running node has deleted a file after the folder was listed.
+      // Tries again if a running node has deleted a file after the folder was listed.
       const isDeleted = isNotFoundError(error) || (error instanceof Error && isNotFoundError(error.cause));
       if (!isDeleted || attempt === MAX_ATTEMPTS) throw toDiskError(error, `${folder} can't be read`);
     }
@@ -102,7 +102,7 @@ export async function inspect(
 async function inspectOnce(disk: Disk, folder: string, onEntry: RecordHandler["entry"]): Promise<Inspection> {
   const identity = await readIdentity(disk, folder);
   if (identity === null) throw invalidArgument(`${folder} is not the data directory of a node.`);
-  // The log comes first: a running node deletes a part of it only when a snapshot covers that part.
+  // Reads the log before the snapshots. If a running node compacts its log in between, the new snapshot covers the gap.
   const log = await inspectLog(disk, folder, nodeSaltOf(identity), onEntry);
   const snapshots: SnapshotReport[] = [];
   const names = await disk.list(folder);
@@ -135,7 +135,7 @@ function damageIn(error: unknown): Omit<Damage, "file"> {
 const damageOf = (snapshot: SnapshotReport | null): Damage | null =>
   snapshot === null || snapshot.damage === null ? null : { file: snapshot.file, ...snapshot.damage };
 
-/** Entries that are neither in the newest snapshot nor in the log are lost. */
+/** Returns damage if the log starts after the end of the newest snapshot, because the entries in between are lost. */
 function gapBetween(newest: SnapshotReport | null, { report: { base }, baseAt }: LogInspection): Damage | null {
   const covered = newest?.index ?? 0;
   if (base <= covered) return null;
@@ -145,12 +145,12 @@ function gapBetween(newest: SnapshotReport | null, { report: { base }, baseAt }:
 
 interface LogInspection {
   readonly report: LogReport;
-  /** Where the log says after which entry it starts. */
+  /** The file and the offset of the record that gives the start of the log, for the report of a gap. */
   readonly baseAt: Pick<Damage, "file" | "offset">;
   readonly damage: Damage | null;
 }
 
-/** Does what `recoverLog` does, but changes nothing and reports what comes before damage. */
+/** Reads the log as `recoverLog` does, but changes nothing. After damage, it returns what it has read up to there. */
 async function inspectLog(
   disk: Disk,
   folder: string,
@@ -242,7 +242,9 @@ class MinMax {
   }
 }
 
-/** The terms of the entries that are valid in the end: an entry discards what was at its index and after it. */
+/**
+ * Tracks the terms of the entries that remain valid. A later entry replaces the entry at its index, and all after it.
+ */
 class ValidEntries {
   readonly #runs: { readonly term: number; readonly first: number }[] = [];
   /** The index of the entry before the first one. */
@@ -270,7 +272,7 @@ class ValidEntries {
   /** @throws RangeError if the entry leaves a gap */
   add(index: number, term: number): void {
     if (index > this.#last + 1) throw new RangeError(`entry ${index} follows entry ${this.#last}`);
-    // An entry may overwrite one from before the oldest segment.
+    // An entry may replace an entry from before the oldest segment, which moves the base back.
     this.#base = Math.min(this.#base, index - 1);
     while ((this.#runs.at(-1)?.first ?? 0) >= index) this.#runs.pop();
     if (this.#runs.at(-1)?.term !== term) this.#runs.push({ term, first: index });

@@ -1,6 +1,7 @@
 /**
- * Notices that another program has deleted files of a running node, for example a clean-up job. The node would continue
- * with the state in its memory, and count as a copy of data that it could not read again after a restart.
+ * Notices when another program, such as a clean-up job, deletes files of a running node. Without this check, the node
+ * would continue from its memory. The cluster would count it as a copy of the data, although a restart would lose that
+ * data.
  */
 
 import type { ConclaveError } from "../platform/errors.ts";
@@ -21,9 +22,12 @@ export function watchForMissingFiles(
   onMissing: (error: ConclaveError) => void,
 ): Timer {
   let timer: Timer | null = null;
-  /** A listing may omit a file that the node creates or replaces at that moment, so the next one has to confirm it. */
+  /**
+   * A file counts as missing only if two listings in a row lack it, because one listing may miss a file that is being
+   * replaced.
+   */
   const check = async (suspects: readonly string[]): Promise<void> => {
-    // Any other error says nothing about the files.
+    // A missing folder means that all files are missing. Any other error says nothing about the files.
     const names = await disk
       .list(folder)
       .catch((error: unknown): string[] | null => (isNotFoundError(error) ? [] : null));

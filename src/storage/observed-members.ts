@@ -1,7 +1,10 @@
 /**
- * The watermarks that a node has seen of other members, in `observed-0.json` and `observed-1.json`. They change every
- * second, so the two files are overwritten in turns: that takes one flush, and no file vanishes while the directory is
- * copied. If a crash has damaged one, the other has what was written before.
+ * Stores the watermarks of the other members (see `server/membership/watermarks.ts`) in `observed-0.json` and
+ * `observed-1.json`.
+ *
+ * The watermarks change every second, so the two files are overwritten in turns, instead of being replaced by a rename.
+ * That needs only one flush, and no file vanishes while the directory is being copied. If a crash damages one file, the
+ * other file has the previous content.
  */
 
 import { crc32 } from "node:zlib";
@@ -70,7 +73,8 @@ export async function writeObservation({ disk, folder, salt }: DataFolder, obser
     } finally {
       await file.close();
     }
-    // Also if it exists: the first attempt may have failed after it had created the file.
+    // Flushes the folder at the first write of each file, even if the file exists: an earlier attempt may have failed
+    // after it had created the file.
     if (!exists || observation.sequence <= 2) await disk.syncFolder(folder);
   } catch (error) {
     throw toDiskError(error, `${folder}/${name} can't be written`);

@@ -28,7 +28,7 @@ const BUFFER_BYTES = 256 * 1024;
 /** The state of a state machine, in pieces of any size. */
 export type Pieces = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
-/** A chunk of a file, and what is known of the snapshot after it. */
+/** A chunk of a file with its position, and the state of the reader after that chunk. */
 export interface ScannedChunk {
   readonly chunk: Chunk;
   readonly offset: number;
@@ -78,7 +78,7 @@ export async function writeSnapshot(
       rest = rest.subarray(partBytes);
       await writeBuffer();
     }
-    // A buffer that had to grow would be copied.
+    // Writes the buffer out before it would have to grow, because growing would copy it.
     const isFull = buffer.length + CHUNK_HEADER_BYTES + rest.byteLength > BUFFER_BYTES;
     if (isFull && buffer.length > 0) await writeBuffer();
     add(ChunkKind.piece, rest);

@@ -26,12 +26,15 @@ export interface IncomingSnapshot extends EntryId {
   readonly id: string;
 }
 
-/** The names of the file, in this order. */
+/** The paths of a received snapshot. The file has the names `partial`, `draft` and `final`, in this order. */
 export interface ReceiverPaths {
   readonly folder: string;
-  /** While it is received. */
+  /** The name while the snapshot is being received. */
   readonly partial: string;
-  /** While it is made durable. A start deletes a file of this name, since after a failed flush its content is uncertain. */
+  /**
+   * The name during the flush. A start deletes a file with this name, because its content is uncertain after a failed
+   * flush.
+   */
   readonly draft: string;
   readonly final: string;
 }
@@ -56,7 +59,7 @@ export class SnapshotReceiver {
   #progress: SnapshotProgress;
   #offset: number;
   #isClosed = false;
-  /** Resolves when the calls so far are done: they run one after the other. */
+  /** The last call. Each call waits for the previous call, so that they run in order. */
   #running: Promise<unknown> = Promise.resolve();
 
   private constructor(parts: Parts, file: DiskFile, progress: SnapshotProgress, offset: number) {

@@ -93,7 +93,7 @@ export class SnapshotStore {
     return this.all.at(-1) ?? null;
   }
 
-  /** The name of the snapshot with which the node would start, if there is one. */
+  /** The files that a restart needs: the name of the newest snapshot, if there is one. */
   get files(): string[] {
     return this.all.slice(-1).map(({ index }) => snapshotName(index));
   }
@@ -198,7 +198,7 @@ export class SnapshotStore {
       return await readChunks(this.#disk, path, this.#salt, offset, maxBytes);
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
-      // The other node may have asked for an invalid offset. That must not make an intact snapshot count as damaged.
+      // Verifies the whole file, because the cause may be an invalid offset from the other node, and not damage.
       await verifySnapshot(this.#disk, path, this.#salt);
       throw invalidArgument(`No chunk starts at offset ${offset} of ${path}.`, error);
     }
@@ -233,9 +233,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Deletes all snapshots except the given ones and any that are newer than all of those: the caller may not know the newest
-   * one yet.
-   *
+   * Deletes the snapshots that are not in `indexes`. Keeps snapshots that are newer than all of `indexes`, because the
+   * caller may not know the newest snapshot yet.
    * @throws ConclaveError `DISK_FAILED`; it can be called again
    */
   keepOnly(indexes: ReadonlySet<number>): Promise<void> {
@@ -244,7 +243,7 @@ export class SnapshotStore {
   }
 
   async #load(): Promise<void> {
-    // If the previous process was killed, the names may exist only in the cache of the system.
+    // Makes the file names durable. If the previous process was killed, they may exist only in the system's cache.
     await this.#disk.syncFolder(this.#folder);
     const names = await this.#disk.list(this.#folder);
     for (const name of names) if (DRAFT.test(name)) await this.#remove(name);
@@ -261,7 +260,7 @@ export class SnapshotStore {
         if (!hasCode(error, "DATA_CORRUPT")) throw error;
         if (index === newest)
           throw dataError(path, Number(error.details["offset"]), error.details["why"], DAMAGE_ADVICE);
-        // An older snapshot is no longer needed. `keepOnly` deletes it.
+        // Damage in an older snapshot is harmless, because no start needs that snapshot. `keepOnly` deletes it.
       }
     }
     for (const name of names) {

@@ -55,7 +55,7 @@ export interface StoredState {
 
 /** Records that are written atomically, in the order of the fields. */
 export interface Batch {
-  /** Discards the log. The next entry follows this one, which is the last one of an installed snapshot. */
+  /** Discards the log. The next entry follows this position, which is the last entry of an installed snapshot. */
   readonly reset: EntryId | null;
   readonly entries: readonly WalEntry[];
   readonly state: StoredState | null;
@@ -63,7 +63,7 @@ export interface Batch {
 
 /** Receives the records of a log in the order in which they were written. */
 export interface RecordHandler {
-  /** All entries so far are discarded. The next entry follows this one. */
+  /** Discards all entries so far. The next entry follows this position. */
   reset(index: number, term: number): void;
   /** Replaces the entry at its index, if there is one, and discards all later ones. */
   entry(entry: WalEntry): void;
@@ -92,7 +92,7 @@ export interface SegmentHeader extends SegmentStart {
   readonly segment: number;
 }
 
-/** The size of the records without payload and vote. */
+/** The sizes of the records, without the payload of an entry, and without the name in a vote. */
 const ENTRY_BYTES = 22;
 const RESET_BYTES = 17;
 const STATE_BYTES = 22;
@@ -147,7 +147,7 @@ export function batchBytes({ reset, entries, state }: Batch): number {
   return entries.reduce((sum, { payload }) => sum + ENTRY_BYTES + payload.byteLength, resetBytes + stateBytes);
 }
 
-/** This copies each payload, once: the only copy between the network and the disk. */
+/** Encodes batches as one frame. This is the only copy of each payload on its way from the network to the disk. */
 export function encodeFrame(salt: number, frame: number, batches: readonly Batch[]): Uint8Array {
   const length = batches.reduce((sum, batch) => sum + batchBytes(batch), 0);
   const writer = new ByteWriter(FRAME_HEADER_BYTES + length).raw(new Uint8Array(FRAME_HEADER_BYTES));
@@ -190,7 +190,7 @@ function readFrameHeader(
   return { length, crc, number: reader.u53() };
 }
 
-/** Returns the number of bytes that the frame at `offset` has after the end of `bytes`; 0 if no valid header is there. */
+/** Returns how many more bytes are needed to read the whole frame at `offset`; 0 if no valid header is there. */
 export function missingBytes(salt: number, bytes: Uint8Array, offset: number): number {
   const header = readFrameHeader(salt, bytes, offset);
   return header === null ? 0 : Math.max(0, offset + FRAME_HEADER_BYTES + header.length - bytes.byteLength);

@@ -2,7 +2,7 @@
 
 import type { EntryId, RecordHandler, SegmentHeader, SegmentStart, StoredState, WalEntry } from "./wal-format.ts";
 
-/** The distance of indexed positions. A read starts at one of them and skips the entries before the wanted one. */
+/** The distance between two indexed positions. A read starts at such a position, and skips to the wanted entry. */
 const POSITION_INTERVAL_BYTES = 64 * 1024;
 
 /** The frame at this offset contains this entry. */
@@ -22,7 +22,7 @@ export interface Extent {
 interface Segment {
   readonly number: number;
   readonly headerBytes: number;
-  /** The index of the last entry before it. */
+  /** The index of the last entry before this segment. */
   readonly base: number;
   end: number;
 }
@@ -127,8 +127,8 @@ export class WalIndex implements RecordHandler {
   }
 
   /**
-   * Drops the oldest segments that hold no valid entry after `through`, but never the newest segment. The base of the next
-   * segment decides: entries after it, in older segments, were overwritten.
+   * Drops the oldest segments that hold no valid entry after `through`, but never the newest segment. A segment's last
+   * valid entry is the base of the next segment, because any entry after that base was replaced.
    */
   dropThrough(through: number): void {
     const needed = this.#segments.findIndex(

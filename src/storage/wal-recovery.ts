@@ -179,9 +179,9 @@ export interface SegmentScan {
   readonly frames: readonly WalFrame[];
   /** The offset after the last valid frame. */
   readonly end: number;
-  /** The number of bytes after that, without zeros at the end, which are space reserved for frames. */
+  /** The number of bytes after `end`. Zeros at the end of the file do not count, because they are reserved space. */
   readonly tornBytes: number;
-  /** Why these bytes are damage; null if they are a torn write, or if there are none. */
+  /** Why the bytes after `end` are damage; null if they are a torn write, or if there are none. */
   readonly damage: string | null;
 }
 
@@ -233,8 +233,9 @@ function lengthWithoutZeros(bytes: Uint8Array, from: number): number {
 const EMPTY_LOG: SegmentStart = { firstFrame: 1, base: { index: 0, term: 0 }, state: null };
 
 /**
- * Whether a crash has interrupted the creation of this segment. Then the file is not longer than a header, since the first
- * frame is written after the header is durable. If older segments were deleted, the only one left was complete.
+ * Whether a crash has interrupted the creation of this segment. Such a file is at most as long as a header, because the
+ * first frame is written only after the header is durable. The only segment of a compacted log is never unfinished,
+ * because older segments are deleted only after it is complete.
  */
 function isUnfinished(salt: number, bytes: Uint8Array, { segment, start, isNewest }: ExpectedSegment): boolean {
   if (!isNewest || (start === null && segment !== 1)) return false;

@@ -51,11 +51,13 @@ export interface WalOptions {
   readonly onFull?: (isFull: boolean) => void;
 }
 
-/** Larger frames would delay the first appends in them. */
+/** The most bytes of appends that are combined in one frame. A larger frame would delay the first appends in it. */
 const MAX_FRAME_BYTES = 4 * 1024 * 1024;
-/** A value for `reserveBytes`: it takes some tenths of a millisecond to write, and suffices for hundreds of frames. */
+/**
+ * A good value for `reserveBytes`. Writing it takes less than a millisecond, and it has room for hundreds of frames.
+ */
 export const RESERVE_BYTES = 256 * 1024;
-/** For a larger frame, reserving space costs more than it saves. */
+/** Space is reserved only after frames up to this size. For larger frames, reserving costs more time than it saves. */
 const MAX_SMALL_FRAME_BYTES = 16 * 1024;
 const DISK_FULL_RETRY_MS = 500;
 
@@ -187,10 +189,9 @@ export class Wal {
   }
 
   /**
-   * Waits for pending appends, and closes the files. Appends that wait for disk space fail. Writes an empty last frame,
-   * which proves that the one before it was durable (see `wal-recovery.ts`), unless the disk is full.
-   *
-   * @throws ConclaveError `DISK_FAILED`; appends that were reported as durable are
+   * Waits for pending appends, and closes the files. Appends that wait for disk space fail. Unless the disk is full, it
+   * writes an empty last frame, which proves that the previous frame was durable (see `wal-recovery.ts`).
+   * @throws ConclaveError `DISK_FAILED`. Appends that were reported as durable are safe even then
    */
   async close(): Promise<void> {
     const isUsable = this.#failure === null;
@@ -215,7 +216,7 @@ export class Wal {
   }
 
   async #flush(): Promise<void> {
-    // Appends of the same turn join the first frame.
+    // Waits for a microtask, so that all appends of this turn share the first frame.
     await Promise.resolve();
     while (this.#pendingAppends.length > 0) {
       const group = this.#takeGroup();
@@ -304,7 +305,10 @@ export class Wal {
     this.#needsEndFrame = true;
   }
 
-  /** Writes zeros after a small frame if the reserved space is used up. They are not a valid frame. */
+  /**
+   * Reserves more space after a small frame, if the reserved space is used up. It writes zeros, which are not a valid
+   * frame.
+   */
   async #reserveAfter(file: DiskFile, end: number, frameBytes: number): Promise<void> {
     const { reserveBytes, maxSegmentBytes } = this.#options;
     const bytes = Math.min(reserveBytes, maxSegmentBytes - end);
@@ -313,7 +317,7 @@ export class Wal {
       await file.write(end, [new Uint8Array(bytes)]);
       this.#reservedTo = end + bytes;
     } catch (error) {
-      // The rest of the space is needed for frames.
+      // If the disk is nearly full, reserves nothing, because the remaining space is needed for frames.
       if (!isNoSpaceError(error)) throw error;
       await file.truncate(end);
     }
@@ -365,7 +369,7 @@ export class Wal {
       const path = segmentPath(folder, segment);
       try {
         await removeIfExists(disk, path); // An earlier attempt may have deleted it.
-        // One segment at a time: a crash must not leave a gap between segments.
+        // Makes each deletion durable before the next, so that a crash can't leave a gap between segments.
         await disk.syncFolder(folder);
       } catch (error) {
         throw diskFailed(`${path} can't be deleted`, error);

@@ -28,13 +28,15 @@ export type DirectoryEvent =
   | { readonly type: "leader-announced"; readonly term: number; readonly leader: string }
   | { readonly type: "leader-stepped-down"; readonly term: number; readonly leader: string };
 
-/** Continues to push a leader change to the remaining subscribers. */
+/** A message of the directory to itself: continue to push a leader change to the remaining subscribers. */
 export type DirectoryInput = "continue";
 
 type DirectoryDelivery = Delivery<DirectoryMessage, DirectoryAnswer, DirectoryInput>;
 
 export interface DirectoryParts {
-  /** The process that owns a name, until a node reports the members. Null if the name belongs to no node. */
+  /**
+   * Returns the configured node with this name; null if there is none. Used until a node reports the present members.
+   */
   ownerOf(name: string): ProcessAddress | null;
   onEvent(event: DirectoryEvent): void;
 }
@@ -51,16 +53,18 @@ export function directoryActor(
   { ownerOf, onEvent }: DirectoryParts,
 ): Behaviour<DirectoryMessage, DirectoryAnswer, DirectoryInput> {
   const entries = new Map<string, DirectoryEntry & { readonly owner: Peer | null }>();
-  /** The URLs of the nodes as of a log entry, as a node has reported them. */
+  /** The URLs of the members that a node has last reported, with the log index of that configuration. */
   let nodes: { readonly index: number; readonly urls: ReadonlyMap<string, string> } | null = null;
-  /** The incarnation of each node that has connected from its known URL. It identifies the node at a new URL. */
+  /**
+   * The incarnation of each node that has connected from its known URL. With it, the node is recognized at a new URL.
+   */
   const incarnations = new Map<string, string>();
   const subscribers = new Subscribers(() => context.post("continue"));
   let view: LeaderView = NO_LEADER;
-  /** The leader of the view's term, even after it has stepped down: a term has only one. */
+  /** The leader of `view.term`. It stays set after that leader has stepped down, because a term has only one leader. */
   let leaderOfTerm: string | null = null;
 
-  /** The cluster that all of this is about, and the links of its nodes. */
+  /** The cluster that the directory serves, and the links to its nodes. */
   let cluster: { readonly id: string; readonly peers: Set<Peer> } | null = null;
 
   const currentOwnerOf = (name: string): ProcessAddress | null => {
@@ -70,8 +74,9 @@ export function directoryActor(
   };
 
   /**
-   * A directory serves one cluster at a time. It forgets that cluster for another one if none of its nodes is
-   * connected, or if the other is a later generation of it.
+   * Rejects a node of another cluster, because a directory serves one cluster at a time. The directory changes to the
+   * other cluster if no node of the present cluster is connected, or if the other cluster was restored or forced from
+   * it.
    */
   const checkCluster = (peer: Peer | null): void => {
     const id = peer?.hello.clusterId ?? null;
@@ -205,14 +210,14 @@ export function directoryActor(
       const reply = answerTo(message, sender.peer, sender.name);
       answer?.ok(reply);
     } catch (error) {
-      // Rethrowing would fail the messages of other peers in the same batch.
+      // Does not throw, because that would fail the messages of other peers in the same batch.
       answer?.fail(error instanceof ConclaveError ? error : new ConclaveError("ACTOR_FAILED", messageOf(error)));
     }
   };
 
   return (batch) => {
     batch.forEach(handle);
-    // Once for each turn, even if several events were posted.
+    // Continues the push once per turn, even if the batch has several `continue` messages.
     if (batch.some(({ type }) => type === "internal")) subscribers.run();
   };
 }

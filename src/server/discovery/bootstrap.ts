@@ -1,4 +1,7 @@
-/** The operator's side of `start-cluster`: finds the running replicas, and lets one of them start a cluster. */
+/**
+ * The client side of `conclave bootstrap --discover`: finds the running replicas, and asks one of them to start a
+ * cluster.
+ */
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
@@ -8,11 +11,13 @@ import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import { SingleRequests } from "../membership/single-requests.ts";
 import { describeFailures, describeReplicaAt, findNewest, isVacant, resolveAll } from "./search.ts";
 
-/** The replica searches for others before it answers. */
+/** The longest wait for the replica's answer. The replica first searches for other replicas. */
 const MAX_ANSWER_MS = 20_000;
-/** It may have to restore a large backup. */
+/** The longest wait until the replica leads. It may have to restore a large backup. */
 const MAX_START_MS = 300_000;
-/** It does not listen while it restarts. */
+/**
+ * The longest time in which nothing listens at the replica's address. The replica does not listen while it restarts.
+ */
 const MAX_SILENT_MS = 20_000;
 const POLL_MS = 100;
 

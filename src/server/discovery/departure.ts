@@ -1,4 +1,7 @@
-/** A replica that stops may never return. So it asks the leader to remove it first, and to give its vote to another one. */
+/**
+ * Lets a replica leave its cluster before it stops. A replica that stops may never return, so it asks the leader to
+ * remove it, and to give its vote to another replica.
+ */
 
 import { sleep } from "../../platform/runtime/abort.ts";
 import { getConfiguration, getLeader, hasQuorum, isVoter } from "../../raft/index.ts";
@@ -6,13 +9,19 @@ import type { NodeContext } from "../context.ts";
 import type { Addresses } from "../membership/addresses.ts";
 import type { Discovery } from "./discovery.ts";
 
-/** Less than the 30 s for which Kubernetes and ECS wait for a process to end. */
+/** The longest time for leaving. It is less than the 30 s that Kubernetes and ECS give a process to end. */
 const MAX_LEAVE_MS = 20_000;
-/** Without a link to a majority, no leader can remove this replica. It waits only for links that are made again. */
+/**
+ * How long the replica waits without a leader and without links to a majority. No leader can remove it then, so it
+ * waits only long enough for lost links to reconnect.
+ */
 const MAX_ISOLATED_MS = 1_000;
 const RETRY_MS = 20;
 
-/** See `RunningNode.keepsVote`. The log of a replica that has left may lack its removal. */
+/**
+ * See `RunningNode.keepsVote`. Also checks the member state, because the log of a replica that has left may lack its
+ * removal.
+ */
 export function keepsVote({ raft, state, discovery }: NodeContext): boolean {
   const configuration = getConfiguration(raft);
   if (discovery === null || state.member === "removed" || state.isStopped) return false;
@@ -20,8 +29,8 @@ export function keepsVote({ raft, state, discovery }: NodeContext): boolean {
 }
 
 /**
- * Resolves when this replica is no longer a member, when it is the last one, or when it gives up. In the last two
- * cases, another call tries again.
+ * Asks the leader to remove this replica. Resolves when the replica is removed, when it is the last member, or when the
+ * time is up. In the last two cases, a later call tries again.
  */
 export async function leaveCluster(context: NodeContext, discovery: Discovery, addresses: Addresses): Promise<void> {
   const { clock, raft, peers, state, onEvent } = context;
@@ -35,7 +44,7 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
   while (!signal.aborted) {
     if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), peers.isPresent)) connectedMs = clock.nowMs();
     if (clock.nowMs() - startMs > MAX_LEAVE_MS || clock.nowMs() - connectedMs > MAX_ISOLATED_MS) break;
-    // A replica with an empty log asks, too, because the leader may have its request to join.
+    // A replica with an empty log asks too, because the leader may still have its request to join.
     const asked = addresses.askLeader({ type: "leave", term: raft.term }, { timeoutMs, signal });
     if (asked === null && getConfiguration(raft).members.length === 0) return;
     const isAnswered = await asked?.answer.then(
@@ -43,7 +52,8 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
       () => false,
     );
     if (isAnswered && asked?.url !== context.url) return state.stepMember("removed");
-    // This is the last voter. A new replica that has not found it yet may be the only one to keep the data.
+    // This replica has answered itself, so it is the last voter. It waits if a new replica is about to join, because
+    // the new replica would be the only one to keep the data.
     if (isAnswered && !(await discovery.findsNewReplica())) {
       if (keepsVote(context)) break;
       return;

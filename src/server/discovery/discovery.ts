@@ -1,9 +1,10 @@
 /**
- * Keeps looking for the other replicas: to join their cluster, to find members at new addresses, and to notice a second
- * cluster.
+ * Keeps looking for the other replicas, which are the nodes with the same option `discover`. A replica does that to
+ * join their cluster, to find members at new addresses, and to notice a second cluster.
  *
- * Discovery joins, and never founds. Empty replicas cannot tell a first start from a cluster that is hidden from them,
- * as in a blue/green deployment. So only an operator's command, or a `claim` that succeeds once, founds a cluster.
+ * Discovery never starts a cluster by itself, because empty replicas can't tell a first start from a cluster that is
+ * hidden from them, as in a blue/green deployment. Only an operator's command starts a cluster, or the option `claim`,
+ * which succeeds only once.
  */
 
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
@@ -28,15 +29,23 @@ import {
   resolveAll,
 } from "./search.ts";
 
-/** The pause between two searches: with a leader; without one; and the least for each address, which needs a handshake. */
+/**
+ * The pause between two searches is `SETTLED_MS` with a leader, and `UNSETTLED_MS` without one. It is at least
+ * `ADDRESS_MS` for each address, because each address costs a handshake.
+ */
 const SETTLED_MS = 5_000;
 const UNSETTLED_MS = 500;
 const ADDRESS_MS = 100;
 /** A replica that stops waits this long for the answer of `claim`. */
 const MAX_CLAIM_MS = 5_000;
-/** The time in which a new replica restarts its node, also with a slow disk. */
+/**
+ * The longest time that a new replica needs to restart its node after it has found the cluster, even with a slow disk.
+ */
 const MAX_RESTART_MS = 5_000;
-/** Enough for the next search of the members, unless they have more than 50 addresses to ask, or one that is silent. */
+/**
+ * The time within which the members of an existing cluster find a new replica. They can take longer if they have more
+ * than 50 addresses to ask, or if an address does not answer.
+ */
 const FOUND_MS = SETTLED_MS + 2 * UNSETTLED_MS;
 
 export class Discovery {
@@ -45,14 +54,14 @@ export class Discovery {
   readonly #addressBook: Addresses;
   readonly #conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">;
   readonly #applier: Pick<Applier, "isPaused">;
-  /** The last answer at each address. Members with a link are left out while there is a leader. */
+  /** The last answer from each address. While there is a leader, connected members are not asked, and have no entry. */
   readonly #findings = new Map<string, Finding>();
   /** The addresses of the last complete search; null before that, and if the name service has failed. */
   #addresses: readonly string[] | null = null;
   #lookupFailure = "";
-  /** Since when the name lists this replica; null if it does not. */
+  /** The time since which the DNS name has listed this replica's address; null if it does not list it. */
   #listedMs: number | null = null;
-  /** The last member that has found this replica while it had no data. */
+  /** The URL of the last member that has contacted this replica while this replica had no data. */
   #foundBy: string | null = null;
   /** The id of the second cluster in the last event. */
   #reportedCluster: string | null = null;
@@ -84,15 +93,19 @@ export class Discovery {
     }
   }
 
-  /** @param member the URL of a member that has found this replica. The name may not list it yet, or no longer */
+  /**
+   * Describes this replica to a process that searches for replicas.
+   * @param member the URL of the sender, if it belongs to a cluster. It is remembered, because DNS may not list it
+   */
   answerSearch(member: string | null): ReplicaDescription {
     if (member !== null && this.#context.raft.log.lastIndex === 0) this.#foundBy = normalUrl(member);
     return this.#describe();
   }
 
   /**
-   * Searches now, and returns whether a replica without data runs, which is going to join. One that has just found the
-   * cluster restarts its node, and can't answer then. So an address without an answer is asked again.
+   * Searches now, and returns whether there is a replica without data, which is going to join. A replica that has just
+   * found the cluster restarts its node, and can't answer during the restart. So an address that does not answer is
+   * asked again.
    */
   async findsNewReplica(): Promise<boolean> {
     const { clock, identity } = this.#context;
@@ -123,13 +136,16 @@ export class Discovery {
     };
   }
 
-  /** The replicas through which this one can join. */
+  /** The replicas that belong to a cluster which this replica may join. */
   get #members(): ReplicaDescription[] {
     const known = this.#context.identity.clusterId;
     return this.#others.filter(({ clusterId }) => clusterId !== null && clusterId === (known ?? clusterId));
   }
 
-  /** The replicas that belong to another cluster. Those of an earlier generation are about to stop. */
+  /**
+   * The replicas that belong to another cluster. After a forced cluster, those of the old generation do not count,
+   * because they are about to stop.
+   */
   get foreign(): ReplicaDescription[] {
     const own = this.#context.identity.clusterId;
     const isForeign = (id: string | null): boolean =>
@@ -146,9 +162,12 @@ export class Discovery {
   }
 
   /**
-   * Whether this is the first start, as far as a replica can know: discovery finds it, and no replica that has or may
-   * have a cluster. Such a replica is ready, so that a first deployment can end before the cluster is founded. One search
-   * is not enough: an outdated answer may list only this address, which a member had before.
+   * Whether this is the first start of the cluster, as far as this replica can know: DNS lists this replica, and no
+   * other address has, or may have, a cluster. Such a replica is ready, so that the first deployment can finish before
+   * an operator bootstraps the cluster.
+   *
+   * The replica first waits for `FOUND_MS`, because an outdated DNS answer may list only its own address, which a
+   * member had before.
    */
   get seesNoCluster(): boolean {
     const hasWaited = this.#listedMs !== null && this.#context.clock.nowMs() - this.#listedMs >= FOUND_MS;
@@ -193,7 +212,7 @@ export class Discovery {
     this.#addressBook.set("discovery", this.#members);
     const { replica } = finding;
     if (replica !== null && this.#isTwin(replica)) {
-      // Each could lead alone. The original is the one whose URL is in its own log.
+      // Both processes could lead alone, so the copy has to stop. The original is the one whose URL is in its own log.
       const recorded = findMember(getConfiguration(raft), replica.id)?.url;
       if (recorded !== this.#context.url) this.#conflicts.stopAsCopy(replica.url);
     }
@@ -204,7 +223,7 @@ export class Discovery {
       if (raft.term === 0) system.joinExisting(clusterId);
       else if (isForced(clusterId)) this.#conflicts.stopAsSuperseded(id, url);
     } else if (getLeader(raft) === null) {
-      submit({ type: "tick" }); // The next maintenance dials it, or asks it to add this replica.
+      submit({ type: "tick" }); // Starts a maintenance, which dials the found replica, or asks it to add this replica.
     }
   }
 
@@ -216,7 +235,7 @@ export class Discovery {
     this.#reportedCluster = other?.clusterId ?? null;
   }
 
-  /** Returns why no cluster may be founded; null if every address has an empty replica, or no process. */
+  /** Returns why no new cluster may be started; null if every address has either an empty replica or no process. */
   #whyNotFound(): string | null {
     const member = [this.#describe(), ...this.#others].find(({ clusterId }) => clusterId !== null);
     if (member !== undefined) return `${member.id} at ${member.url} belongs to a cluster already`;
@@ -226,7 +245,10 @@ export class Discovery {
     return silent === "" ? null : `a cluster may exist at ${silent}`;
   }
 
-  /** A claim succeeds only once. So a replica that stops waits for the answer, and makes no further claim. */
+  /**
+   * Called before the replica stops. Waits for the answer to a pending `claim`, and prevents further calls. A claim
+   * succeeds only once, so a successful claim that the replica did not use would be lost.
+   */
   async endClaims(): Promise<void> {
     const { clock } = this.#context;
     const endMs = clock.nowMs() + MAX_CLAIM_MS;
@@ -234,7 +256,9 @@ export class Discovery {
     if (this.#options.claim !== undefined) this.#claim = { state: "lost" };
   }
 
-  /** Calls `claim` until it answers, while no cluster is in sight. */
+  /**
+   * Calls the option `claim` while no cluster was found, and starts a cluster if it returns true. Retries if it throws.
+   */
   async #claimIfDue(): Promise<void> {
     const { raft, identity, system } = this.#context;
     const { claim } = this.#options;
@@ -255,11 +279,11 @@ export class Discovery {
     }
   }
 
-  /** Handles the command of an operator. The answer comes first, because the node restarts. */
+  /** Starts or forces a cluster at an operator's command. Answers before it acts, because the node then restarts. */
   startCluster(isForcing: boolean, answer: Answer<NodeAnswer>): void {
     const { raft, system } = this.#context;
     void this.#search().then(() => {
-      // After a restart, all that this object knows is out of date.
+      // The node may have restarted during the search. This object then belongs to the old run, and is out of date.
       if (this.#context.state.isStopped)
         return answer.fail(new ConclaveError("UNREACHABLE", `${raft.config.id} has stopped, or has restarted.`));
       const reason = isForcing ? this.#whyNotForce() : this.#whyNotFound();
@@ -278,7 +302,10 @@ export class Discovery {
     return this.#applier.isPaused ? "its state is being replaced" : null;
   }
 
-  /** Says what this replica waits for without a leader. @param missing the absent voters, if they are a majority */
+  /**
+   * Returns why this replica has no leader, with the remedy.
+   * @param missing describes the absent voters, if they are a majority
+   */
   explain(missing: string | null): string {
     const { identity } = this.#context;
     const names = this.#options.urls.map((url) => url.replace(/^ws:\/\//, ""));
@@ -287,7 +314,8 @@ export class Discovery {
     const replicas = [this.#describe(), ...this.#others.filter(({ clusterId }) => clusterId === identity.clusterId)];
     const led = replicas.find(({ hasLeader }) => hasLeader);
     if (led !== undefined) return `${led.id} at ${led.url} has one. Check that all replicas can reach each other.`;
-    // A replica without data does not know whether a majority runs.
+    // Names a diverged replica as the cause only if this replica has no data, and so can't know whether a majority
+    // runs.
     const diverged = missing === null ? replicas.find(({ isDiverged }) => isDiverged) : undefined;
     if (diverged !== undefined) return `${diverged.id} at ${diverged.url} has diverged. Its warning names the remedy.`;
     const newest = findNewest(replicas);

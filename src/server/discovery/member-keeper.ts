@@ -1,6 +1,7 @@
 /**
- * Keeps the members of a cluster of replicas, on its leader: adds those that ask as learners, gives the votes to those
- * that `voters.ts` chooses, and removes those that leave or are gone. All that is due becomes one membership change.
+ * Manages the members of a cluster of replicas (nodes with `discover`), on the leader. Adds each replica that asks as a
+ * learner, gives the votes to the replicas that `voters.ts` chooses, and removes replicas that leave or are gone. All
+ * changes that are due at one time become one membership change.
  */
 
 import { checkProtocolVersion } from "../../machine/index.ts";
@@ -24,7 +25,7 @@ import type { JoinRequest, MembershipChanges } from "../membership/membership-ch
 import { type Admission, notLeader } from "../requests/admission.ts";
 import { chooseVoters, type VoterCandidate } from "./voters.ts";
 
-/** Each member has the whole state, and a link to every other one. */
+/** The number of members is limited because each member has the whole state, and a link to every other member. */
 const MAX_MEMBERS = 64;
 /** An absent learner is removed after this time. If it returns, it joins again. */
 const ABSENT_MS = 10_000;
@@ -34,10 +35,10 @@ export class MemberKeeper {
   readonly #admission: Admission;
   readonly #changes: Pick<MembershipChanges, "submit">;
   readonly #health: Pick<MemberHealth, "get">;
-  /** The requests that the next change fulfils, by id. */
+  /** The requests to join and to leave that the next change will fulfil, by the id of the replica. */
   readonly #joining = new Map<string, JoinRequest>();
   readonly #leaving = new Map<string, Answer<NodeAnswer>>();
-  /** Since when other voters are chosen than the present ones; null while they are the same. */
+  /** The time since which the chosen voters have differed from the present voters; null while they are the same. */
   #dueMs: number | null = null;
 
   constructor(
@@ -53,8 +54,8 @@ export class MemberKeeper {
   }
 
   /**
-   * Adds a replica, also one that was removed, or records its new URL. It repeats the request until it sees the result.
-   *
+   * Queues a request to add a replica, or to record its new URL. A replica that was removed may join again. The answer
+   * does not wait for the change, because the replica repeats its request until it sees the change in the log.
    * @throws ConclaveError `NOT_LEADER`, `NAME_TAKEN`, `CONFIG_INVALID`, `DATA_TOO_NEW`
    */
   join(request: JoinRequest, { hello }: Peer, answer: Answer<NodeAnswer>): void {
@@ -76,7 +77,11 @@ export class MemberKeeper {
     answer.ok({ type: "done" });
   }
 
-  /** @param term that of the replica. A leader of an earlier one may not know that it votes */
+  /**
+   * Queues a request to remove a replica.
+   * @param term the replica's term. A leader of an earlier term rejects the request, because it may not know that the
+   * replica is a voter
+   */
   leave(id: string, term: number, answer: Answer<NodeAnswer>): void {
     const { raft } = this.#context;
     if (term > raft.term) throw notLeader({ term, leader: null });
@@ -98,11 +103,13 @@ export class MemberKeeper {
       return;
     }
     const configuration = getConfiguration(raft);
-    // Each further command could make a successor diverge again.
+    // A leaving leader with a diverged follower accepts no more commands, because each could make its successor diverge
+    // again.
     if (peers.isAnyDiverged && this.#leaving.has(config.id)) this.#context.state.stepReplica({ type: "close" });
     if (!canChangeMembers(raft, role) || isJoint(configuration) || role.transfer !== null) return;
     for (const id of this.#leaving.keys()) if (findMember(configuration, id) === undefined) this.#release(id);
-    // The last voter may stop at any time once it has its answer, so no other replica must depend on it.
+    // A leaving leader without a pending request of its own may stop at any time. So it makes no more changes, because
+    // no other replica must depend on it.
     if (this.#context.state.member === "leaving" && !this.#leaving.has(config.id)) return;
     const members = configuration.members.toSorted((a, b) => Number(b.id === config.id) - Number(a.id === config.id));
     const candidates = members.map((member) => this.#describe(member));
@@ -125,7 +132,10 @@ export class MemberKeeper {
     this.#leaving.delete(id);
   }
 
-  /** A leader keeps its vote until it has a successor. Returns false if none of the healthiest replicas votes yet. */
+  /**
+   * Transfers leadership to the best of the chosen voters, because a leader keeps its vote until it has a successor.
+   * Returns false if none of the healthiest replicas is a voter yet.
+   */
   #handOver(chosen: readonly VoterCandidate[]): boolean {
     const successor = chosen.find(({ isVoter, state }) => isVoter && state === chosen[0]?.state);
     if (successor !== undefined) this.#context.submit({ type: "transfer", to: successor.id });
@@ -141,8 +151,9 @@ export class MemberKeeper {
   }
 
   /**
-   * A host that has just failed still looks healthy. So the next voters have to respond before a change, or become
-   * unhealthy. A majority of the present voters has to respond, too: otherwise the change would wait in the log.
+   * Whether the chosen voters have responded since `sinceMs`. A host that has just failed still looks healthy, so a
+   * change waits until each chosen voter has either responded or become unhealthy. A majority of the present voters has
+   * to respond too, because otherwise the change could not be committed.
    */
   #isConfirmed(chosen: readonly VoterCandidate[], leader: Leader, sinceMs: number): boolean {
     const { raft } = this.#context;
@@ -179,7 +190,7 @@ export class MemberKeeper {
   }
 }
 
-/** Before the first response of a term, `lastContactMs` is only a grace period. */
+/** Also checks `heartbeatRound`, because `lastContactMs` has a made-up value until the first response of a term. */
 function hasRespondedSince({ followers }: Leader, id: string, sinceMs: number): boolean {
   const follower = followers.get(id);
   return follower !== undefined && follower.heartbeatRound > 0 && follower.lastContactMs >= sinceMs;

@@ -8,7 +8,7 @@ import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import type { SingleRequests } from "../membership/single-requests.ts";
 
 const MAX_ADDRESSES = 256;
-/** The resolver of the system waits 5 s for each name server that is down. */
+/** The longest wait for a DNS lookup. The resolver of the system waits 5 s for each name server that is down. */
 const MAX_LOOKUP_MS = 12_000;
 
 /** The answer at an address, or why there was none. */
@@ -35,7 +35,7 @@ export function parseDiscover(discover: string | readonly string[]): [string, ..
 /** Returns the host of a URL, an IPv6 address without its brackets. */
 export const hostIn = (url: string): string => new URL(url).hostname.replace(/^\[|\]$/g, "");
 
-/** Returns 0 for a name. */
+/** Returns the IP version of an address, or 0 for a host name. */
 export function ipVersionOf(host: string): 0 | 4 | 6 {
   if (host.includes(":")) return 6;
   return /^\d+(\.\d+){3}$/.test(host) ? 4 : 0;
@@ -44,7 +44,7 @@ export function ipVersionOf(host: string): 0 | 4 | 6 {
 /** Whether a host to listen on stands for all addresses. */
 export const isWildcard = (host: string): boolean => ["0.0.0.0", "::", "[::]"].includes(host);
 
-/** Whether an address is a loopback or a link-local one, which other hosts can't use. */
+/** Whether an address is a loopback or link-local address, which other hosts can't use. */
 export const isLocalAddress = (address: string): boolean => /^(127\.|169\.254\.|::1$|fe80:)/.test(address);
 
 export function withHost(url: string, host: string): string {
@@ -61,7 +61,7 @@ export async function resolveAll(
 ): Promise<{ readonly resolved: string[]; readonly failure: string | null }> {
   const resolved: string[] = [];
   let failure: string | null = null;
-  // One after the other, because each takes a thread from the pool that the program also uses.
+  // Resolves one name at a time, because each lookup takes a thread from the pool that the program also uses.
   for (const url of urls) {
     const host = hostIn(url);
     try {
@@ -82,7 +82,10 @@ function lookUp(resolver: Pick<Resolver, "lookup">, clock: Clock, name: string):
   });
 }
 
-/** @param member the URL of the sender, if that is a replica with a cluster */
+/**
+ * Asks the process at an address to describe itself. Returns a failure instead of throwing.
+ * @param member the URL of the sender, if the sender is a replica that belongs to a cluster
+ */
 export async function describeReplicaAt(
   requests: Pick<SingleRequests, "ask">,
   address: string,

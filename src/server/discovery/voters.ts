@@ -1,7 +1,7 @@
 /**
  * Chooses the voters among the replicas, as a pure function. Any choice is safe, because the voters change by joint
- * consensus. One rule keeps the cluster available: **the healthiest replicas vote, and only so many that the proven ones
- * are a majority.** `member-health.ts` says what healthy and proven mean.
+ * consensus. One rule keeps the cluster available: **the healthiest replicas vote, and the number of voters is small
+ * enough that the proven replicas are a majority of them.** `member-health.ts` says what healthy and proven mean.
  */
 
 import type { Health } from "../membership/member-health.ts";
@@ -15,8 +15,7 @@ export interface VoterCandidate {
 }
 
 /**
- * Returns the next voters, the best first. Returns none if all healthy replicas leave.
- *
+ * Returns the next voters, the best first. The list is empty if all healthy replicas are leaving.
  * @param members with the leader first
  */
 export function chooseVoters(members: readonly VoterCandidate[]): VoterCandidate[] {
@@ -25,30 +24,35 @@ export function chooseVoters(members: readonly VoterCandidate[]): VoterCandidate
   const isHandover = voters.some(({ state }) => state === "leaving");
   const healthy = ranked.filter(({ state }) => state !== "unhealthy").length;
   const proven = ranked.filter(({ state }) => state === "proven").length;
-  // The healthy replicas would be no majority of three, for example while all replay their logs.
+  // Changes nothing with fewer than two healthy replicas, for example while all replicas replay their logs.
   if (!isHandover && healthy < 2) return voters;
-  // When the last proven replica leaves, it can't wait for the stable time.
+  // When the last proven replica leaves, it can't wait for another to become proven, so healthy replicas are trusted.
   const trusted = isHandover && proven === 0 ? healthy : proven;
   const isAllowed = (count: number): boolean => {
-    // Three healthy voters tolerate as many failures as five of which one is unhealthy.
+    // Five voters need five good replicas: with one unhealthy voter, they tolerate no more failures than three do.
     if (count === 5 && (voters.length < 5 ? proven : healthy) < 5) return false;
-    // An unproven or unhealthy voter is better than none.
+    // Keeps the present number of voters, because even an unproven or unhealthy voter is better than none.
     if (!isHandover && count <= voters.length) return true;
     return 2 * trusted > count;
   };
   const count = [5, 3, 2, 1].find((one) => one <= ranked.length && isAllowed(one)) ?? 0;
   if (2 * trusted > count) return ranked.slice(0, count);
-  // Without a proven majority, no unproven learner gets a vote: an unhealthy voter may only be restarting.
+  // Without a proven majority, no unproven learner replaces a voter, because an unhealthy voter may only be restarting.
   return rank(members.filter(({ isVoter, state }) => isVoter || state === "proven")).slice(0, count);
 }
 
-/** Proven replicas come first, then healthy voters, healthy learners, and unhealthy voters. */
+/**
+ * Returns the rank of a replica, from 0 (best): proven replicas, healthy voters, healthy learners, unhealthy voters.
+ */
 function gradeOf({ state, isVoter }: VoterCandidate): number {
   if (state === "healthy") return isVoter ? 1 : 2;
   return state === "proven" ? 0 : 3;
 }
 
-/** Picks the best five. Within a grade, each is as far from the earlier ones as possible. Ties go to the first voter. */
+/**
+ * Returns the best five replicas. Within a grade, it prefers zones and hosts that the replicas chosen so far do not
+ * have. After that it prefers present voters, and then the order of `members`.
+ */
 function rank(members: readonly VoterCandidate[]): VoterCandidate[] {
   const eligible = members.filter(({ state, isVoter }) => state !== "leaving" && (isVoter || state !== "unhealthy"));
   const chosen: VoterCandidate[] = [];

@@ -1,7 +1,10 @@
 /**
  * The remedy for a cluster in which no node with the right state can lead: an operator chooses a node, and the cluster
- * adopts its state. That node campaigns, and writes the decision to the log. Every other node that applies the entry has
- * diverged, and copies the chosen state. So a node that returns later with the old state can't split the cluster.
+ * adopts the state of that node.
+ *
+ * The chosen node campaigns, and writes the decision to the log. Every other node that applies the entry counts as
+ * diverged, and copies the chosen state. That includes a node that returns later with the old state, so such a node
+ * can't split the cluster.
  */
 
 import { busy, ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
@@ -15,7 +18,10 @@ import type { Proposals } from "../requests/proposals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { StateRepair } from "./state-repair.ts";
 
-/** The decision expires after this many election timeouts. Later, a node with the right state may have returned. */
+/**
+ * The operator's decision expires after this many election timeouts, because a node with the right state may return
+ * later.
+ */
 const ELECTION_TIMEOUTS = 3;
 const RETRY_MS = 250;
 
@@ -80,7 +86,7 @@ export class Adoption {
     const attempt = this.#attempt;
     const leader = getLeader(raft);
     if (attempt === null) {
-      // The only member has no other state to choose, so the option `acceptReplay` is the operator's decision.
+      // A node that is alone has no other state to choose from, so the option `acceptReplay` counts as the decision.
       const isAccepted = state.divergedAt !== null && state.divergedAt <= (replica.outcomes.options.acceptReplay ?? 0);
       if (isAccepted && isAlone(raft)) this.#begin({ ok: () => {}, fail });
     } else if (attempt.term !== null) {
@@ -90,14 +96,17 @@ export class Adoption {
     else if (leader !== null) this.#abort(`${leader} was elected first, and repairs the other nodes.`);
   }
 
-  /** Raft elects only a node that has all committed entries. */
+  /** Ends the attempt if a voter has a longer log, because Raft elects only a node that has all committed entries. */
   handleEvent(event: RaftEvent): void {
     if (event.type !== "vote-response-received" || event.rejection !== "outdated-log") return;
     if (this.#attempt?.term !== null || this.#context.raft.role.name === "leader") return;
     this.#abort(`${event.from} has a longer log: run ${commandFor(this.#context, event.from)}.`);
   }
 
-  /** The decision is applied. Only the process that has proposed it is sure to have the chosen state. */
+  /**
+   * Handles the entry with the decision. Every node counts as diverged, except for the leader that proposed the entry.
+   * Even the chosen node may have another state after a restart.
+   */
   handleApplied({ index, term }: Entry, node: string): void {
     const { raft, onEvent } = this.#context;
     onEvent({ type: "state-adopted", index, from: node });
@@ -116,7 +125,7 @@ export class Adoption {
     return this.#parts.snapshots.take();
   }
 
-  /** This node was elected, so it can end its own divergence. */
+  /** Commits the decision after this node was elected, and then ends the divergence of this node. */
   async #complete(attempt: Attempt): Promise<void> {
     const isCurrent = (): boolean => this.#attempt === attempt;
     attempt.term = this.#context.raft.term;
@@ -140,15 +149,18 @@ export class Adoption {
   }
 }
 
-/** Clients do not repeat a request after this error. Each attempt would add an entry. */
+/** Uses a code after which clients do not retry, because each attempt would add an entry to the log. */
 const adoptionFailed = (reason: string): ConclaveError =>
   new ConclaveError("TRANSFER_FAILED", `The adoption has failed, and can be repeated. ${reason}`);
 
-/** Without a leader, a client can't ask for the URLs of the members. */
+/** Returns the command for an operator. It includes the URL, because a client can't look that up without a leader. */
 const commandFor = ({ peers, url }: Pick<NodeContext, "peers" | "url">, id: string): string =>
   `"conclave client --url ${peers.get(id)?.url ?? url} adopt-state ${id}"`;
 
-/** Says what a node without a leader waits for if voters have diverged. Returns null if none has. */
+/**
+ * Returns the explanation and the remedy for a cluster that has no leader because voters have diverged. Returns null if
+ * no voter has diverged.
+ */
 export function explainDivergence(
   { raft, peers, state, url }: Pick<NodeContext, "raft" | "peers" | "state" | "url">,
   voters: readonly string[],

@@ -1,7 +1,10 @@
 /**
- * The node's part in checking the outcomes of users' commands, see `machine/outcomes.ts`. The leader records its outcomes in
- * the log, one record at a time, and answers a command only when its record is committed. So the log has every outcome
- * that was acknowledged. After a crash, the next leader records its own outcomes for the commands that were not.
+ * The node's part in checking that the commands of users' machines have the same outcomes on all nodes. See
+ * `machine/outcomes.ts`.
+ *
+ * The leader writes the hashes of its outcomes to the log, in entries called records, one record at a time. It answers
+ * a command only when the record for that command is committed. So the log has every outcome that a client has seen.
+ * After a crash, the next leader records its own outcomes for the commands that have no record yet.
  */
 
 import type { CommandRun, EntryOutcomes } from "../../machine/index.ts";
@@ -17,10 +20,13 @@ import type { StateRepair } from "./state-repair.ts";
 
 /** The time in which a leader usually writes the record of a command. */
 const RECORD_MS = 40;
-/** More than a hash needs in a record, with the longest name of a machine. */
+/** An upper bound for the size of one hash in a record, together with the longest name of a machine. */
 const HASH_BYTES = 256;
 const FINISH_POLL_MS = 2;
-/** On a single node, each command has at most one trial in this time. */
+/**
+ * A single node has no other node to compare with, so it runs some commands twice, in a trial. Each command gets at
+ * most one trial in this time.
+ */
 const TRIAL_INTERVAL_MS = 5_000;
 
 interface Parts {
@@ -36,12 +42,14 @@ export class OutcomeCheck {
   readonly #alarm: Alarm;
   readonly #hasOutcomes: boolean;
   #trialsResetMs = Number.NEGATIVE_INFINITY;
-  /** The end of the log at the start. The last process may have run the commands up to it. */
+  /**
+   * The last index of the log when this node started. The previous process may have run the commands up to that index.
+   */
   readonly #startIndex: number;
-  /** Until when a member delays its replay, see `#resumeReplay`; null once that runs. */
+  /** The time until which the node delays the replay of its log, see `#resumeReplay`. Null once the replay runs. */
   #pausedUntilMs: number | null = null;
   #leaderCommit = Number.POSITIVE_INFINITY;
-  /** The entries whose answers wait for their record, in the order of the log. */
+  /** The applied entries whose answers wait until their record is committed, in the order of the log. */
   readonly #held: AppliedEntry[] = [];
   #isProposed = false;
 
@@ -52,7 +60,8 @@ export class OutcomeCheck {
     this.#hasOutcomes = replica.hasOutcomes;
     this.#alarm = new Alarm(context.timers, requestAdvance);
     this.#startIndex = raft.log.lastIndex;
-    // A copy from the leader gives nothing up. So the index, which traffic would outdate, limits only the only member.
+    // With `acceptReplay`, a node that has other members may accept a different outcome at any index, because it then
+    // copies the leader's state, and no write is lost. Only a node that is alone is limited to the index in the option.
     const canCopy = replica.outcomes.options.acceptReplay !== undefined && !isAlone(raft);
     replica.outcomes.isReplayAccepted = canCopy || state.divergedAt !== null;
     replica.outcomes.onRun = (run, isSkipped) => this.#handleRun(run, isSkipped);
@@ -67,7 +76,10 @@ export class OutcomeCheck {
     return this.#pausedUntilMs !== null || Number.isFinite(this.#context.replica.outcomes.firstPendingIndex);
   }
 
-  /** The replay ends with what the first leader has committed. A snapshot does not tell how much that is. */
+  /**
+   * Learns where the replay ends, from the commit index in the first AppendEntries. A snapshot message lacks that
+   * index.
+   */
   handleMessage(message: Message): void {
     const { raft, replica } = this.#context;
     if (message.type !== "append-entries" || message.term < raft.term || Number.isFinite(this.#leaderCommit)) return;
@@ -78,12 +90,14 @@ export class OutcomeCheck {
     this.#context.requestAdvance();
   }
 
-  /** These entries are appended to the log. */
+  /** Called with the entries that are appended to the log. */
   handleEntries(entries: readonly Entry[]): void {
     for (const entry of entries) this.#context.records.add(entry);
   }
 
-  /** Answers the proposal of an entry, now or after its record. */
+  /**
+   * Answers the client that proposed an applied entry. If the entry needs a record, the answer waits for that record.
+   */
   handleApplied(appliedEntry: AppliedEntry): void {
     const { entry, applied, workMs } = appliedEntry;
     const isHeld = applied?.type === "outcomes" && applied.awaitsRecord && this.#context.raft.role.name === "leader";
@@ -93,12 +107,13 @@ export class OutcomeCheck {
     else if (this.#held.length > 0) this.#answerHeld();
   }
 
-  /** Called at every maintenance, which precedes the entries that its turn applies. */
+  /** Called at every maintenance. In a turn, maintenance runs before entries are applied. */
   maintain(): void {
     const { raft, replica } = this.#context;
     const { outcomes } = replica;
     if (raft.role.name === "leader") outcomes.replayEnd = Math.min(outcomes.replayEnd, raft.role.noopIndex);
-    else if (this.#held.length > 0) this.#held.length = 0; // Their proposals have failed.
+    // This node no longer leads, so the proposals of these entries have failed.
+    else if (this.#held.length > 0) this.#held.length = 0;
     if (this.#hasOutcomes) this.#prepareTrials();
   }
 
@@ -110,8 +125,8 @@ export class OutcomeCheck {
   }
 
   /**
-   * Waits until the commands in the log of a leader that stops have a record, but at most for an election timeout. Its
-   * next start would report them as endless.
+   * Called before a leader stops. Waits until all commands in its log have a record, but at most for an election
+   * timeout. Without a record, the next start would report that a command may never have ended.
    */
   async finish(): Promise<void> {
     const { clock, raft, replica } = this.#context;
@@ -123,7 +138,7 @@ export class OutcomeCheck {
       await sleep(clock, FINISH_POLL_MS);
   }
 
-  /** Records of earlier leaders have to be applied first. */
+  /** Whether this node may propose a record. It has to lead, and has to have applied the records of earlier leaders. */
   get #canPropose(): boolean {
     const { raft, replica, state } = this.#context;
     const { role } = raft;
@@ -144,8 +159,9 @@ export class OutcomeCheck {
   }
 
   /**
-   * A follower does not wait until the newest record is committed. If the leader failed first, this node could be elected
-   * before it finds its difference. Its log would then be longer than that of the only node with the right state.
+   * On a follower, compares the outcomes with the newest record before that record is committed. If the follower
+   * waited, and the leader failed, the follower could be elected before it finds its own divergence. Its log would then
+   * be longer than the log of the only node with the right state.
    */
   #compareEarly(): void {
     const { raft, replica } = this.#context;
@@ -174,7 +190,11 @@ export class OutcomeCheck {
     }
   }
 
-  /** A leader has the records of the last commands in this log, unless all nodes have stopped. They need no report then. */
+  /**
+   * Ends the pause before the replay, once the log has records for all commands from before the start, or the time is
+   * up. The leader usually has these records, unless all nodes have stopped. With them, the node does not have to
+   * report that a command may never have ended.
+   */
   #resumeReplay(untilMs: number): void {
     const { clock, raft } = this.#context;
     const nowMs = clock.nowMs();
@@ -201,7 +221,7 @@ export class OutcomeCheck {
     this.#context.onEvent({ type: "command-not-deterministic", machine, command, index });
 
   #handleRun(run: CommandRun, isSkipped: boolean): void {
-    // New members then do not come across the command.
+    // After a skipped command, takes a snapshot, so that new members never have to apply that command.
     if (isSkipped) this.#parts.snapshots.force();
     else if (run.index <= this.#startIndex) this.#context.records.reportIfUnrecorded(run, this.#context.onEvent);
   }

@@ -1,4 +1,7 @@
-/** Summarizes the records of outcomes in the log of a node, committed or not, before the node applies them. */
+/**
+ * Keeps a summary of the records of outcomes (see `outcome-check.ts`) that are in the log, committed or not. The
+ * summary is available before the node applies these records.
+ */
 
 import { type CommandRun, idOfRun } from "../../machine/index.ts";
 import { type Entry, EntryKind } from "../../raft/index.ts";
@@ -6,20 +9,20 @@ import { recordHeadOf } from "../../transport/protocol/entry.ts";
 import type { NodeEvent } from "../events.ts";
 
 export class OutcomeRecords {
-  /** The last entry that a record covers. */
+  /** The index of the last entry whose outcome is in a record. */
   through = 0;
   /** The newest record, until `OutcomeCheck` has compared it. */
   newest: Entry | null = null;
   /** The commands that a leader has skipped, each with the index of its record. */
   readonly skipped = new Map<string, number>();
 
-  /** Names a command from before the start if no record says that it has ended. */
+  /** Emits `command-resumed` for a command from before the start, unless a record shows that the command has ended. */
   reportIfUnrecorded(run: CommandRun, onEvent: (event: NodeEvent) => void): void {
     const { machine, command, index } = run;
     if (index > this.through) onEvent({ type: "command-resumed", machine, command, index, id: idOfRun(run) });
   }
 
-  /** Adds an entry of the log. It replaces those from its index on. */
+  /** Called for each entry that is appended to the log. The entry replaces all entries from its index on. */
   add(entry: Entry): void {
     const { index, kind, payload } = entry;
     this.through = Math.min(this.through, index - 1);

@@ -23,11 +23,14 @@ import type { StateRepair } from "./state-repair.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
 
-/** A check is due when the log has grown by this share of its limit, as often as a snapshot, which costs at least as much. */
+/**
+ * A check is due when the log has grown by this share of `maxLogBytes`. So checks are as frequent as snapshots, which
+ * cost at least as much.
+ */
 const LOG_SHARE = 0.75;
 /** The time between checks if the log grows slowly. */
 const MAX_INTERVAL_MS = 3_600_000;
-/** The most digests that are kept of each node. */
+/** The most digests that are kept for each node. */
 const MAX_DIGESTS = 4;
 
 const BUSY_RETRY_MS = 250;
@@ -43,19 +46,22 @@ interface Computation {
 export class StateCheck {
   readonly #context: NodeContext;
   readonly #repair: Pick<StateRepair, "diverge">;
-  /** The digests of each node, this one included, in the order of their indexes. */
+  /** The digests by node id, including those of this node. Each list is ordered by log index. */
   readonly #digests = new Map<string, StateDigest[]>();
   #computation: Computation | null = null;
-  /** A digest that waits until the outcomes before it are checked. */
+  /** A digest of this node that is not sent yet, because the outcomes before its index are not checked yet. */
   #unpublished: StateDigest | null = null;
   /** The growth of the log since the last check, and the time of that check. */
   #bytes = 0;
   #checkedMs: number;
   #isProposed = false;
   #agreedIndex = 0;
-  /** The index of the last check at which no majority agreed; null if one has agreed since. */
+  /** The index of the last check at which no majority agreed; null if a majority has agreed since. */
   #disputedIndex: number | null = null;
-  /** The indexes of checks whose result depends on missing digests: since the last maintenance, and since the one before. */
+  /**
+   * The indexes of the checks that can't be decided without the missing digests. `#unclear` has the checks since the
+   * last call of `maintain`, and `#overdue` has the checks from the period before.
+   */
   #unclear = new Set<number>();
   #overdue: ReadonlySet<number> = new Set<number>();
 
@@ -188,7 +194,10 @@ export class StateCheck {
     this.#publish({ type: "state-digest", index, form, digest: digest.value });
   }
 
-  /** Nodes whose outcomes differ from the acknowledged ones must not form a majority against the leader. */
+  /**
+   * Sends a digest to the members, once the outcomes before it are checked. Otherwise nodes with the same wrong outcome
+   * could form a majority against the leader, whose outcomes the clients have seen.
+   */
   #publish(own: StateDigest): void {
     const { raft, replica, state } = this.#context;
     this.#unpublished = replica.outcomes.firstPendingIndex <= own.index ? own : null;
@@ -246,7 +255,7 @@ export class StateCheck {
 }
 
 export interface DigestComparison {
-  /** The digest of a quorum; null if no quorum has the same. */
+  /** The digest that a quorum of the nodes has; null if there is none. */
   readonly agreed: string | null;
   /** The nodes with each digest, the largest group first. */
   readonly groups: readonly (readonly [digest: string, nodes: readonly string[]])[];
@@ -254,7 +263,10 @@ export interface DigestComparison {
   readonly isUndecidable: boolean;
 }
 
-/** @param digests by node; those of nodes that are not members are ignored */
+/**
+ * Groups the members by their digests, and finds the digest of a quorum.
+ * @param digests by node id. Digests of nodes that are not members are ignored
+ */
 export function compareDigests(configuration: Configuration, digests: ReadonlyMap<string, string>): DigestComparison {
   const byDigest = new Map<string, string[]>();
   for (const { id } of configuration.members) {

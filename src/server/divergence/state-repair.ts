@@ -11,9 +11,9 @@ import { getLeader, logIndex } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 
-/** The longest time in which the leader writes a snapshot. It keeps the snapshot for as long. */
+/** The longest time that the leader may take to write a snapshot. The leader also keeps the snapshot for this long. */
 const SNAPSHOT_TIMEOUT_MS = 600_000;
-/** The pause after a failed attempt. It doubles with each further one. */
+/** The pause after the first failed attempt. It doubles with each further failure. */
 const RETRY_MS = 100;
 const MAX_RETRY_MS = 5_000;
 /** The longest wait until this node's log reaches the end of the leader's snapshot. */
@@ -24,13 +24,13 @@ export class StateRepair {
   readonly #context: NodeContext;
   readonly #snapshots: Pick<Snapshots, "replaceState" | "take">;
   readonly #alarm: Alarm;
-  /** Serializes the changes of the mark on the disk. */
+  /** The last pending write of the disk's mark of divergence. The next write waits for it. */
   #writing: Promise<unknown> = Promise.resolve();
   /** The earliest time of the next attempt; Infinity during one. */
   #nextMs = 0;
   #failures = 0;
   #lastReason = "";
-  /** This node has led a diverged follower since its start. */
+  /** Whether this node has led a diverged follower since its start. If so, it was the source of a repair. */
   #isSource = false;
 
   constructor(context: NodeContext, snapshots: Pick<Snapshots, "replaceState" | "take">) {
@@ -45,7 +45,7 @@ export class StateRepair {
     if (state.divergedAt !== null) onEvent({ type: "diverged", index: state.divergedAt, others: [] });
   }
 
-  /** The state differs from that of the cluster at `index`. */
+  /** Marks this node as diverged, because its state differs from the cluster's state at `index`. */
   diverge(index: number): void {
     const { state, replica } = this.#context;
     replica.outcomes.isReplayAccepted = true;
@@ -72,14 +72,15 @@ export class StateRepair {
   }
 
   /**
-   * Called before the node stops. The source of a repair may have the only right state, and a replay may not give it again.
-   * That is also true if its followers are restarting, so that it no longer leads.
+   * Called before the node stops. Saves a snapshot if this node was the source of a repair, because it may have the
+   * only right state, and a replay of the log may not give that state again. The node does so even if it no longer
+   * leads, since its followers may only be restarting.
    */
   async saveIfSource(): Promise<void> {
-    if (this.#isSource) await this.#snapshots.take().catch(() => {}); // The writer reports a failure.
+    if (this.#isSource) await this.#snapshots.take().catch(() => {}); // `SnapshotWriter` reports a failure.
   }
 
-  /** The state was replaced by a snapshot of the leader. Nothing is applied until this resolves. */
+  /** Called after a snapshot of the leader has replaced the state. No entry is applied until this resolves. */
   async handleRestored(index: number): Promise<void> {
     const { divergedAt } = this.#context.state;
     if (divergedAt !== null && index >= divergedAt) await this.finish(index);
@@ -104,7 +105,7 @@ export class StateRepair {
     });
   }
 
-  /** False during the replay, in which no snapshot can be written. */
+  /** Whether this node leads a diverged follower. False during the replay, in which no snapshot can be written. */
   get #leadsDiverged(): boolean {
     const { raft, replica, peers } = this.#context;
     const hasReplayed = raft.role.name === "leader" && replica.appliedIndex >= raft.role.noopIndex;

@@ -1,7 +1,9 @@
 /**
- * The address book of a node. The log has a URL for each member, at which a link is kept. These URLs may all be out of
- * date, for example after a move to another subnet, and only a leader can correct them. So the options, handshakes,
- * other nodes, discovery and the directories add candidates.
+ * The address book of a node. The log has a URL for each member, and the node keeps a link to each of these URLs.
+ *
+ * The URLs in the log may all be out of date, for example after a move to another subnet. Only a leader can correct
+ * them, and no leader can be elected without links. So the node also tries candidate URLs from its options, from other
+ * nodes, from discovery and from the directories.
  */
 
 import { hasCode } from "../../platform/errors.ts";
@@ -25,7 +27,7 @@ export class Addresses {
   readonly #links = new Map<string, () => void>();
   #discovered: readonly NodeAddress[] = [];
   readonly #introduced = new WeakMap<Peer, readonly NodeAddress[]>();
-  /** The URL of the leader, if the last node that was asked has named one. */
+  /** The URL of the leader, if the node that was asked last has answered `NOT_LEADER` with that URL. */
   #redirect: string | null = null;
   #attempts = 0;
 
@@ -34,7 +36,7 @@ export class Addresses {
     this.#announcer = announcer;
   }
 
-  /** Replaces the candidates from this source. */
+  /** Replaces the candidate URLs that came from one source: from discovery, or from one other node. */
   set(source: "discovery" | Peer, nodes: readonly NodeAddress[]): void {
     if (source === "discovery") this.#discovered = nodes;
     else this.#introduced.set(source, nodes);
@@ -44,17 +46,17 @@ export class Addresses {
   keepLinks(members: readonly Member[]): void {
     const { raft, peers, actor } = this.#context;
     const wanted = new Set(members.flatMap(({ id, url }) => (id === raft.config.id ? [] : normalUrl(url))));
-    wanted.delete(this.#context.url); // This node has got the address of a member that is gone.
+    wanted.delete(this.#context.url); // This node may have the URL of a former member, and must not dial itself.
     for (const [url, release] of this.#links) {
       if (wanted.has(url)) continue;
       this.#links.delete(url);
       release();
-      peers.removeUrl(url); // No delivery reports the end of a released link.
+      peers.removeUrl(url); // The transport sends no link-lost message for a link that this node releases itself.
     }
     for (const url of wanted) if (!this.#links.has(url)) this.#links.set(url, actor.keepLink(url));
   }
 
-  /** Dials the members without a link at all their candidates. Called periodically while there is no leader. */
+  /** Dials all candidate URLs of the members that are not connected. Called periodically while there is no leader. */
   dialMissing(): void {
     const { raft, peers, actor, configured } = this.#context;
     const isMember = ({ id }: { id: string }): boolean => findMember(getConfiguration(raft), id) !== undefined;
@@ -63,9 +65,11 @@ export class Addresses {
     const nodes = [...found.filter(isMember), ...(isMember(raft.config) ? configured : [])];
     const missing = nodes.filter(({ id, url }) => !peers.isPresent(id) && !this.#links.has(url));
     for (const url of new Set(missing.map((node) => node.url))) {
-      actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" }); // Both sides use the new link.
+      // The message only serves to open a link, which both nodes then use.
+      actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" });
     }
-    // A member that has moved may not know the newer members, which have its old URL. This node may reach both sides.
+    // Tells each connected node the URLs of the other connected nodes. A member that has moved and a member that was
+    // added later may not know each other's URL, while this node reaches both.
     const connected = this.#connected.slice(0, MAX_PEERS);
     if (connected.length > 1) for (const peer of peers.all) peers.send(peer, { type: "peers", peers: connected });
   }
@@ -75,7 +79,10 @@ export class Addresses {
     return this.#redirect !== null;
   }
 
-  /** Asks the leader once, or the next candidate if no leader is known. Returns null if there is no candidate. */
+  /**
+   * Sends a request to the leader, or to the next candidate URL if no leader is known. Does not retry. Returns null if
+   * there is no URL to try.
+   */
   askLeader(
     message: NodeMessage,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
@@ -86,7 +93,7 @@ export class Addresses {
     const asked = this.#context.actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).ask(message, options);
     const answer = asked.catch((error: unknown) => {
       const leader = hasCode(error, "NOT_LEADER") ? leaderUrlIn(error.details["view"]) : null;
-      // The other node may not know yet that this one has stepped down.
+      // Ignores a redirect to this node itself: the other node may not know yet that this node has stepped down.
       if (leader !== this.#context.url) this.#redirect = leader;
       throw error;
     });

@@ -1,10 +1,13 @@
 /**
- * Bootstraps a cluster on one of its configured nodes. Without that, the first start needs all of them: a node that has
- * lost its data looks like a new one, and could vote twice. The bootstrapped cluster has an id at once, which the
- * others adopt in their first start. So they need no registration by all, and a majority is enough.
+ * Bootstraps a cluster on one of its configured nodes, so that a majority of the nodes is enough for the first start.
+ * Without a bootstrap, the first start needs all nodes, because a node that has lost its data looks like a new node,
+ * and could vote twice.
  *
- * While all disks are intact, at most one cluster starts, however many nodes are bootstrapped: each node joins only one. After a
- * disk was lost, a second bootstrap may find a majority of nodes that have not joined the first cluster, or have lost their data.
+ * The bootstrapped node creates the cluster id at once, and the other nodes adopt that id in their first start.
+ *
+ * While all disks are intact, at most one cluster starts, even if several nodes are bootstrapped, because each node
+ * joins only one cluster. After a disk was lost, a second bootstrap can start a second cluster: it may find a majority
+ * of nodes that have never joined the first cluster, or have lost their data.
  */
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";

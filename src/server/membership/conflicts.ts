@@ -1,6 +1,7 @@
 /**
- * Conflicts between the data of a node and what other nodes know about it. The node that finds one rejects the link,
- * and reports it to the other node, which stops for good if the report proves that its data is wrong.
+ * Detects a node whose data is wrong: the data belongs to another cluster, is a copy, or is older than what the node
+ * has acknowledged. The node that finds such a conflict rejects the link, and sends a report to the other node. If the
+ * report proves that the receiver's data is wrong, the receiver stops, and refuses every later start with that data.
  */
 
 import {
@@ -23,15 +24,15 @@ import type { Watermarks } from "./watermarks.ts";
 
 type OtherCluster = Extract<Conflict, { type: "other-cluster" }>;
 
-/** A node that has not answered for this long at its old URL has moved. */
+/** A twin is a second process with the same data. If it does not answer within this time, the node has only moved. */
 const TWIN_TIMEOUT_MS = 2_000;
 
 export class Conflicts {
   readonly #context: NodeContext;
   readonly #watermarks: Pick<Watermarks, "findForgotten">;
-  /** The URL that the log had for this node at its start, if it has another one now. */
+  /** The URL that the log had for this node at its start; null if the node still has that URL. */
   readonly #oldUrl: string | null;
-  /** The members in whose place a node of a later generation has answered. */
+  /** The ids of the members at whose URL a node of a later generation (see `generation.ts`) has answered. */
   readonly #replaced = new Set<string>();
 
   constructor(context: NodeContext, watermarks: Pick<Watermarks, "findForgotten">) {
@@ -41,24 +42,27 @@ export class Conflicts {
     this.#oldUrl = recorded === context.url ? null : recorded;
   }
 
-  /** A node with a new URL connects to its old one, where the original of its data may still run. */
+  /**
+   * If this node has a new URL, connects to its old URL. A node that still runs there means that this data is a copy.
+   */
   start(): void {
     const url = this.#oldUrl;
     if (url !== null) this.#context.actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "status" });
   }
 
-  /** A node of another cluster has answered at this URL. That is a conflict if it has taken the place of a member. */
+  /** Handles a node of another cluster. It is a conflict only if that node has the name and the URL of a member. */
   handleOtherCluster(hello: Hello, url: string): void {
     const { raft, identity, peers } = this.#context;
     const { clusterId } = identity;
-    // Members without an incarnation have never been reached: any name and URL can be added.
+    // Skips members without an incarnation. They were never reached, so they may have been added with a wrong URL.
     const members = getConfigurationAt(raft, raft.commitIndex).members.filter((one) => one.incarnation !== null);
     const isMember = members.some((member) => member.id === hello.name && normalUrl(member.url) === url);
     const other = hello.clusterId ?? "";
     if (clusterId === null || !isMember || peers.isLinked(hello.name)) return;
     const isLater = isSuccessor(other, clusterId);
     if (isLater) this.#replaced.add(hello.name);
-    // A restored minority may only have lost its disks, with the option left in place.
+    // This node gives way to a forced cluster at once, but to a restored cluster only if that has a majority of the
+    // members. A minority may only have lost its disks while the option `restore` was still set.
     if (isLater && (isForced(other) || this.#replaced.size * 2 > members.length))
       this.stopAsSuperseded(hello.name, url);
     else {
@@ -67,7 +71,9 @@ export class Conflicts {
     }
   }
 
-  /** The node of this name belongs to a later generation of this cluster. */
+  /**
+   * Stops this node for good, because the node `name` belongs to a cluster that was forced or restored from this one.
+   */
   stopAsSuperseded(name: string, url: string): void {
     const { raft, system } = this.#context;
     const message =
@@ -82,12 +88,15 @@ export class Conflicts {
     system.tellOnce(url, { type: "conflict", process, from: { id: raft.config.id, url: ownUrl }, conflict });
   }
 
-  /** Returns why a node of this cluster must not speak for the member whose data it has; null if it may. */
+  /**
+   * Checks whether the data of a connecting node is a copy, or was rolled back, and reports that to the node.
+   * @returns the reason to reject the link; null if the node may connect
+   */
   async findInData(hello: Hello, url: string): Promise<string | null> {
     const { name } = hello;
     const twin = await this.#findTwin(hello);
     if (twin?.url != null) {
-      // Every node has to choose the same one of the two.
+      // The process at the URL in the log counts as the original, so that all nodes choose the same process.
       const isOriginal = hello.url === this.#getRecordedUrl(name);
       const { index } = getConfigurationEntry(this.#context.raft);
       if (isOriginal) this.#report(twin.hello, twin.url, { type: "copied", original: url, index });
@@ -102,7 +111,10 @@ export class Conflicts {
     return `the data of ${name} is older than what it has acknowledged`;
   }
 
-  /** Returns another process with the same data that still runs. The link to a node that has moved may look open. */
+  /**
+   * Returns a running process that has the same data as `hello`, at another URL; null if there is none. Asks that
+   * process for its status, because the old link to a node that has only moved may still look open.
+   */
   async #findTwin({ name, incarnation, process, url }: Hello): Promise<Peer | null> {
     const twin = this.#context.peers.all.find(
       ({ hello }) => hello.name === name && hello.incarnation === incarnation && hello.process !== process,
@@ -113,7 +125,10 @@ export class Conflicts {
     return answer?.type === "status" && answer.status.role !== "stopped" ? twin : null;
   }
 
-  /** A process with the name of this node has answered. */
+  /**
+   * Handles a process that has the name of this node. Stops this node if that process has the same data, and runs at
+   * the old URL of this node: then this node is the copy.
+   */
   stopIfCopyOf({ incarnation, process }: Hello, dialedUrl: string | null): void {
     const { raft, system } = this.#context;
     const isTwin = incarnation === raft.config.incarnation && process !== system.processId;
@@ -125,7 +140,11 @@ export class Conflicts {
     return member === undefined ? null : normalUrl(member.url);
   }
 
-  /** Returns whether the leader lacks a committed entry: a node whose rollback was not detected has elected it. */
+  /**
+   * Stops this node if the message shows that the leader lacks a committed entry. That can happen after a node with an
+   * undetected old disk has voted for the leader.
+   * @returns whether this node has stopped
+   */
   stopIfEntriesLost({ hello }: Peer, message: Message): boolean {
     const { raft, identity, system } = this.#context;
     const index = message.term < raft.term ? null : findContradiction(raft, message);
@@ -167,7 +186,10 @@ export class Conflicts {
     }
   }
 
-  /** Whether the reporter has missed the entry that confirms the URL of this node. */
+  /**
+   * Whether a report of a copy is out of date, because a later committed configuration has the URL of this node.
+   * @param reportedIndex the index of the newest configuration that the reporting node knows
+   */
   #hasMovedAfter(reportedIndex: number): boolean {
     const { raft, url } = this.#context;
     const { index } = getConfigurationEntry(raft);
@@ -183,9 +205,13 @@ export class Conflicts {
   }
 
   /**
-   * Whether the other cluster, which has this node as a member, is the right one. Nodes of a wrong cluster report
-   * conflicts too, so it must not be the smaller one. It also needs a leader, except against a node that is alone or
-   * has no data yet. A later generation is the right one, except for a restored node that no other has joined yet.
+   * Whether this node has to give way to another cluster that lists it as a member.
+   *
+   * The nodes of a wrong cluster report conflicts too. So the other cluster has to be at least as large as this node's
+   * cluster, and needs a leader unless this node is alone. A node that is still in its first start always gives way.
+   *
+   * Between two generations of a cluster, the later generation wins. The exception is a restored node that no other
+   * node has joined yet: it may have restored a backup only because it has lost its disk.
    */
   #yieldsTo({ clusterId, memberCount, hasLeader }: OtherCluster): boolean {
     const { raft, identity, configured } = this.#context;
@@ -198,7 +224,7 @@ export class Conflicts {
   }
 }
 
-/** Returns the index of a committed entry that has another term in this message of a leader; null if there is none. */
+/** Returns the index of a committed entry for which a leader's message has another term; null if there is none. */
 function findContradiction({ log, commitIndex }: Raft, message: Message): LogIndex | null {
   const check = (index: LogIndex, term: number): LogIndex | null => {
     if (index > commitIndex) return null;
@@ -207,7 +233,7 @@ function findContradiction({ log, commitIndex }: Raft, message: Message): LogInd
   };
   if (message.type === "install-snapshot") return check(message.lastIndex, message.lastTerm);
   if (message.type !== "append-entries") return null;
-  // Logs that have the same entry are equal before it.
+  // It is enough to check the last committed entry: two logs with the same entry are equal before that entry.
   const last =
     message.prevLogIndex < commitIndex ? message.entries.findLast(({ index }) => index <= commitIndex) : null;
   return last == null ? check(message.prevLogIndex, message.prevLogTerm) : check(last.index, last.term);

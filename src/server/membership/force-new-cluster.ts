@@ -1,6 +1,8 @@
 /**
- * Forces a new cluster from the data of one node, after the majority was lost for good. An operator requests that with an
- * option. The new cluster has an id of its own: nodes of the old one cannot connect to it, so their votes do not count.
+ * Forces a new cluster from the data of one node, after the majority was lost for good. An operator requests that with
+ * `--force-new-cluster`.
+ *
+ * The new cluster gets a new id. So the nodes of the old cluster can't connect to it, and their votes do not count.
  */
 
 import type { ReplayOptions, Replica } from "../../machine/index.ts";
@@ -20,9 +22,9 @@ export type ForceOptions = GenerationOptions &
   ReplayOptions;
 
 /**
- * Checks the value of `--force-new-cluster`. It has to be the id of the node, followed by that of the cluster if that
- * was forced too. So an option that was left in a start script does not take effect again.
- *
+ * Checks the value of `--force-new-cluster`, which has to be the id of the node. If the present cluster was itself
+ * forced, the value has to be `NODE:CLUSTER-ID`. So an option that was left in a start script does not take effect
+ * again.
  * @throws ConclaveError `INVALID_ARGUMENT` with the value that would be accepted, `DATA_CORRUPT`, `DISK_FAILED`
  */
 export async function checkForceNewCluster(
@@ -63,7 +65,7 @@ export async function forceNewCluster(
   const { environment, dataDir: folder, id, limits, onEvent } = options;
   const { disk, clock } = environment;
   const { clusterId, clusterSalt: salt } = identity;
-  // An earlier attempt may have crashed, and left a log that this identity can't read.
+  // Completes an earlier attempt that crashed after it had changed the identity file. The old log is unreadable then.
   if (clusterId !== null) await installNewClusterSnapshot({ disk, folder, salt }, clusterId);
   const store = await SnapshotStore.open(disk, folder, { salt });
   const snapshot = getLatestSnapshot(store, identity);
@@ -99,7 +101,7 @@ export async function forceNewCluster(
   }
 }
 
-/** Applies the whole log: without the lost nodes it is not known which entries were committed. */
+/** Applies the whole log, because without the lost nodes it is unknown which entries were committed. */
 async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<void> {
   for await (const entries of readEntries(log, wal, replica.appliedIndex)) {
     for (const { index, term, kind, payload } of entries) {

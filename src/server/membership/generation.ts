@@ -1,14 +1,17 @@
 /**
- * Starts a new generation of a cluster from an earlier state: that of a backup, or of the last node. What happened
- * after that state is lost, but clients and other systems may remember its numbers: fencing tokens, revisions, terms,
- * and log indexes, which are also the ids of sessions and leases. None of them may be used again.
+ * Starts a new generation of a cluster. A generation is a new cluster that continues from an earlier state: from a
+ * backup, or from the data of one surviving node.
  *
- * With all disks lost, only the clock knows that time has passed. So a generation is numbered with the microsecond in
- * which it starts, and all of its numbers start from there. They exceed all earlier ones if
+ * The writes after that state are lost, but clients and other systems may remember their numbers: fencing tokens,
+ * revisions, terms, and log indexes, which are also the ids of sessions and leases. None of these numbers may be used
+ * again.
  *
- * - no number has grown by more than a million per second, on average since its generation started, and
- * - the clock is later than the one that numbered the previous generation. If it is earlier than the state itself, no
- *   generation starts.
+ * If all disks are lost, only the clock shows how much time has passed. So the numbers of a generation start at the
+ * present time, in microseconds since 1970. They exceed all earlier numbers under two conditions:
+ * - No number has grown by more than a million per second, on average since its generation started.
+ * - The clock is later than it was at the start of the previous generation.
+ *
+ * If the clock is earlier than the state itself, no generation starts.
  */
 
 import type { Replica } from "../../machine/index.ts";
@@ -20,10 +23,10 @@ import { createSuccessorId, generationOf } from "../../transport/protocol/cluste
 import type { NodeOptions } from "../options.ts";
 
 const NUMBERS_PER_MS = 1_000;
-/** A clock before 2020 or after 2200 is wrong. Numbers that start by then stay safe integers for 50 years. */
+/** A clock before 2020 or after 2200 is wrong. Numbers that start before 2200 stay safe integers for 50 more years. */
 const MIN_TIME_MS = 1.6e12;
 const MAX_TIME_MS = 7.3e12;
-/** The most by which the clock of a backup's node may have been ahead of this one. */
+/** How far the clock of the node that saved a backup may have been ahead of the clock of this node. */
 const MAX_CLOCK_SKEW_MS = 60_000;
 
 export interface GenerationOptions extends Pick<NodeOptions, "environment" | "dataDir" | "members" | "clockOffsetMs"> {
@@ -31,7 +34,7 @@ export interface GenerationOptions extends Pick<NodeOptions, "environment" | "da
   readonly hasGracePeriod?: NodeOptions["hasGracePeriod"];
 }
 
-/** Where the state of a new generation comes from. */
+/** The state from which a new generation starts, and its origin. */
 export interface GenerationSource {
   readonly replica: Replica;
   /** The cluster that had this state. */
@@ -47,7 +50,10 @@ export interface Generation {
   readonly index: number;
 }
 
-/** The term before the first election of a cluster. Clients follow the leader with the highest term. */
+/**
+ * Returns the term before the first election of a cluster. A later generation starts with a higher term, because
+ * clients follow the leader with the highest term.
+ */
 export const getFirstTerm = (clusterId: string): number => Math.floor(generationOf(clusterId) / NUMBERS_PER_MS);
 
 /**
@@ -69,7 +75,7 @@ export async function startGeneration(
   const clusterId = createSuccessorId(random, source.clusterId, index, isRestored);
   const term = getFirstTerm(clusterId);
   const incarnation = random.id();
-  // Like a bootstrapped node, a restored one waits for a majority: another node may have restored a backup, too.
+  // A restored node may not vote until a majority has joined it, because another node may have restored a backup too.
   const admitted = !isRestored || options.members.length <= 1;
   const members = createConfiguration([member]).members.map((one) => (admitted ? { ...one, incarnation } : one));
   replica.skipTo(index, options.hasGracePeriod);

@@ -1,5 +1,5 @@
 /**
- * Asks the members to add this node to the cluster, or to correct its URL or incarnation, one member after the other until the
+ * Asks the cluster to add this node, or to correct its URL or incarnation. Tries one member after the other, until the
  * log contains the change.
  */
 
@@ -18,11 +18,13 @@ export class Joiner {
   readonly #context: NodeContext;
   readonly #membership: Pick<Membership, "hasToJoin" | "joinRequest">;
   readonly #addresses: Addresses;
-  /** A node that was named as the leader is not asked at once: two nodes may name each other. */
+  /**
+   * Delays the request after a redirect. Two nodes may each name the other as the leader, which would be a busy loop.
+   */
   readonly #backoff: Backoff;
-  /** A request is in progress, or the pause after it. */
+  /** True during a request, and during the pause after it. */
   #isBusy = false;
-  /** The reported events, as JSON. */
+  /** The events that were already emitted, as JSON, so that each is emitted only once. */
   readonly #reported = new Set<string>();
 
   constructor(context: NodeContext, membership: Pick<Membership, "hasToJoin" | "joinRequest">, addresses: Addresses) {
@@ -44,7 +46,8 @@ export class Joiner {
       { timeoutMs: TIMEOUT_MS },
     );
     if (asked === null) {
-      if (this.#context.discovery === null) this.#pause(); // Discovery requests a maintenance when it has found one.
+      // With discovery, no timer is needed: discovery requests maintenance, which calls `run`, when it finds a node.
+      if (this.#context.discovery === null) this.#pause();
       return;
     }
     const { url, answer } = asked;
@@ -75,11 +78,12 @@ export class Joiner {
     });
   }
 
-  /** Repeated attempts with the same result are reported once. */
+  /** Emits an event, unless an earlier attempt has emitted the same event. */
   #report(event: NodeEvent): void {
     const text = JSON.stringify(event);
     if (this.#reported.has(text)) return;
-    if (this.#reported.size >= MAX_REPORTED) this.#reported.clear(); // Other processes choose the reasons.
+    // Bounds the set, because the reasons in the events come from other processes.
+    if (this.#reported.size >= MAX_REPORTED) this.#reported.clear();
     this.#reported.add(text);
     this.#context.onEvent(event);
   }

@@ -1,4 +1,7 @@
-/** Says what a node without a leader waits for, and what an operator can do: in an event, and in the errors of clients. */
+/**
+ * Explains why a node has no leader, and what an operator can do. The text goes into the event `no-leader`, and into
+ * the errors of clients.
+ */
 
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import { getConfiguration, getLeader, getVoters, hasQuorum, type Member } from "../../raft/index.ts";
@@ -8,7 +11,7 @@ import type { Discovery } from "../discovery/discovery.ts";
 import { explainDivergence } from "../divergence/adoption.ts";
 import type { Membership } from "./membership.ts";
 
-/** Elections, and nodes that start at the same time, take less. */
+/** The shortest wait before the first event. A normal election, or the start of a whole cluster, takes less time. */
 const MIN_REPORT_MS = 5_000;
 
 export class LeaderWait {
@@ -16,7 +19,7 @@ export class LeaderWait {
   readonly #membership: Pick<Membership, "others" | "isUnregistered">;
   readonly #discovery: Pick<Discovery, "explain"> | null;
   readonly #alarm: Alarm;
-  /** The last reason of an event; null if there was none since this node had a leader. */
+  /** The reason in the last `no-leader` event; null if there was no such event since this node last had a leader. */
   #reported: string | null = null;
 
   constructor(
@@ -53,7 +56,7 @@ export class LeaderWait {
     this.maintain();
   }
 
-  /** Returns null if there is a leader. */
+  /** Returns why this node has no leader, with the remedy; null if it has a leader. */
   explain(): string | null {
     const { raft } = this.#context;
     return getLeader(raft) === null ? `${raft.config.id} has no leader. ${this.#explainCause()}` : null;

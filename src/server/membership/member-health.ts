@@ -1,10 +1,13 @@
 /**
- * The one test of a member's health, after the model of raft-autopilot. A member is healthy while it is connected, has
- * disk space, serves, responds and keeps up. It is proven once it has been healthy for the stable time. Any lapse, and
- * any restart, begins that time again.
+ * Judges the health of each member, after the model of HashiCorp's raft-autopilot.
  *
- * Only the leader sees responses. The other nodes judge without them, so that a new leader knows who is proven. A node
- * that has just started can be elected before it has watched the others for long enough, so it asks the leader.
+ * A member is healthy while it is connected, has disk space, is in the state `serving`, responds and keeps up with the
+ * log. It is proven once it has been healthy for the stable time (`STABLE_MS`). Any lapse, and any restart, begins that
+ * time again.
+ *
+ * Only the leader sees whether a member responds and keeps up. Followers judge by the other conditions, so that a newly
+ * elected leader already knows which members are proven. A node that has just started may be elected before it has
+ * watched the members for the stable time, so it also adopts the judgement of the leader.
  */
 
 import { type Configuration, canKeepUp, getConfiguration, getFailureTolerance, getVoters } from "../../raft/index.ts";
@@ -15,12 +18,15 @@ import type { MachineActivation } from "../machine-activation.ts";
 import type { Admission } from "../requests/admission.ts";
 
 const STABLE_MS = 10_000;
-/** The stable time beside the founder of a cluster, so that a new cluster is ready soon. */
+/** The shorter stable time while the first node of a cluster is the only voter, so that a new cluster is ready soon. */
 const FIRST_STABLE_MS = 3_000;
 
 export type Health = NodeStatus["health"][string];
 
-/** New learners are not ready while this is true, so that a rolling deployment replaces one voter per stable time. */
+/**
+ * Whether one of at least three voters is healthy, but not proven yet. New learners are not ready while this is true,
+ * so that a rolling deployment replaces at most one voter per stable time.
+ */
 export function hasUnprovenVoter(configuration: Configuration, health: NodeStatus["health"]): boolean {
   const voters = getVoters(configuration);
   return voters.length >= 3 && voters.some((id) => health[id] === "healthy");
@@ -31,9 +37,13 @@ export class MemberHealth {
   readonly #admission: Pick<Admission, "isDiskFull">;
   readonly #machines: Pick<MachineActivation, "canRunActive">;
   readonly #startMs: number;
-  /** The healthy members, by id. `link` is null for this node. */
+  /**
+   * The healthy members, by id. A changed `link` means that the member may have restarted. It is null for this node.
+   */
   #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
-  /** The links of members that the leader has reported as proven, until this node finds them healthy, too. */
+  /**
+   * The members that the leader has reported as proven. They skip the stable time once this node finds them healthy.
+   */
   readonly #provenByLeader = new WeakSet<Peer>();
 
   constructor(
@@ -88,13 +98,16 @@ export class MemberHealth {
     this.#healthy = new Map(records);
   }
 
-  /** The learners that `Readiness` holds back. Their programs get no requests, so this time proves nothing. */
+  /**
+   * Returns the learners that `Readiness` reports as not ready. Their stable time does not run, because their programs
+   * get no requests yet, and so can't show that they would crash under load.
+   */
   #getUnreadyLearners(configuration: Configuration): string[] {
     const isHealthy = (id: string): boolean => this.#healthy.has(id);
     const voters = getVoters(configuration);
     const learners = configuration.members.flatMap(({ id, role }) => (role === "learner" && isHealthy(id) ? id : []));
     if (voters.length === 1) return learners.slice(1);
-    // Learners have to be able to replace an unhealthy voter, even if another one never becomes proven.
+    // Holds no learner back while a voter is unhealthy, because a learner has to be able to replace that voter.
     return learners.length > 0 && voters.every(isHealthy) && hasUnprovenVoter(configuration, this.all) ? learners : [];
   }
 
@@ -105,7 +118,10 @@ export class MemberHealth {
     return peers.isLinked(id) && this.#machines.canRunActive(id) && peers.stateOf(id) === "serving";
   }
 
-  /** A healthy member gets an election timeout to respond and to catch up, which each one needs after an election. */
+  /**
+   * On the leader, whether a member responds and keeps up. A member that was healthy gets an election timeout to do so
+   * again, because after an election every member has to catch up with the new leader first.
+   */
   #isKeepingUp(id: string, wasHealthy: boolean): boolean {
     const { raft } = this.#context;
     const { role, config, nowMs } = raft;

@@ -1,7 +1,10 @@
 /** The states of a node as a member of its cluster. `node-state.ts` owns the state, and says what each allows. */
 
 export type MemberState =
-  /** The node has promised nothing. A fixed peer waits until all others have registered it; a replica has no cluster. */
+  /**
+   * The node has not voted or stored an entry yet. A fixed peer waits until all other peers have stored its
+   * incarnation. A node with `discover` has not found a cluster yet.
+   */
   | "first-start"
   /** An operator has bootstrapped the node. It waits until a majority of the configured nodes has asked to join. */
   | "bootstrapping"
@@ -9,7 +12,7 @@ export type MemberState =
   | "joining"
   /** A voter or a learner. */
   | "member"
-  /** A replica that is about to stop asks the leader to remove it, and does not join again. */
+  /** A node with `discover` that is about to stop. It asks the leader to remove it, and does not join again. */
   | "leaving"
   | "removed";
 
@@ -18,13 +21,13 @@ export type MemberEvent =
   | "cluster-found"
   /** The committed members include this node with its present data. */
   | "added"
-  /** The leader has removed a replica that has not asked for it, for example because it was absent. */
+  /** The leader has removed a node with `discover` that did not ask to leave, for example because it was absent. */
   | "dropped"
   | "leave"
-  /** The cluster has removed a fixed peer, or a replica that has asked for it. */
+  /** The cluster has removed a fixed peer, or a node with `discover` that has asked to leave. */
   | "removed";
 
-/** `Membership` passes `cluster-found` at once if the data of the node is past its first start. */
+/** Returns the state at the start. If the node has had its first start, `Membership` moves on with `cluster-found`. */
 export const initialMemberState = (initialMembers: readonly unknown[]): MemberState =>
   initialMembers.length === 1 ? "bootstrapping" : "first-start";
 
@@ -39,6 +42,9 @@ const TRANSITIONS: Readonly<Record<MemberState, Partial<Record<MemberEvent, Memb
   removed: {},
 };
 
-/** Events can be late or repeated, so one without a transition changes nothing. */
+/**
+ * Returns the state after an event. An event without a transition changes nothing, because events can come late or
+ * twice.
+ */
 export const nextMemberState = (state: MemberState, event: MemberEvent): MemberState =>
   TRANSITIONS[state][event] ?? state;

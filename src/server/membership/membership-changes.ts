@@ -25,7 +25,9 @@ import { type Admission, notLeader } from "../requests/admission.ts";
 
 /** The most requests that wait for an answer. */
 const MAX_REQUESTS = 1_000;
-/** A transfer of leadership or the recording of an incarnation takes about as long. */
+/**
+ * When a rejected caller should retry. A transfer of leadership, or recording an incarnation, takes about this long.
+ */
 const RETRY_MS = 100;
 
 /** A change whose first entry is in the log. */
@@ -40,7 +42,7 @@ export type JoinRequest = Omit<Extract<NodeMessage, { type: "join" }>, "type">;
 export class MembershipChanges {
   readonly #context: NodeContext;
   readonly #admission: Admission;
-  /** By ticket, until the core has decided. */
+  /** The changes that the Raft core has not accepted or rejected yet, by their ticket. */
   readonly #submitted = new Map<number, Answer<NodeAnswer> | null>();
   #appended: AppendedChange[] = [];
   #lastTicket = 0;
@@ -92,7 +94,7 @@ export class MembershipChanges {
     const changes = configuration.members.flatMap(({ id, url: recordedUrl, incarnation: recorded }) => {
       const isSelf = id === config.id;
       const url = isSelf ? ownUrl : recordedUrl;
-      // A node that was connected before it became a member is not registered.
+      // Falls back to the link, because the identity file lacks a node that connected before it became a member.
       const registered = identity.incarnationOf(id) ?? peers.get(id)?.hello.incarnation ?? null;
       const incarnation = isSelf ? config.incarnation : registered;
       const isRecorded = normalUrl(recordedUrl) === normalUrl(url) && (recorded !== null || incarnation === null);
@@ -122,7 +124,7 @@ export class MembershipChanges {
     this.#appended = [];
     for (const change of appended) {
       const { index, term, answer } = change;
-      // A leader that removes itself is not the leader any more when the change is complete.
+      // Checks for success before the role, because a leader that removes itself no longer leads at that point.
       if (isComplete && index <= commitIndex && log.termAt(logIndex(index)) === term) answer?.ok({ type: "done" });
       else if (role.name === "leader") this.#appended.push(change);
       else answer?.fail(outcomeUnknown());
@@ -150,7 +152,10 @@ export class MembershipChanges {
     this.submit(changes, answer);
   }
 
-  /** @param answer null if the node itself makes the change */
+  /**
+   * Passes a change to the Raft core, without the checks for requests.
+   * @param answer null if the node makes the change by itself, and no client waits
+   */
   submit(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer> | null = null): void {
     const ticket = ++this.#lastTicket;
     this.#submitted.set(ticket, answer);
@@ -174,7 +179,7 @@ const outcomeUnknown = (): ConclaveError =>
     "Leadership was lost before the membership change was complete. List the members to see the result.",
   );
 
-/** The incarnation of a new member is not known before it connects. */
+/** Converts a client's request. A new member gets no incarnation, because that is unknown until the member connects. */
 function toConfigurationChange(change: MembershipChange): ConfigurationChange {
   return change.type === "add" || change.type === "replace" ? { ...change, incarnation: null } : change;
 }

@@ -29,19 +29,26 @@ import type { MemberState } from "./member-state.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 import { HAS_BACKUP } from "./restore.ts";
 
-/** The most by which the term of a message may be ahead: a single message must not use up all safe integers. */
+/**
+ * How far the term of a message may be ahead of this node's term. Without a limit, one forged message could raise the
+ * term to the largest safe integer, and no further election would be possible.
+ */
 const MAX_TERM_LEAP = 100_000_000;
 const DISK_FULL_RETRY_MS = 500;
-/** Most elections end sooner. */
+/**
+ * After this many heartbeat intervals without a leader, a node with `discover` asks to join again. Most elections end
+ * sooner.
+ */
 const LOST_HEARTBEATS = 3;
 
 /**
- * A node that starts as the only voter may have lost the data of a cluster that has grown since, or have an old copy of
- * it. It leads only after this time, in which the members of that cluster reach it.
+ * Returns how long a node that starts as the only voter waits before it leads. Such a node may have lost the data of a
+ * cluster that has grown since, or may have an old copy of that data. The delay lets the members of that cluster reach
+ * the node, and stop it.
  */
 export const getLoneStartDelayMs = (timing: Timing): number => Math.min(getRetryTimeouts(timing).minMs, 1_500);
 
-/** Members try to reach each other several times within that delay. */
+/** Returns the delays between attempts to connect. They allow several attempts within `getLoneStartDelayMs`. */
 export const getBackoff = (timing: Timing): RedialDelays => ({
   firstMs: DEFAULT_BACKOFF.firstMs,
   longestMs: getLoneStartDelayMs(timing) / 3,
@@ -51,22 +58,25 @@ export const getBackoff = (timing: Timing): RedialDelays => ({
 export class Membership {
   readonly #context: NodeContext;
   readonly #addresses: Addresses;
-  /** The initial members that have registered this node. */
+  /** The initial members that have registered this node, that is, have stored its incarnation on their disks. */
   readonly #registeredBy = new Set<string>();
-  /** The configured nodes that have asked to join the cluster that this node was bootstrapped for. */
+  /** On a bootstrapped node, the configured nodes that have asked to join its cluster. */
   readonly #joining = new Set<string>();
-  /** Peers that were asked whether this node is still a member, and those that denied it. Cleared when a leader is known. */
+  /**
+   * The nodes that were asked whether this node is still a member, and the ids of the nodes that answered no. Both sets
+   * are cleared when a leader is known.
+   */
   readonly #asked = new Set<Peer>();
   readonly #deniedBy = new Set<string>();
-  /** Another node knows this member with other data: this data may be old, and a newer node may have its name. */
+  /** Another node knows a different incarnation under this node's name, so a newer node may have replaced this node. */
   #isProbablyReplaced = false;
   /** Whether there was a leader at the last maintenance, and whether it was a known member. */
   #hasLeader = false;
   #hasMemberAsLeader = false;
-  /** The last time when each was true. */
+  /** The last times at which `#hasLeader` and `#hasMemberAsLeader` were true. */
   #leaderLostMs: number;
   #memberLeaderLostMs: number;
-  /** The last time when members were asked whether this node is one of them. */
+  /** When this node last asked the members whether it is still a member. */
   #askedMs = 0;
   #isFounding = false;
 
@@ -113,8 +123,8 @@ export class Membership {
   }
 
   /**
-   * Keeps links to all members. Until a change is committed, that includes the ones that it removes: the leader may be among
-   * them.
+   * Keeps links to all members. That includes the members that an uncommitted change removes, because one of them may
+   * be the leader.
    */
   updateLinks(): void {
     this.#addresses.keepLinks(this.#possibleMembers);
@@ -137,9 +147,9 @@ export class Membership {
   }
 
   /**
-   * Whether Raft requests of this process are handled. While a known member leads, only those of members are. Without such a
-   * leader, this node may have missed a membership change, and a member that it does not know may lead, or need its vote
-   * (thesis, section 4.1).
+   * Whether this node handles Raft requests from `peer`. While a known member leads, only members may send requests.
+   * Without such a leader, any node may send requests: this node may have missed a membership change, so a member that
+   * it does not know may lead, or need its vote (thesis, section 4.1).
    */
   acceptsRequestsOf(peer: Peer): boolean {
     const { nowMs, config } = this.#context.raft;
@@ -156,8 +166,9 @@ export class Membership {
   }
 
   /**
-   * If none of the initial members has a cluster id, and all are connected, the first of them by name draws it. If some
-   * of them have a backup, the first of these restores it. Called at every maintenance.
+   * Starts a new cluster once all initial members are connected, and none of them has a cluster id. Only one member
+   * does that: the first by name among the members with a backup, or else among all members. It restores its backup, or
+   * creates a random cluster id. Called at every maintenance.
    */
   foundClusterIfDue(): void {
     const { raft, identity, peers, random, system } = this.#context;
@@ -179,19 +190,26 @@ export class Membership {
     });
   }
 
-  /** Tells a newly connected node whether this node has registered it. */
+  /**
+   * Tells a connected node whether this node has stored its incarnation (`recognized`), or knows no member with that
+   * incarnation (`unrecognized`).
+   */
   sendRecognition(peer: Peer): void {
     const { raft, peers } = this.#context;
     const { index, configuration } = getConfigurationEntry(raft);
     const isMember = peers.isMember(peer);
     if (isMember === true) {
-      // A node whose incarnation is in the log may have replaced one that has voted. It may vote once it has that entry itself.
+      // Does not recognize a node whose incarnation is in the log, because it may have replaced a node that has voted.
+      // Such a node may vote once its own log has that entry.
       const isInLog = findMember(configuration, peer.hello.name)?.incarnation !== null;
       if (!isInLog) peers.send(peer, { type: "recognized" });
     } else if (isMember === false || index > 0) peers.send(peer, { type: "unrecognized" });
   }
 
-  /** Once all other initial members have registered this incarnation, no earlier one can have voted, and this node may vote. */
+  /**
+   * Counts a member that has stored the incarnation of this node. Once all other initial members have done so, no
+   * earlier incarnation can have voted, so this node may vote.
+   */
   handleRecognized(peer: Peer): void {
     if (!this.isUnregistered || this.#registeredBy.has(peer.hello.name)) return;
     if (!this.#isPossibleMember(peer)) return;
@@ -199,26 +217,27 @@ export class Membership {
     if (this.others.every(({ id }) => this.#registeredBy.has(id))) this.#markAdmitted();
   }
 
-  /** Whether the members include the name of this node, but neither they nor the log have accepted its data. */
+  /** Whether this node is a member by name only: it is not admitted yet, and the log has no incarnation for it. */
   get isUnregistered(): boolean {
     return !this.#context.raft.isAdmitted && this.#own?.incarnation === null;
   }
 
-  /** Whether nothing in the data of this node shows that its cluster has started. */
+  /** Whether the cluster has not started yet, as far as the data of this node shows. */
   get #awaitsCluster(): boolean {
     const { raft, identity, discovery } = this.#context;
     if (discovery !== null && this.#own === undefined) return identity.clusterId === null;
-    // After the loss of its disk, a node may fetch a snapshot from the time when it was alone.
+    // Checks that the log still has the first members: this node alone if it was bootstrapped, and otherwise several.
+    // After a lost disk, a node may fetch an old snapshot in which it was the only member.
     const hasFirstMembers = (this.others.length === 0) === (this.#state === "bootstrapping");
     return this.isUnregistered && hasFirstMembers && !countsAsVoter(raft);
   }
 
   /**
-   * A bootstrapped node may lead once a majority of the configured nodes has left its first start for this cluster. They never
-   * join another one with the same data, so that a second node that was bootstrapped by mistake gets no majority.
-   *
+   * Counts the nodes that ask to join a bootstrapped node. The bootstrapped node may lead once a majority of the
+   * configured nodes has joined it. A node never joins a second cluster with the same data, so a second node that was
+   * bootstrapped by mistake gets no majority.
    * @throws ConclaveError `NAME_TAKEN` if the other node has lost data that may belong to a running cluster,
-   * `CONFIG_INVALID` if this node waits for it to register, which a node that joins never does
+   * `CONFIG_INVALID` if this node waits for a common first start with the other node, which was started to join instead
    */
   handleJoinRequest({ hello: { name, incarnation } }: Peer): void {
     const { configured, identity, raft } = this.#context;
@@ -238,8 +257,8 @@ export class Membership {
   }
 
   /**
-   * The other node knows this one with other data. Any node may say so, because all initial members may have been replaced. The
-   * leader decides whether this node joins again.
+   * Handles a node that knows another incarnation under this node's name. Accepts that from any node, because all
+   * initial members may have been replaced since. The leader then decides whether this node may join again.
    */
   handleUnrecognized(peer: Peer): void {
     if (this.#own === undefined) return;
@@ -256,7 +275,7 @@ export class Membership {
     if (state === "leaving" || state === "removed" || raft.role.name === "leader") return false;
     const own = this.#own;
     if (discovery !== null) {
-      // A replica that was removed while it was away hears from no leader, and joins again.
+      // A node with `discover` that hears from no leader may have been removed while it was away, so it joins again.
       const isLost =
         getLeader(raft) === null && raft.nowMs - this.#leaderLostMs >= raft.config.heartbeatMs * LOST_HEARTBEATS;
       return own === undefined || normalUrl(own.url) !== url || isLost;
@@ -264,21 +283,22 @@ export class Membership {
     const isNew = !this.joinRequest.wasMember;
     if (own === undefined) return isNew;
     const hasLeader = getLeader(raft) !== null;
-    // The entry that added this node may never be committed. Then no leader knows of it.
+    // Keeps asking, because the entry that added this node may never be committed. The next leader would not know this
+    // node.
     if (isNew && !hasLeader) return true;
     if (this.isUnregistered) return state === "joining";
     if (own.incarnation !== null && own.incarnation !== raft.config.incarnation) return true;
-    // The leader either accepts the node as it is, or says that its data is too old.
+    // In answer to the request, the leader either accepts this node as it is, or says that its data is too old.
     if (this.#isProbablyReplaced && !hasLeader) return true;
     if (normalUrl(own.url) !== url) return true;
-    // The same is true of the entry with the new URL.
+    // Keeps asking while the entry with the new URL is uncommitted, because the next leader may lack that entry.
     const committed = findMember(getConfigurationAt(raft, raft.commitIndex), raft.config.id);
     return committed !== undefined && normalUrl(committed.url) !== url && !hasLeader;
   }
 
   /**
-   * The request with which this node joins. `wasMember` is true if it was a member before, or was started as an initial member.
-   * Then the leader does not add it as a new member: if it is not in the configuration, it was removed.
+   * The request with which this node joins. `wasMember` is true if the node was a member before, or was started as an
+   * initial member. The leader never adds such a node as a new member: if the configuration lacks it, it was removed.
    */
   get joinRequest(): JoinRequest {
     const { raft, url, joinUrls } = this.#context;
@@ -287,7 +307,10 @@ export class Membership {
     return { id, url, incarnation, wasMember: isInOwnLog || joinUrls.length === 0, isInOwnLog };
   }
 
-  /** Answers a node that knows no leader and asks whether it is still a member. Only a certain "no" is sent. */
+  /**
+   * Answers a node that has no leader, and asks whether it is still a member. Sends an answer only if it is certainly
+   * no.
+   */
   answerMembership(peer: Peer): void {
     const { raft, peers } = this.#context;
     const { index, configuration } = getConfigurationEntry(raft);
@@ -298,18 +321,18 @@ export class Membership {
   }
 
   /**
-   * According to the other node, the configuration at `index` does not contain this one. A majority of such answers removes it,
-   * unless it has not joined yet.
+   * Handles the answer that the configuration at `index` lacks this node. When a majority of the voters has said so,
+   * this node counts as removed. A node that has not joined yet ignores these answers.
    */
   handleNotMember(peer: Peer, index: number): void {
     const { raft } = this.#context;
     if (!this.joinRequest.wasMember) return;
     if (getLeader(raft) !== null || !this.#asked.has(peer) || !this.#isPossibleMember(peer)) return;
     const { index: own, configuration } = getConfigurationEntry(raft);
-    // The other node may not know yet that this one was added.
+    // Ignores an older configuration, because the other node may not know yet that this node was added.
     if (index < own || (index === own && this.#own !== undefined)) return;
     this.#deniedBy.add(peer.hello.name);
-    // Not a quorum of a joint configuration: that may need members that were removed after this node, and will never answer.
+    // Counts a simple majority. A joint quorum could need members that were removed later, and that will never answer.
     const members = configuration.members.filter(({ role }) => role !== "learner");
     const denied = members.filter(({ id }) => id === raft.config.id || this.#deniedBy.has(id));
     if (denied.length * 2 > members.length) this.#markRemoved();
@@ -335,7 +358,7 @@ export class Membership {
     this.#deniedBy.clear();
   }
 
-  /** Without a leader for a while, this node may have been removed, or all members may have new addresses. */
+  /** After some time without a leader, asks the members whether this node was removed, and tries their other URLs. */
   #searchLeader(nowMs: number): void {
     const { raft, peers } = this.#context;
     const { maxMs } = getRetryTimeouts(raft.config);
@@ -349,7 +372,7 @@ export class Membership {
     this.#addresses.dialMissing();
   }
 
-  /** Passes the events that follow from the log to the state. */
+  /** Updates the member state from the configurations in the log. */
   #followLog(): void {
     const { raft, discovery } = this.#context;
     if (!this.#awaitsCluster) this.#context.state.stepMember("cluster-found");
@@ -386,7 +409,9 @@ export class Membership {
     );
   }
 
-  /** Stops the node after a short time, in which it can still send its last messages. */
+  /**
+   * Records the removal on disk, and stops the node after a short time, in which it can still send its last messages.
+   */
   #markRemoved(): void {
     if (this.#state === "removed" || this.#context.discovery !== null) return;
     this.#context.state.stepMember("removed");
@@ -397,7 +422,7 @@ export class Membership {
     identity.markRemoved().then(
       () => timers.setTimer(minMs, () => fail(removedError(id))),
       (error) => {
-        // With a full disk, the node finds out again at its next start.
+        // With a full disk, the removal is not recorded. The node then learns of it again at its next start.
         const isFull = hasCode(error, "DISK_FULL");
         fail(isFull ? new ConclaveError("DISK_FULL", `${id} was removed from the cluster. ${error.message}`) : error);
       },

@@ -1,7 +1,9 @@
 /**
- * The other nodes that are connected. Two of them may have the same name: a node that has lost its disk comes back under its
- * old name, with a new incarnation. Until the members accept that incarnation, its responses do not count, because the node
- * with the old disk could have responded differently. Its requests are still handled (thesis, section 4.1).
+ * The other nodes that are connected to this node.
+ *
+ * Two of them may have the same name, because a node that has lost its disk comes back under its old name, with a new
+ * incarnation. Until the members accept that incarnation, its responses do not count, because the node with the old
+ * disk could have responded differently. Its requests are still handled (thesis, section 4.1).
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -14,7 +16,7 @@ const ASK_TIMEOUT_MS = 5_000;
 
 export class Peers {
   readonly #raft: Raft;
-  /** The incarnation with which this node has registered a member. */
+  /** Returns the incarnation that this node has stored for a member, in its identity file. */
   readonly #incarnationOf: (id: string) => string | null;
   /** All connected processes, by the name that they use, the newest last. */
   readonly #connected = new Map<string, Peer[]>();
@@ -39,7 +41,10 @@ export class Peers {
     return [...this.#connected.values()].flat();
   }
 
-  /** The process to which messages for this node are sent: the member if it is connected, otherwise the newest of that name. */
+  /**
+   * Returns the process that gets the messages for a node id: the member if it is connected, and otherwise the newest
+   * process with that name.
+   */
   get(id: string): Peer | null {
     return this.#linked.get(id) ?? this.#connected.get(id)?.at(-1) ?? null;
   }
@@ -55,21 +60,24 @@ export class Peers {
     return [...this.#linked.keys()].some((id) => this.stateOf(id) === "diverged");
   }
 
-  /** Returns whether this is the first state that the process has reported. */
+  /** Stores the state that a process has reported. Returns whether it was the first report of that process. */
   setState(peer: Peer, state: ReplicaState["name"]): boolean {
     const isFirst = !this.#states.has(peer);
     this.#states.set(peer, state);
     return isFirst;
   }
 
-  /** Adds a process. It replaces one with the same incarnation, which has died even if its link is not lost yet. */
+  /**
+   * Adds a process. Drops an earlier process with the same incarnation, which has died even if its link still looks
+   * open.
+   */
   add(peer: Peer): void {
     const { name, incarnation } = peer.hello;
     const others = (this.#connected.get(name) ?? []).filter(({ hello }) => hello.incarnation !== incarnation);
     this.#connected.set(name, [...others, peer]);
   }
 
-  /** Returns whether the process was connected. */
+  /** Removes a process. Returns whether it was connected. */
   remove(peer: Peer): boolean {
     const { name } = peer.hello;
     const before = this.#connected.get(name) ?? [];
@@ -93,7 +101,10 @@ export class Peers {
     return this.#connected.get(name)?.some(({ hello }) => hello.incarnation === incarnation) === true;
   }
 
-  /** Whether this process is the member of its name; null if there is no such member, or no known incarnation of it. */
+  /**
+   * Whether this process has the incarnation of the member with its name. Returns null if there is no such member, or
+   * its incarnation is unknown.
+   */
   isMember({ hello }: Peer): boolean | null {
     const member = findMember(getConfiguration(this.#raft), hello.name);
     if (member === undefined) return null;
@@ -101,7 +112,7 @@ export class Peers {
     return incarnation === null ? null : incarnation === hello.incarnation;
   }
 
-  /** Whether responses of this process count as those of the member of its name. */
+  /** Whether this process is the linked member with its name, so that its votes and acknowledgements count. */
   isTrusted(peer: Peer): boolean {
     return this.#linked.get(peer.hello.name) === peer && this.isMember(peer) === true;
   }

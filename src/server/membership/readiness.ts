@@ -1,7 +1,9 @@
 /**
- * Decides whether a node is ready: it does its part for the majority, so that the next node can be stopped, and even
- * lose its disk. A node with fixed peers has no exception for a first start, which it cannot tell from the loss of its
- * disk. A replica has one, see `Discovery.seesNoCluster`.
+ * Decides whether a node is ready, for `/readyz`. A ready node does its part for the majority, so a deployment may stop
+ * the next node, and that next node may even lose its disk.
+ *
+ * A fixed peer is not ready in its first start, because it can't tell a first start from a lost disk. A node with
+ * `discover` is ready if it finds no cluster at all, see `Discovery.seesNoCluster`.
  */
 
 import {
@@ -32,21 +34,33 @@ export class Readiness {
   readonly #applier: Pick<Applier, "appliedIndex">;
   readonly #health: Pick<MemberHealth, "handleLeaderStatus">;
   readonly #discovery: Pick<Discovery, "seesNoCluster"> | null;
-  /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
+  /**
+   * The highest commit index that the present leader has sent. A leader starts each new link with an AppendEntries or a
+   * snapshot, and both have a commit index.
+   */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
-  /** The leader may have entries after its snapshot. It has none if it sends only heartbeats once that is installed. */
+  /**
+   * The number of heartbeats to wait for after a snapshot. The leader may have entries after its snapshot. If it sends
+   * only heartbeats once the snapshot is installed, it has none.
+   */
   #awaitedHeartbeats = 0;
-  /** Catching up takes rounds. Each ends at the entry that was the last one at its start; null without a leader. */
+  /**
+   * The index that ends the present round of catching up: the leader's last entry when the round began. Null without a
+   * leader. The node has caught up if a round took less than `#lagMaxMs`.
+   */
   #roundIndex: number | null = null;
   #roundStartMs = 0;
   #wasRoundShort = false;
-  /** The commit index of a leader after the start of this node; null until it has links to the same voters. */
+  /**
+   * A commit index that the leader had after this node started. The node has to reach it to be ready. Null until the
+   * node has links to all voters that the leader reaches.
+   */
   #startIndex: number | null = null;
-  /** Why the leader's last answer has not set it. */
+  /** The reason why the leader's last answer did not set `#startIndex`. */
   #startObstacle: string | null = null;
   /** A new learner waits until the voters are proven, so that a rolling deployment replaces one voter per stable time. */
   #awaitsProof: boolean;
-  /** The earliest time of the next question to the leader. */
+  /** The earliest time at which `#askLeader` may run again. */
   #askMs = 0;
 
   constructor(
@@ -99,7 +113,7 @@ export class Readiness {
   #updateRound(): void {
     const { nowMs, log, commitIndex, term } = this.#context.raft;
     const reached = this.#reachedIndex;
-    // Before an entry of its term is committed, a leader may send a lower commit index than the last leader had.
+    // Waits for a committed entry of the leader's term. Before that, the leader's commit index may be too low.
     const wanted = log.termAt(commitIndex) === term ? this.#getWantedIndex() : null;
     if (wanted !== null && this.#roundIndex !== null && reached < this.#roundIndex) return;
     const isShort = this.#roundIndex !== null && nowMs - this.#roundStartMs < this.#lagMaxMs;
@@ -109,8 +123,9 @@ export class Readiness {
   }
 
   /**
-   * Raft does not tell a follower the commit index while it installs a snapshot, nor which voters run. One that reaches
-   * only the leader cannot elect another one.
+   * Asks the leader for its commit index and its links. Raft does not tell a follower the commit index during a
+   * snapshot, and never tells it which voters run. The links matter because a follower that reaches only the leader
+   * can't help to elect the next leader.
    */
   async #askLeader(): Promise<void> {
     const { raft, peers } = this.#context;
@@ -133,7 +148,10 @@ export class Readiness {
     this.#awaitsProof &&= hasUnprovenVoter(getConfiguration(raft), health);
   }
 
-  /** A new replica takes a vacant vote before its program starts: that of an absent voter, or the third one. */
+  /**
+   * Returns a reason to wait if a new node with `discover` is about to get a vote: the vote of an absent voter, or the
+   * third vote of the cluster. The node takes that vote before its program starts.
+   */
   #whyVoteIsDue(links: NodeStatus["links"]): string | null {
     const { raft } = this.#context;
     const { members } = getConfigurationAt(raft, raft.commitIndex);
@@ -143,19 +161,25 @@ export class Readiness {
     return isDue ? "it does not vote yet" : null;
   }
 
-  /** Returns why the node is not ready, or null if it is. Requests without a secret get the text, so it has no names. */
+  /**
+   * Returns why the node is not ready, or null if it is. The text names no nodes, because `/readyz` needs no secret.
+   */
   whyNotReady(): string | null {
     return this.#whyNotServing() ?? this.#whyVotesAreUnsettled();
   }
 
-  /** The program does not wait for the stable time, because that time has to show whether the program crashes. */
+  /**
+   * Whether `join` may return. This does not wait for the stable time (see `member-health.ts`), because the program has
+   * to run during that time, to show whether it crashes.
+   */
   get canProgramStart(): boolean {
     return this.#whyNotServing() === null;
   }
 
   /**
-   * Three ready replicas survive the loss of one. Of those that would not, at most two are ready: voters first, and then
-   * learners in the order in which they have joined.
+   * Keeps this promise for nodes with `discover`: if three nodes are ready, the cluster survives the loss of one. While
+   * the cluster would not survive that, at most two nodes are ready: voters first, then learners in the order in which
+   * they joined.
    */
   #whyVotesAreUnsettled(): string | null {
     const { raft, peers } = this.#context;
@@ -225,18 +249,22 @@ export class Readiness {
     return `it is ${lag} entries behind${isWriting ? ", and waits for its disk" : ""}`;
   }
 
-  /** A learner that is to stay one is ready: the majority does not need it. */
+  /** Returns why a configuration does not count this node fully. A permanent learner needs no vote to be ready. */
   #whyNoMember(configuration: Configuration): string | null {
     const { id, incarnation } = this.#context.raft.config;
     const member = findMember(configuration, id);
     if (member === undefined) return "it is not a member";
     if (member.incarnation !== incarnation) return "it has not joined the cluster with its present data yet";
-    if (this.#discovery !== null) return null; // The leader decides which replicas vote.
+    // With `discover`, a learner can be ready too, because the leader decides which nodes vote.
+    if (this.#discovery !== null) return null;
     if (member.role === "voter" || (member.role === "learner" && member.promotion === null)) return null;
     return member.role === "learner" || member.role === "incoming" ? "it does not vote yet" : "it gives up its vote";
   }
 
-  /** The last entry of the leader, as far as this node knows. Null until the leader has committed one of its own. */
+  /**
+   * Returns the leader's last index, as far as this node knows; null until the leader has committed an entry of its
+   * term.
+   */
   #getWantedIndex(): number | null {
     const { raft, peers } = this.#context;
     const { role, log, term, commitIndex, matchedIndex } = raft;

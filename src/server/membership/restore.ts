@@ -1,8 +1,9 @@
 /**
- * Restores a backup, as the first start of a cluster. That waits until all configured nodes are connected and have no
- * data, so a restore replaces nothing, and a node that has lost its disk joins its cluster as usual. Then one node
- * starts a new generation from its backup, instead of an empty cluster, and the others join it as they join a
- * bootstrapped one.
+ * Restores a backup, as the first start of a cluster. The restore waits until all configured nodes are connected and
+ * have no data. So a restore never replaces data, and a single node that has lost its disk joins its cluster as usual.
+ *
+ * One node then starts a new generation from its backup. The other nodes join it, as they would join a bootstrapped
+ * node.
  */
 
 import { type ReplayOptions, Replica } from "../../machine/index.ts";
@@ -33,7 +34,8 @@ export async function prepareRestore(options: NodeOptions, identity: IdentityFil
   if (file === undefined) return options;
   if (options.discovery !== undefined && identity.clusterId === null) return options;
   const configured = getInitialMembers({ members });
-  // Configured nodes that only name each other, as pods do, would wait forever after all have lost their disks.
+  // Treats `joinUrls` as absent if they name only configured nodes, as those of pods do. Otherwise all nodes would wait
+  // forever for a cluster to join, after all have lost their disks.
   const staysAmongThem = joinUrls.every((url) => configured.some((member) => member.url === normalUrl(url)));
   if (identity.clusterId === null && configured.some((member) => member.id === id) && staysAmongThem) {
     await identity.repeatFirstStart(configured);
@@ -43,7 +45,7 @@ export async function prepareRestore(options: NodeOptions, identity: IdentityFil
   return { ...options, restore: undefined };
 }
 
-/** A node without data joins this cluster. Reports it if that is not what the option `restore` has asked for. */
+/** Emits `restore-skipped` if a node with the option `restore` joins a cluster that was not restored. */
 export function reportIfNotRestored({ restore: file, onEvent }: NodeOptions, clusterId: string): void {
   if (file !== undefined && !isRestored(clusterId)) onEvent(skipped(file));
 }

@@ -1,4 +1,7 @@
-/** Sends requests to nodes that have no link with this process. Each connects like a client, with the cluster's secret. */
+/**
+ * Sends single requests to nodes with which this node has no link, such as the nodes of another cluster. Each request
+ * opens a connection of its own, as a client with the cluster's secret.
+ */
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { ActorSystem, type SystemOptions } from "../../transport/mailbox/index.ts";
@@ -30,7 +33,7 @@ export class SingleRequests {
     }
   }
 
-  /** Does nothing if another one is on its way to this URL. The caller learns neither the answer nor an error. */
+  /** Sends a request, and ignores its answer and errors. Does nothing while an earlier request to this URL is open. */
   send(url: string, message: NodeMessage): void {
     if (this.#sending.has(url) || this.#sending.size >= MAX_SENDS) return;
     this.#sending.add(url);

@@ -1,8 +1,9 @@
 /**
- * Decides whether a link to another process is accepted, and with that which cluster this node belongs to.
+ * Decides whether a link to another process is accepted, and with that, which cluster this node belongs to.
  *
- * A node has a link only to nodes with the same cluster id, so clusters never merge. A node without an id has neither
- * a term nor a log. It adopts the id of the first node that has one. `Membership` draws the id of a new cluster.
+ * A node has links only to nodes with the same cluster id, so clusters never merge. A node without a cluster id has
+ * neither a term nor a log, and adopts the id of the first suitable node that has one. `Membership` creates the id of a
+ * new cluster.
  */
 
 import { findMember, getConfiguration } from "../../raft/index.ts";
@@ -14,9 +15,9 @@ import type { Conflicts } from "./conflicts.ts";
 
 /**
  * Accepts clients, directories, and every node of the same cluster. A node does not have to be a known member: it may
- * want to join, or lead a configuration that this node does not know yet. The first incarnation of each member is
- * stored on the disk, so that a later one under the same name is detected.
+ * want to join, or may lead a configuration that this node does not know yet.
  *
+ * Stores the first incarnation of each member on the disk, to detect a later incarnation under the same name.
  * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`
  */
 export async function verifyLink(
@@ -47,7 +48,10 @@ export async function verifyLink(
   return null;
 }
 
-/** Joins the cluster of the other node if this one may. In that case they connect again, with the same id. */
+/**
+ * Handles a node with another cluster id. The link is always rejected. But if this node may join that cluster, it
+ * adopts the id, and the two nodes then connect again.
+ */
 async function handleOtherCluster(
   context: NodeContext,
   conflicts: Conflicts,
@@ -60,14 +64,14 @@ async function handleOtherCluster(
   const founders = identity.initialMembers;
   const hasSameFounders = isFoundedBy(clusterId, founders);
   if (identity.clusterId === null && (hasSameFounders || founders.length === 0)) {
-    // A joining node adopts the cluster that it contacts, not one that contacts it: an old one may know its name.
+    // A joining node adopts only a cluster that it has dialed itself, because an outdated cluster may still dial it.
     if (!hasSameFounders && dialedUrl === null) {
       return { code: CloseCode.wrongCluster, reason: `${id} has not joined its cluster yet` };
     }
     await system.adoptClusterId(clusterId);
     return { code: CloseCode.duplicate, reason: `${id} connects again as a node of the cluster` };
   }
-  // A node that this one knows with earlier data may have lost the data of a cluster in which it has voted.
+  // Does not follow a node whose incarnation has changed: that node may have lost the data of the real cluster.
   const isSameData = (identity.incarnationOf(name) ?? incarnation) === incarnation;
   const canLeave = !hasSameFounders && isSameData && canLeaveFirstStart(context);
   if (canLeave || (dialedUrl !== null && canJoinAnother(context))) {
@@ -79,8 +83,9 @@ async function handleOtherCluster(
 }
 
 /**
- * A node that joins may have met a wrong cluster first, which has stopped before it sent anything. Only a bootstrap
- * relies on nodes without a log: see `Membership.handleJoinRequest`.
+ * Whether a joining node may still change to another cluster. It may have met a wrong cluster first, which stopped
+ * before it sent any entry. The node may not leave a bootstrapped cluster, because that cluster has counted the node
+ * for its majority (see `Membership.handleJoinRequest`).
  */
 function canJoinAnother({ raft, identity, peers, hasJoinOption }: NodeContext): boolean {
   const isEmpty = raft.term === 0 && raft.log.lastIndex === 0 && identity.initialMembers.length === 0;

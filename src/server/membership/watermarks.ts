@@ -1,9 +1,10 @@
 /**
- * Remembers how far the disk of each other member has come, to detect one that was restored from an older copy. Such a
- * member has the same incarnation, but has forgotten votes and entries.
+ * Remembers how far the log of each other member has come, to detect a disk that was restored from an older copy. A
+ * member with such a disk has the same incarnation as before, but has forgotten votes and entries.
  *
- * A watermark is a durable term, and the term and index of a durable entry that is not replaced in that term. Compared
- * in this order, the term and the end of the log of a node never fall below one of its watermarks.
+ * A watermark has three numbers: the member's term, and the term and index of an entry. All three are on the member's
+ * disk, and the entry is never replaced within that term. Watermarks are compared number by number. With an intact
+ * disk, a member's term and last entry never fall below one of its watermarks.
  */
 
 import { hasCode } from "../../platform/errors.ts";
@@ -16,20 +17,22 @@ import type { NodeContext } from "../context.ts";
 const SEND_INTERVAL_MS = 250;
 const MIN_WRITE_INTERVAL_MS = 1_000;
 const MAX_WRITE_INTERVAL_MS = 30_000;
-/** Writes take at most this share of the time, so that a slow disk is left to the log. */
+/**
+ * Writing the watermarks takes at most this share of the time, so that it does not slow down the log on a slow disk.
+ */
 const WRITE_SHARE = 0.05;
 
 const isBelow = (a: Watermark, b: Watermark): boolean => (a[0] - b[0] || a[1] - b[1] || a[2] - b[2]) < 0;
 
-/** The watermark in the hello of a node that has just recovered its data. */
+/** Returns the watermark that a node sends in its handshakes: the state of its disk at its start. */
 export const getStartWatermark = ({ term, log }: Raft): Watermark => [term, log.lastTerm, log.lastIndex];
 
 export class Watermarks {
   readonly #context: NodeContext;
-  /** By the id of the member. */
+  /** The highest watermark of each member, by the id of the member. */
   readonly #observed: Map<string, ObservedMember>;
   #isWritten = true;
-  /** Infinite during a write. */
+  /** The earliest time of the next write to disk; Infinity during a write. */
   #nextWriteMs = Number.NEGATIVE_INFINITY;
   #sent: Watermark = [0, 0, 0];
 
@@ -52,7 +55,10 @@ export class Watermarks {
     this.#write();
   }
 
-  /** Returns the watermark that an earlier process with this data has reached, if this process has started below it. */
+  /**
+   * Detects a rollback. Returns the watermark of an earlier process with the same data, if the process in `hello` has
+   * started below that watermark. Otherwise returns null.
+   */
   findForgotten({ name, incarnation, process, watermark }: Hello): Watermark | null {
     const observed = this.#observed.get(name);
     if (watermark === null || observed?.incarnation !== incarnation || observed.process === process) return null;
@@ -63,7 +69,10 @@ export class Watermarks {
     if (this.#sent[0] > 0) this.#context.peers.send(peer, { type: "watermark", watermark: this.#sent });
   }
 
-  /** Votes and acknowledgements are sent only once they are durable. */
+  /**
+   * Derives a watermark from a Raft message. That is safe because votes and acknowledgements are sent only once
+   * durable.
+   */
   handleMessage(peer: Peer, message: Message): void {
     const { term, log, role } = this.#context.raft;
     if (message.type === "append-entries-accepted" && message.term === term && role.name === "leader") {
@@ -72,7 +81,10 @@ export class Watermarks {
     } else if (isTermDurable(message)) this.observe(peer, [message.term, 0, 0]);
   }
 
-  /** Ignores processes at other URLs than that of the member: a copy must not make the original look outdated. */
+  /**
+   * Raises the watermark of a member. Ignores a process at another URL than the member's, because a copy of the data
+   * must not make the original look outdated.
+   */
   observe({ hello }: Peer, watermark: Watermark): void {
     const { name: id, incarnation, process, url } = hello;
     const before = this.#observed.get(id);

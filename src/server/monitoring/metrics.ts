@@ -1,4 +1,6 @@
-/** The metrics of a node, for Prometheus. Those that etcd has, too, have its names, with another prefix. */
+/**
+ * The metrics of a node, for Prometheus. A metric that etcd also has keeps etcd's name, with the prefix `conclave_`.
+ */
 
 import type { Histogram, Metric } from "../../platform/codec/prometheus.ts";
 import type { NodeStatus } from "../../transport/protocol/node.ts";
@@ -7,7 +9,7 @@ import type { NodeParts } from "../parts.ts";
 import type { Topics } from "../requests/topics.ts";
 import { VERSION } from "../version.ts";
 
-/** Numbers that no part of the node has. */
+/** The inputs of the metrics that can't be read from the context or the parts of the node. */
 export interface Measured {
   readonly status: NodeStatus;
   readonly leaderChanges: number;

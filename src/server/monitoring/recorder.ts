@@ -5,7 +5,10 @@ import type { Message } from "../../raft/index.ts";
 import type { Recorded, RecordedMessage, RecordedState } from "../../transport/protocol/recording.ts";
 import type { NodeEvent } from "../events.ts";
 
-/** The memory for elections, votes and changes of members, and for everything else. */
+/**
+ * The memory limits of the two buffers: one for elections, votes and changes of the members, and one for everything
+ * else.
+ */
 const MAX_ELECTION_BYTES = 2 * 1024 * 1024;
 const MAX_SAMPLE_BYTES = 6 * 1024 * 1024;
 /** The memory that a record takes beside its text. */
@@ -14,21 +17,21 @@ const RECORD_OVERHEAD_BYTES = 64;
 const SAMPLES_PER_SECOND = 20;
 const HEARTBEATS_PER_SAMPLE = 10;
 const DURATIONS_EVERY_MS = 1_000;
-/** They have about 50 KB, which a slow connection transfers within a second. */
+/** The most records in one answer. They have about 50 KB, which a slow connection transfers within a second. */
 const RECORDS_PER_ANSWER = 500;
 
 interface StoredRecord {
   readonly number: number;
-  /** JSON. */
+  /** The record as JSON. */
   readonly text: string;
 }
 
-/** Keeps the newest records that fit. */
+/** Keeps the newest records, up to a limit on their memory. */
 class RecordBuffer {
   readonly #maxBytes: number;
   #records: StoredRecord[] = [];
   #bytes = 0;
-  /** How many of the oldest records are dropped, but still in the array: removing them one by one would take long. */
+  /** How many of the oldest records are dropped, but still in the array. Removing them one at a time would be slow. */
   #dropped = 0;
 
   constructor(maxBytes: number) {
@@ -57,7 +60,7 @@ class RecordBuffer {
 
 const bytesOf = ({ text }: StoredRecord): number => text.length + RECORD_OVERHEAD_BYTES;
 
-/** Allows a number of samples per second, and as many at once. */
+/** A token bucket that allows `SAMPLES_PER_SECOND` on average, and a burst of the same size. */
 class SampleLimit {
   #left = SAMPLES_PER_SECOND;
   #atMs = 0;
@@ -71,7 +74,7 @@ class SampleLimit {
   }
 }
 
-/** The changes of a state that are always recorded. */
+/** Whether two states have the same role, term and leader. A change of these is always recorded, and never sampled. */
 const isSameLeadership = (a: RecordedState, b: RecordedState): boolean =>
   a.role === b.role && a.term === b.term && a.leader === b.leader;
 
@@ -92,14 +95,14 @@ export class Recorder {
   readonly #samples = new RecordBuffer(MAX_SAMPLE_BYTES);
   readonly #stateLimit = new SampleLimit();
   readonly #appendLimit = new SampleLimit();
-  /** The last AppendEntries, which the leader sends to every follower: all are recorded, or none. */
+  /** Whether the last AppendEntries was sampled. Its copies for the other followers get the same decision. */
   #lastAppend = { prevLogIndex: -1, isRecorded: false };
   #lastNumber = 0;
   #lastState: RecordedState | null = null;
   /** The difference between the time of day, which has no fractions, and the monotonic clock. */
   #offsetMs = 0;
   #durationsMs = 0;
-  /** When the oldest command arrived that was applied in this turn; infinite without one. */
+  /** The arrival time of the oldest command that was applied in this turn; Infinity if there is none. */
   #arrivedMs = Number.POSITIVE_INFINITY;
   #commitMs: number | null = null;
   #flushMs: number | null = null;
@@ -112,7 +115,8 @@ export class Recorder {
   /** The time of day in milliseconds, with fractions. */
   get timeMs(): number {
     const nowMs = this.#clock.nowMs();
-    // The time of day is rounded down: the largest difference is the most exact one. A much smaller one means that it was set back.
+    // `timeMs` is rounded down, so the largest offset seen so far is the most exact. An offset that is much smaller
+    // means that the clock was set back.
     const offsetMs = this.#clock.timeMs() - nowMs;
     if (offsetMs > this.#offsetMs || offsetMs < this.#offsetMs - 2) this.#offsetMs = offsetMs;
     return Math.round((nowMs + this.#offsetMs) * 100) / 100;
@@ -141,24 +145,27 @@ export class Recorder {
     const before = this.#lastState;
     if (before !== null && isSame(before, state)) return;
     const isNewLeadership = before === null || !isSameLeadership(before, state);
-    if (!isNewLeadership && !this.#stateLimit.take(nowMs)) return; // The turns of the next heartbeats record it.
+    // The state is skipped now. The turn of a later heartbeat records it.
+    if (!isNewLeadership && !this.#stateLimit.take(nowMs)) return;
     this.#lastState = state;
     this.#add(state, isNewLeadership);
   }
 
-  /** @param arrivedMs when a command arrived that was applied in this turn */
+  /**
+   * Notes a command that was applied in this turn, to measure its latency. @param arrivedMs when the command arrived
+   */
   observeCommit(arrivedMs: number): void {
     if (arrivedMs < this.#arrivedMs) this.#arrivedMs = arrivedMs;
   }
 
-  /** @param durationMs until a write to the log was durable */
+  /** Notes how long a write to the log took to become durable. */
   observeFlush(durationMs: number): void {
     this.#flushMs = Math.max(this.#flushMs ?? 0, durationMs);
   }
 
   /** Returns the records after the number `after`, as a JSON array, and the number of the last one. */
   read(after: number): { readonly json: string; readonly next: number; readonly hasMore: boolean } {
-    // Numbers above the last one are those of an earlier process.
+    // Starts from the beginning if `after` is too high, because that number came from an earlier process of this node.
     const from = after > this.#lastNumber ? 0 : after;
     const maxCount = RECORDS_PER_ANSWER + 1;
     const records = [...this.#elections.after(from, maxCount), ...this.#samples.after(from, maxCount)];
@@ -195,7 +202,10 @@ export class Recorder {
 
 const rounded = (ms: number | null): number | null => (ms === null ? null : Math.round(ms * 100) / 100);
 
-/** Every event of the core has a term. The other ones can be frequent, and must not replace elections. */
+/**
+ * Whether an event goes into the buffer for elections. That is true of the events of the Raft core, which all have a
+ * term. Other events can be frequent, and would displace the elections.
+ */
 const isAboutElections = (event: NodeEvent): boolean => "term" in event;
 
 function recordedVote(message: Message): RecordedMessage | null {

@@ -41,7 +41,7 @@ export class RoundTrips {
   handleResponse(from: string, { term, round }: HeartbeatResponse): void {
     const trip = this.#byMember.get(from);
     if (trip === undefined || trip.round === 0 || trip.term !== term || round < trip.round) return;
-    // A response to a later heartbeat means that this one was lost with its link.
+    // Measures nothing if the response is for a later heartbeat: the measured heartbeat was lost with its link.
     if (round === trip.round) trip.seconds.observe((this.#context.clock.nowMs() - trip.sentMs) / 1_000);
     trip.round = 0;
   }

@@ -70,7 +70,8 @@ export class StallDetector {
     }
     this.#period.lagMs = Math.max(this.#period.lagMs, lagMs);
     if (lagMs > this.#intervalMs) {
-      this.#dueMs = nowMs + this.#intervalMs; // The late timer has not fired yet, and must not count this stall again.
+      // Moves the due time, so that the late timer does not count this stall a second time.
+      this.#dueMs = nowMs + this.#intervalMs;
       this.#hasStalled = true;
     }
     this.#report(lagMs, nowMs);

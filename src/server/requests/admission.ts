@@ -29,11 +29,17 @@ const WINDOW_RETRY_MS = 100;
 const SLOW_DISK_RETRY_MS = 100;
 const JOINING_RETRY_MS = 250;
 const REPLAY_RETRY_MS = 20;
-/** A log on a full disk checks for space about as often. */
+/** When a client should retry after `DISK_FULL`. The log checks for free space about this often. */
 const DISK_RETRY_MS = 500;
-/** A renewal of an unknown lease has an entry of its own, which takes room among the commands of all clients. */
+/**
+ * The most pending renewals of one link. A renewal of an unknown lease needs an entry of its own, which competes with
+ * the commands of all clients.
+ */
 const MAX_LINK_RENEWALS = 1_000;
-/** An account pays for an entry when that is applied, so it must not have many before. */
+/**
+ * The most pending entries of one account (a user with a limited secret). An account is charged for an entry only when
+ * the entry is applied, so without this limit it could propose much work before it is slowed down.
+ */
 const MAX_ACCOUNT_ENTRIES = 32;
 
 export class Admission {
@@ -44,13 +50,17 @@ export class Admission {
   readonly renewals: Backlog;
   /** Reads that wait for a majority, or for this node to apply an entry. */
   readonly pendingReads: Backlog;
-  /** Reads that wait only for processor time. They have a limit of their own, since they wait for something else. */
+  /**
+   * Reads that wait only for processor time. Their own limit keeps them from crowding out reads that wait for a
+   * majority.
+   */
   readonly readyReads: Backlog;
   /** Queries that wait until there is something to answer. */
   readonly polls: Backlog;
   /**
-   * The entries that this node's own disk has not made durable. The others may commit without it, so a leader whose disk hangs
-   * would keep accepting commands, and hold all of them in memory.
+   * The size of the entries that are not durable on this node's disk yet. The followers can commit entries without the
+   * leader's disk. So without a limit, a leader whose disk hangs would keep accepting commands until its memory is
+   * full.
    */
   #unwrittenBytes = 0;
   readonly #fullDisks = new Set<string>();
@@ -93,7 +103,7 @@ export class Admission {
     this.commands.check(link);
   }
 
-  /** Like `checkCommand`, but neither waiting commands nor a slow disk count. */
+  /** Like `checkCommand`, but accepts a renewal of a lease even if many commands wait, or the disk is slow. */
   checkRenewal(link: Origin): void {
     this.checkLeadership();
     this.#context.state.check("propose");
@@ -136,13 +146,12 @@ export class Admission {
   }
 
   /**
-   * The limits on the number of reads are checked as they are added to their backlog.
-   *
+   * Checks whether this node may answer reads. `Reads` and `Polls` check the limits on their number.
    * @throws ConclaveError `DIVERGED`, `BUSY`
    */
   checkRead(): void {
     this.#context.state.check("answer");
-    // It has no state yet, so its answer would be wrong, and not just old.
+    // A joining node has no state yet, so its answer would be wrong, and not just old.
     if (getRole(this.#context.raft) === "joining") {
       throw busy("This node has not joined its cluster yet.", JOINING_RETRY_MS);
     }
@@ -190,7 +199,7 @@ export class Admission {
     else this.#fullDisks.delete(id);
   }
 
-  /** These entries are on their way to this node's disk. Returns their size, for `completeWrite`. */
+  /** Counts entries whose write to this node's disk has started. Returns their size, for `completeWrite`. */
   addWrite(entries: readonly Entry[]): number {
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
     this.#unwrittenBytes += bytes;
@@ -202,7 +211,10 @@ export class Admission {
   }
 }
 
-/** Clients count from 1, and have at least one unanswered command. Invalid numbers in the log would break their session. */
+/**
+ * Checks the command numbers of a batch. They start at 1, and `floor`, the oldest unanswered number, can't be after
+ * `first`. Invalid numbers in the log would break the client's session.
+ */
 const isPlausible = ({ first, floor, commands }: CommandBatch): boolean =>
   first >= 1 && floor <= first && first + commands.length <= Number.MAX_SAFE_INTEGER / 2;
 

@@ -1,11 +1,15 @@
 /**
- * Estimates how fast a queue is processed, and from that how much may wait in it. The estimate rests on measurements only. A
- * new queue accepts little, then several times as much as it has processed at once, and later what its measured rate allows.
+ * Estimates how fast a queue is processed, and from that rate, how many bytes may wait in the queue.
+ *
+ * The estimate uses measurements only. A new queue accepts `INITIAL_BYTES`. It then accepts several times the largest
+ * burst that it has processed, and later as much as its measured rate allows.
  */
 
-/** Added to the size of each item, because even an empty one takes time. */
+/** Added to the size of each item, because even an empty item takes time to process. */
 const ITEM_COST_BYTES = 1_024;
-/** Shorter periods are not measured: the receiver may process the whole queue at once. */
+/**
+ * The shortest period over which the rate is measured. In a shorter period, one flush could look like a very high rate.
+ */
 const WINDOW_MS = 100;
 /** How much may wait before the first measurement. */
 const INITIAL_BYTES = 1024 * 1024;
@@ -18,9 +22,9 @@ export class DrainRate {
   /** The bytes that were processed since the start of the window. */
   #processedBytes = 0;
   #windowStartMs = 0;
-  /** Measured over windows in which the queue was never empty; null before the first one. */
+  /** The rate, measured over windows in which the queue was never empty; null before the first such window. */
   #bytesPerMs: number | null = null;
-  /** The most that was processed within one window and left the queue empty. */
+  /** The largest burst: the most bytes that were processed until the queue was empty, within one window. */
   #burstBytes = 0;
 
   /** @param maxWaitMs the longest time that an item should wait */
@@ -38,7 +42,8 @@ export class DrainRate {
   complete(bytes: number, nowMs: number): void {
     this.#processedBytes += bytes + ITEM_COST_BYTES;
     this.#waitingBytes -= bytes + ITEM_COST_BYTES;
-    if (this.#waitingBytes > 0) return; // More items may be completed in this turn.
+    // Measures only when the queue is empty, because more items may be completed in this turn.
+    if (this.#waitingBytes > 0) return;
     if (nowMs - this.#windowStartMs < WINDOW_MS) this.#burstBytes = Math.max(this.#burstBytes, this.#processedBytes);
     this.#measure(nowMs);
     this.#startWindow(nowMs); // Idle time does not count.
@@ -62,7 +67,10 @@ export class DrainRate {
     return this.#bytesPerMs === null ? 0 : this.#waitingBytes / this.#bytesPerMs;
   }
 
-  /** A higher rate is adopted at once, a lower one halfway: a single slow write does not make a slow disk. */
+  /**
+   * Updates the rate. A higher rate is adopted at once. A lower rate is averaged with the old rate, because one slow
+   * write does not mean that the disk is slow.
+   */
   #measure(nowMs: number): void {
     const tookMs = nowMs - this.#windowStartMs;
     if (tookMs < WINDOW_MS || this.#processedBytes === 0) return;

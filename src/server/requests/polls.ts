@@ -1,6 +1,6 @@
 /**
- * Queries that wait until there is something to answer, such as those of watches. Each is tried again when an entry was applied
- * that may answer it, a slice at a time.
+ * Polls are queries that wait until there is something to answer, such as the queries of watches. A poll is tried again
+ * after an entry that may answer it. The attempts are spread over several turns if they take long.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -19,7 +19,7 @@ export const MAX_POLL_WAIT_MS = 60_000;
 const EXPIRY_INTERVAL_MS = 50;
 
 export interface PollRequest {
-  /** Chosen by the client. Each of its open polls has another one. */
+  /** Chosen by the client, and unique among the open polls of that client. */
   readonly id: number;
   readonly waitMs: number;
   readonly query: Uint8Array;
@@ -39,9 +39,9 @@ interface Poll extends PollRequest {
 export class Polls {
   readonly #context: NodeContext;
   readonly #admission: Admission;
-  /** To be tried in this turn: new ones, expired ones, and those whose topic has changed. */
+  /** The polls to try in this turn: new polls, expired polls, and polls whose topic has changed. */
   readonly #due = new Set<Poll>();
-  /** Polls without a topic, which any entry may answer. The ones that were tried last are at the end. */
+  /** The polls without a topic, which any entry may answer. They are ordered by the time of their last attempt. */
   readonly #waiting = new Set<Poll>();
   /** Polls that wait for a change of their topic. */
   readonly #subscribed = new Set<Poll>();
@@ -75,7 +75,7 @@ export class Polls {
     this.#context.requestAdvance();
   }
 
-  /** The client does not need an answer any more. */
+  /** Ends a poll whose answer the client no longer needs. */
   cancel(id: number, peer: Peer | null): void {
     const poll = this.#byPeer.get(peer)?.get(id);
     if (poll !== undefined) this.#remove(poll);
@@ -89,7 +89,7 @@ export class Polls {
     for (const poll of [...this.#due, ...this.#waiting, ...this.#subscribed]) this.#fail(poll, error);
   }
 
-  /** Answers what can be answered, for as long as a turn may take. */
+  /** Tries the polls that are due. After `MAX_TURN_MS`, it continues in the next turn. */
   run(): void {
     const { clock, raft, requestAdvance } = this.#context;
     if (getLeader(raft) !== null) this.#leaderLostMs = null;
@@ -104,7 +104,7 @@ export class Polls {
     }
   }
 
-  /** Without a leader for this long, the node may miss new entries. */
+  /** Whether the node has had no leader for so long that it may be missing new entries. */
   get #isCutOff(): boolean {
     const { clock, raft } = this.#context;
     return this.#leaderLostMs !== null && clock.nowMs() - this.#leaderLostMs > getRetryTimeouts(raft.config).maxMs;
@@ -114,7 +114,7 @@ export class Polls {
     yield* this.#due;
     const { appliedIndex } = this.#context.replica;
     for (const poll of this.#waiting) {
-      // All that follow were tried later, some of them in this turn.
+      // This poll has seen the present state, and so have all later polls in the set.
       if (poll.triedIndex >= appliedIndex && !this.#isCutOff) return;
       yield poll;
     }

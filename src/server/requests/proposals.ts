@@ -16,12 +16,15 @@ import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader, sessionExpired } from "./admission.ts";
 import type { BacklogItem, Origin } from "./backlog.ts";
 
-/** A transfer succeeds sooner than this, or fails after an election timeout. */
+/** When a client should retry during a transfer of leadership. A successful transfer takes less time than this. */
 const TRANSFER_RETRY_MS = 50;
 const REPEAT_MS = 50;
 
 interface Proposal {
-  /** Null for an entry of the node itself. These are few, and must not keep the commands of clients out. */
+  /**
+   * The place in the backlog of commands. Null for the node's own entries, which are few, and must not displace
+   * clients.
+   */
   readonly item: BacklogItem | null;
   /** Null if nothing waits for the outcome. */
   readonly answer: Answer<NodeAnswer> | null;
@@ -33,9 +36,9 @@ interface Proposal {
 export class Proposals {
   readonly #context: NodeContext;
   readonly #admission: Pick<Admission, "commands">;
-  /** By ticket, until the core has appended them. */
+  /** The proposals that the core has not appended yet, by their ticket. */
   readonly #submitted = new ShortLivedMap<number, Proposal>();
-  /** By log index. */
+  /** The proposals whose entries are in the log and not applied yet, by log index. */
   readonly #appended = new ShortLivedMap<number, Proposal>();
   /** The appended proposals with `onCommit`, in the order of the log, until they are committed. */
   #uncommitted: { readonly index: number; readonly onCommit: () => void }[] = [];
@@ -105,7 +108,10 @@ export class Proposals {
       this.#uncommitted.shift()?.onCommit();
   }
 
-  /** Answers the proposal at the index of the entry. If the entry has another term, it replaced the proposed one. */
+  /**
+   * Answers the proposal at the index of an applied entry. If the entry has another term than the proposal, another
+   * leader has replaced the proposed entry, and the proposal fails.
+   */
   handleApplied({ index, term }: Entry, applied: Applied | null, workMs = 0): void {
     const proposal = this.#appended.get(index);
     if (proposal === undefined) return;
@@ -152,7 +158,8 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
       else answer.fail(busy("The machine has changed since the request was checked.", REPEAT_MS));
       return;
     case "secret-revoked":
-      // The client repeats the request. Until the last attachment has fired, the secret could still get a lock.
+      // `BUSY` makes the client repeat the request until everything that the secret holds is released. Until then, the
+      // secret could still get a lock for which it waits.
       if (applied.isComplete) answer.ok({ type: "done" });
       else answer.fail(busy("The secret is revoked, but some of its locks and keys are left.", REPEAT_MS));
       return;

@@ -1,7 +1,7 @@
 /**
- * Reads of the replicated state. A linearizable read waits until the core has confirmed an index with a majority, and until
- * that index is applied. A stale read only waits for what its client has already seen. Reads are answered in slices, so that a
- * large one does not delay heartbeats.
+ * Reads of the replicated state. A linearizable read waits until the core has confirmed an index with a majority, and
+ * until that index is applied. A stale read only waits until this node has applied the last index that its client has
+ * seen. Reads are answered over several turns if necessary, so that a large read does not delay heartbeats.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -17,7 +17,7 @@ import type { LeaderClocks } from "../leader-clocks.ts";
 import { type Admission, ANSWER_HEADROOM_BYTES, notLeader } from "./admission.ts";
 import type { Backlog, BacklogItem, Origin } from "./backlog.ts";
 
-/** The length of an item in an encoded list. */
+/** The size of the length field before each item of an encoded list. */
 const LENGTH_BYTES = 4;
 /**
  * How long a stale read waits for this node to apply what the client has seen. Clients wait longer before they ask another
@@ -25,9 +25,9 @@ const LENGTH_BYTES = 4;
  */
 export const MAX_BEHIND_MS = 250;
 const EXPIRY_INTERVAL_MS = 50;
-/** Another node may be able to answer at once. */
+/** When a client should retry if this node is behind. The time is short, because another node may answer at once. */
 const BEHIND_RETRY_MS = 20;
-/** A read on the leader waits for the tick of a deadline that is overdue by more than this. */
+/** If a deadline is overdue by more than this, reads on the leader wait until a tick has fired that deadline. */
 const MAX_OVERDUE_MS = 20;
 
 interface Read {
@@ -35,7 +35,7 @@ interface Read {
   readonly answer: Answer<NodeAnswer>;
   backlog: Backlog;
   item: BacklogItem;
-  /** Set once the read can be answered. */
+  /** The read's place in the list `#ready`; null until the read can be answered. */
   ready: ListNode<Read> | null;
   readonly results: Uint8Array[];
   resultBytes: number;
@@ -45,9 +45,9 @@ interface Read {
 interface PendingRead {
   readonly index: number;
   readonly read: Read;
-  /** Infinity for an index that is committed, and so will be applied. */
+  /** When the read is rejected if it still waits. Infinity if the index is committed, because it will be applied. */
   readonly deadlineMs: number;
-  /** When the core has confirmed a linearizable read; null for a stale one. */
+  /** When the core confirmed a linearizable read; null for a stale read. */
   readonly confirmedMs: number | null;
 }
 
@@ -59,11 +59,11 @@ export class Reads {
   readonly #leaderClocks: Pick<LeaderClocks, "appliedAgeMs">;
   /** Reads that wait for the core, by ticket. */
   readonly #submitted = new ShortLivedMap<number, Read>();
-  /** In the order of their indexes, then of their arrival. */
+  /** The reads that wait for an entry to be applied, ordered by index, and then by arrival. */
   #pending: PendingRead[] = [];
-  /** Oldest first. */
+  /** The reads that can be answered now, oldest first. */
   readonly #ready = new List<Read>();
-  /** Ready reads whose accounts have used up their share of the node. */
+  /** Reads that could be answered, but whose account has used up its processor time for now. */
   #paused: Read[] = [];
   #lastTicket = 0;
   readonly #alarm: Alarm;
@@ -78,7 +78,7 @@ export class Reads {
   /** @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`; RangeError if the queries cannot be decoded */
   add(request: ReadRequest, answer: Answer<NodeAnswer>, link: Origin): void {
     const { consistency, anywhere, minIndex } = request;
-    // First, so that a client that finds no leader learns why.
+    // Checks this first, because `NOT_LEADER` tells the client where the leader is, or that there is none.
     if (consistency !== "stale" && !anywhere) this.#admission.checkLeadership();
     this.#admission.checkRead();
     const queries = decodeList(request.queries, MAX_QUERIES);
@@ -145,7 +145,8 @@ export class Reads {
   }
 
   #submit(queries: readonly Uint8Array[], canUseLease: boolean, answer: Answer<NodeAnswer>, link: Origin): void {
-    this.#admission.readyReads.check(link); // The read moves there later.
+    // Also checks the limit of `readyReads`, because the read moves there later.
+    this.#admission.readyReads.check(link);
     const read = createRead(this.#admission.pendingReads, queries, answer, link);
     const ticket = ++this.#lastTicket;
     this.#submitted.set(ticket, read);
@@ -162,7 +163,7 @@ export class Reads {
       this.#makeReady(createRead(readyReads, queries, answer, link));
       return;
     }
-    readyReads.check(link); // The read moves there later.
+    readyReads.check(link); // Also checks the limit of `readyReads`, because the read moves there later.
     const deadlineMs = clock.nowMs() + MAX_BEHIND_MS;
     this.#wait({
       index: minIndex,
@@ -173,7 +174,7 @@ export class Reads {
     this.#setAlarm(deadlineMs);
   }
 
-  /** Inserts by binary search: clients choose the index of stale reads, and there may be many. */
+  /** Adds a read to `#pending`, by binary search: clients choose the index of a stale read, and many reads may wait. */
   #wait(pending: PendingRead): void {
     let at = 0;
     for (let end = this.#pending.length; at < end; ) {
@@ -184,7 +185,7 @@ export class Reads {
     this.#pending.splice(at, 0, pending);
   }
 
-  /** Makes those reads ready whose index is applied. */
+  /** Moves the pending reads whose index is applied to `#ready`. */
   #releaseApplied(): void {
     if (this.#pending.length === 0) return;
     const { appliedIndex } = this.#context.replica;
@@ -201,15 +202,18 @@ export class Reads {
     }
   }
 
-  /** Returns the time of this node's clock after which reads wait for a tick, so that they see no expired keys. */
+  /**
+   * Returns the time, on this node's clock, until which the state is current. A read that was confirmed later waits for
+   * the next tick (see `ticker.ts`), so that it does not see a key that should have expired.
+   */
   #getCurrentUntilMs(): number {
     const { raft, replica } = this.#context;
     const { appliedIndex, deadlines, time } = replica;
     if (deadlines.size === 0) return Number.POSITIVE_INFINITY;
-    // Deadlines may have passed while there was no leader. They fire in the first tick of the new one.
+    // Waits for the first tick of the new leader, which fires the deadlines that passed while there was no leader.
     if (time.term < (raft.log.termAt(logIndex(appliedIndex)) ?? 0)) return Number.NEGATIVE_INFINITY;
     const canTick = raft.role.name === "leader" && time.term === raft.term && this.#admission.canCommit;
-    // They also pass while the leader's event loop is blocked.
+    // Deadlines can also be overdue because the leader's event loop was blocked.
     return canTick ? time.clockMs + Math.max(0, deadlines.firstDueInMs) + MAX_OVERDUE_MS : Number.POSITIVE_INFINITY;
   }
 
@@ -222,7 +226,10 @@ export class Reads {
     this.#alarm.setFor(Math.max(deadlineMs, this.#context.clock.nowMs() + EXPIRY_INTERVAL_MS));
   }
 
-  /** Continues paused reads. Rejects stale reads for which this node is too far behind: another one may be further. */
+  /**
+   * Continues paused reads, and rejects the stale reads that have waited too long, so that their clients ask another
+   * node.
+   */
   #expire(): void {
     const { clock, replica } = this.#context;
     const nowMs = clock.nowMs();
@@ -260,7 +267,7 @@ export class Reads {
     const query = read.queries[read.results.length];
     const { link } = read.item.item;
     if (query === undefined) {
-      // The state may have changed between the queries. No result shows more than this index.
+      // Reports the index after the last query, because the state may have changed between the queries.
       const index = replica.appliedIndex;
       this.#remove(read);
       read.answer.ok({ type: "results", index, results: encodeList(read.results) });
@@ -301,7 +308,7 @@ export const queryFailed = (link: Origin, error: unknown): ConclaveError =>
 export const answerTooLarge = (): ConclaveError =>
   new ConclaveError("ANSWER_TOO_LARGE", "The answer does not fit into one message. Ask for less at a time.");
 
-/** `details.appliedIndex` distinguishes this from an overload. */
+/** Returns `BUSY` for a node that is behind. `details.appliedIndex` lets the client tell this from an overload. */
 const behind = (index: number, appliedIndex: number): ConclaveError =>
   new ConclaveError("BUSY", `This node has applied index ${appliedIndex}, but the client has seen index ${index}.`, {
     details: { retryAfterMs: BEHIND_RETRY_MS, appliedIndex },

@@ -1,7 +1,7 @@
 /**
- * The renewals of leases, on the leader. They wait for other commands as little as possible: they have a limit of their
- * own, and are answered when their entry is committed, even if many entries before it still have to be applied. Those
- * of many clients share an entry.
+ * Renews leases, on the leader. A late renewal could cost a client its lock, so renewals wait for other commands as
+ * little as possible. They have a limit of their own. They are answered as soon as their entry is committed, even if
+ * many earlier entries still have to be applied. The renewals of many clients share one entry.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -15,12 +15,18 @@ import type { BacklogItem, Origin } from "./backlog.ts";
 import type { Proposals } from "./proposals.ts";
 
 const MAX_RENEWALS_PER_ENTRY = 1_000;
-/** After an entry, a renewal waits for others for at most this share of its time to live, and at most this time. */
+/**
+ * After an entry with renewals, the next renewal waits so that further renewals can share its entry. It waits for at
+ * most `WAIT_SHARE` of its lease's time to live, and at most for `MAX_WAIT_MS`.
+ */
 const WAIT_SHARE = 1 / 32;
 const MAX_WAIT_MS = 250;
-/** The wait in a program that blocks its event loop: the next block would prolong a longer one. */
+/** The longest wait if the event loop was recently blocked, because another block could come during a longer wait. */
 const HURRIED_WAIT_MS = 2;
-/** The time to live that is assumed for an unknown lease of a limited secret, so that it can't get an entry for each. */
+/**
+ * The time to live that is assumed when a limited secret renews an unknown lease. With 0, each such renewal would get
+ * an entry of its own, and the user could flood the log.
+ */
 const ACCOUNT_TTL_MS = 1_000;
 
 interface Renewal {
@@ -37,7 +43,9 @@ export class Renewals {
   readonly #alarm: Alarm;
   #waiting: Renewal[] = [];
   #proposedMs = Number.NEGATIVE_INFINITY;
-  /** The leases whose last renewal is answered and not applied yet, with its time by this node's clock. */
+  /**
+   * The leases whose last renewal is answered but not applied yet, with the time of that renewal on this node's clock.
+   */
   readonly #renewedMs = new Map<string, number>();
 
   constructor(
@@ -53,12 +61,12 @@ export class Renewals {
     this.#alarm = new Alarm(context.timers, () => this.#propose());
   }
 
-  /** The answer fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
+  /** Queues a renewal. `answer` fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
   add(id: string, link: Origin, answer: Answer<NodeAnswer>): void {
     const { clock, replica } = this.#context;
     this.#admission.checkRenewal(link);
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
-    // Only the log can say that a lease has ended: a new leader may not have applied its beginning yet.
+    // An unknown lease is renewed through the log too, because a new leader may not have applied its creation yet.
     const ttlMs = replica.leases.ttlMsOf(id) ?? (link?.account == null ? 0 : ACCOUNT_TTL_MS);
     const maxWaitMs = this.#stalls.lagMs > MAX_WAIT_MS ? HURRIED_WAIT_MS : MAX_WAIT_MS;
     const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, maxWaitMs);
@@ -79,7 +87,7 @@ export class Renewals {
         answer.ok({ type: "done" });
       }
     };
-    // Only the first answer to a request has an effect.
+    // Also answers the renewals that `answerEarly` has answered. That is harmless: only the first answer has an effect.
     const answerRest = (error: ConclaveError | null): void => {
       for (const { id, answer, item } of renewals) {
         this.#admission.renewals.complete(item);
@@ -90,12 +98,15 @@ export class Renewals {
     };
     const payload = { type: "renew-leases", ids: renewals.map(({ id }) => id) } as const;
     this.#proposals.propose(payload, { ok: () => answerRest(null), fail: answerRest }, null, answerEarly);
-    // The time of the entry is between the two readings.
+    // The time in the entry is between `beforeMs` and `afterMs`.
     const afterMs = clock.nowMs();
     this.#proposedMs = afterMs;
   }
 
-  /** Returns a time of this node's clock up to which no entry can end the lease, except a command of its client. */
+  /**
+   * Returns the time, on this node's clock, until which the lease certainly does not expire. Only its client can end it
+   * earlier.
+   */
   #aliveUntilMs(id: string): number {
     const { raft, replica } = this.#context;
     const ttlMs = replica.leases.ttlMsOf(id);

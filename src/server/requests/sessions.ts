@@ -1,6 +1,9 @@
 /**
- * The client sessions on the leader: opens them, and proposes to end those that have been without a connection for too long. A
- * session ends only if the log says so, and not if it was used after the proposal. A new leader restarts all timeouts.
+ * Manages the sessions of clients on the leader. Opens sessions, and proposes to end a session that has had no
+ * connection for too long.
+ *
+ * A session ends only through an entry in the log. That entry has no effect if the session was used after the entry was
+ * proposed. A new leader restarts the timeouts of all sessions.
  */
 
 import { maxSessionsOf } from "../../machine/index.ts";
@@ -14,9 +17,12 @@ import type { Proposals } from "./proposals.ts";
 
 /** How many sessions one entry may end. */
 const MAX_EXPIRED_PER_ENTRY = 1_000;
-/** A client needs one session. More than this many on one connection are ignored. */
+/** The most sessions that one connection may open or hold. A normal client needs only one. */
 const MAX_SESSIONS_PER_LINK = 1_000;
-/** The same for a limited secret, which can have many connections. */
+/**
+ * The most sessions that one connection with a limited secret may hold. It is lower because such a user can open many
+ * connections.
+ */
 const MAX_HELD_PER_LIMITED_LINK = 16;
 const RETRY_MS = 1_000;
 
@@ -26,12 +32,12 @@ export class Sessions {
   readonly #proposals: Pick<Proposals, "propose">;
   /** Clients whose session is proposed and not applied yet. */
   readonly #opening = new Set<Answer<NodeAnswer>>();
-  /** Sessions in use, by the connection that uses them, and the other way round. */
+  /** The sessions that each connection uses, and the connection that uses each session. */
   readonly #held = new Map<Peer, Set<number>>();
   readonly #heldBy = new Map<number, Peer>();
   /** Sessions that have not ended, by the connection on which they were opened. */
   readonly #opened = new Map<Peer, Set<number>>();
-  /** When each of the other sessions was last in use. */
+  /** When each session without a connection was last in use. */
   #lastUsedMs = new Map<number, number>();
 
   constructor(context: NodeContext, admission: Pick<Admission, "checkCommand">, proposals: Pick<Proposals, "propose">) {
@@ -74,12 +80,15 @@ export class Sessions {
     return this.#opening.size > 0;
   }
 
-  /** Fails the clients that wait for a session. They have sent nothing else, so the outcome does not matter. */
+  /**
+   * Fails the requests that wait for a new session. That is safe even if the session opens later, because the client
+   * has sent no command in it.
+   */
   rejectOpening(error: ConclaveError): void {
     for (const answer of [...this.#opening]) answer.fail(error);
   }
 
-  /** A connection uses this session: the session does not expire until the connection is lost. */
+  /** Notes that a connection uses this session. The session does not expire while the connection is open. */
   hold(session: number, peer: Peer): void {
     const known = this.#held.get(peer);
     if (known === undefined) this.#context.actor.watch(peer);
@@ -111,7 +120,9 @@ export class Sessions {
     }
   }
 
-  /** This node becomes the leader. It does not know when the sessions were used under the leader before. */
+  /**
+   * Called when this node becomes the leader. It can't know when the sessions were last used under the previous leader.
+   */
   restartTimeouts(): void {
     this.#lastUsedMs.clear();
   }
@@ -122,8 +133,9 @@ export class Sessions {
   }
 
   /**
-   * If only short scripts run the node, none of them stays until a session times out. So such a node ends the oldest
-   * sessions without a connection when it has no room. Returns false if it has none to end.
+   * Ends the oldest sessions without a connection, on a node that processes take turns to run. If only short scripts
+   * run that node, no script lives until a session times out, so old sessions would pile up. Returns whether it has
+   * proposed to end any.
    */
   #makeRoom(): boolean {
     const { downtime, replica } = this.#context;
@@ -151,14 +163,14 @@ export class Sessions {
   #forgetEnded(): void {
     const { replica } = this.#context;
     for (const [session, peer] of this.#heldBy) {
-      // A session above the applied index may still be opened.
+      // The id of a session is the index of its entry. So a session above the applied index may not be open yet.
       if (session > replica.appliedIndex || replica.hasSession(session)) continue;
       this.#heldBy.delete(session);
       this.#held.get(peer)?.delete(session);
     }
     for (const [peer, sessions] of this.#opened) {
       for (const session of sessions) if (!replica.hasSession(session)) sessions.delete(session);
-      // The connection may have been lost before its session was opened.
+      // Removes the connection here too, because it may have been lost before its session was opened.
       if (sessions.size === 0) this.#opened.delete(peer);
     }
   }

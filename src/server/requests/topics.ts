@@ -1,7 +1,9 @@
 /**
- * Publish/subscribe, presence, and the messages of virtual actors: the leader sends each message to the present
- * subscribers of its topic, each call to its host, and each answer to its caller. It stores nothing, so all of this ends
- * with its leadership: then clients subscribe again at the next leader.
+ * The leader's actor for messages that are not stored in the log: publish/subscribe, presence, and the calls of virtual
+ * actors. It sends each message to the present subscribers of its topic. It sends each call to the host, which is the
+ * process that runs the virtual actor, and each answer back to the caller.
+ *
+ * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
  */
 
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -39,15 +41,17 @@ import { MAX_TURN_MS } from "../applier.ts";
 /** The most subscriptions and members of one client, and of all clients. */
 const MAX_CLIENT_ENTRIES = 10_000;
 const MAX_ENTRIES = 100_000;
-/** The most members of one topic: each change is sent to all of them. */
+/** The most members of one topic. The number is limited because each join and leave is sent to all members. */
 const MAX_MEMBERS = 1_000;
 /** One account may have this share of the places that are free in a topic. */
 const MEMBERS_SHARE = 1 / 8;
 const MAX_ID_LENGTH = 64;
-/** The type of an actor, and its id. */
+/** Matches `TYPE/ID`, the name of a virtual actor. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
 const HOSTING_SCOPE = scopeOf(ACTORS, HOSTING, "");
-/** The most links to which one turn sends: each costs a write to a socket. More would delay heartbeats. */
+/**
+ * The most links to which one turn sends. Each link costs a write to a socket, and more writes would delay heartbeats.
+ */
 const MAX_LINKS_PER_TURN = 200;
 /** A client that has more than this share of `maxSendBufferBytes` unread gets no messages until it has read half of that. */
 const BUFFER_SHARE = 1 / 8;
@@ -58,18 +62,21 @@ const SEND_MS = 0.015;
 /** A client with subscriptions or members. */
 interface Subscriber {
   readonly peer: Peer;
-  /** Hosts send the answers to its calls there. No other link gets the same one, also at other leaders. */
+  /**
+   * The address to which hosts send the answers to this client's calls. No other link ever gets it, even from a later
+   * leader.
+   */
   readonly address: string;
   readonly topics: Set<Topic>;
   readonly members: Set<Member>;
-  /** The last turn in which something was sent to it. */
+  /** The number of the last turn in which something was sent to this client. */
   turn: number;
 }
 
-/** Topics of different kinds have nothing in common, also if their names are equal. */
+/** Each kind has its own topics. Two topics with the same name and different kinds are unrelated. */
 type Kind = MessageKind | "members";
 
-/** The subscribers of messages, or of the members. */
+/** A topic with its subscribers. A topic of the kind `members` also has the present members. */
 interface Topic {
   readonly kind: Kind;
   readonly key: string;
@@ -81,7 +88,7 @@ interface Member {
   readonly id: string;
   readonly topic: Topic;
   readonly owner: Subscriber;
-  /** The encoded notification that it has joined. */
+  /** The encoded notification that this member has joined, for clients that start to watch later. */
   readonly joined: Uint8Array;
 }
 
@@ -94,8 +101,8 @@ export interface TopicsOptions {
 }
 
 /**
- * Work that yields when a turn is over. It is not asynchronous, because links send all messages of a turn together, but not those of
- * different microtasks.
+ * Work that yields when its turn is over. It is a generator and not an async function, because a link combines the
+ * messages of one turn into one write, but does not combine those of different microtasks.
  */
 type Work<Result = void> = Generator<void, Result>;
 
@@ -108,7 +115,7 @@ const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO
 const idOf = (kind: string, name: string): string => `${kind} ${name}`;
 
 export class Topics {
-  /** How many messages were sent to subscribers, and how many were not, because these read too slowly. */
+  /** How many messages were sent to subscribers, and how many were dropped because a subscriber reads too slowly. */
   readonly counts = { sent: 0, dropped: 0 };
   readonly #options: TopicsOptions;
   readonly #context: Pick<ActorContext<Internal>, "watch" | "post">;
@@ -118,10 +125,10 @@ export class Topics {
   #lastAddress = 0;
   /** The topics with subscribers or members, by `idOf`. */
   #topics = new Map<string, Topic>();
-  /** Subscriptions and members. */
+  /** The number of subscriptions and members of all clients. */
   #entries = 0;
   #shares = new Shares();
-  /** An estimate of all work to send messages so far. Links do it later, so it can't be measured here. */
+  /** The estimated total time for sending messages. It can't be measured here, because the links do that work later. */
   #sendingMs = 0;
   #term: number | null = null;
   /** Clients that read too slowly. Nothing is sent to them. */
@@ -141,7 +148,10 @@ export class Topics {
     return this.#entries;
   }
 
-  /** Has to be called when the node has stepped down, so that clients learn of it without a request. */
+  /**
+   * Has to be called when the node has stepped down. Subscribers are then told at once, so that they find the next
+   * leader.
+   */
   updateRole(): void {
     if (this.#subscribers.size > 0) this.#context.post({ type: "role-changed" });
   }
@@ -150,7 +160,9 @@ export class Topics {
     this.#slowAlarm.cancel();
   }
 
-  /** Handles one delivery after the other. Long ones take several turns, and the next ones wait. */
+  /**
+   * Handles the deliveries in order. A delivery with much work takes several turns, and later deliveries wait for it.
+   */
   readonly behaviour: Behaviour<TopicRequest, number, Internal> = (batch) => {
     const work = this.#handleAll(batch);
     this.#startTurn();
@@ -170,9 +182,10 @@ export class Topics {
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
-      // A sender that does not wait for an answer can't be slowed down. Requests without a scope cause little work.
+      // Ignores a request with a scope if its sender expects no answer, because only the answer can slow a sender down.
+      // Requests without a scope cause little work.
       if (delivery.answer === null && "scope" in TOPIC_REQUESTS[delivery.message.type]) continue;
-      // The revocation has closed the link, but its requests may have waited for several turns.
+      // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
       if (delivery.sender.peer.identity.secretIds.some(this.#options.isRevoked)) continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
     }
@@ -192,7 +205,10 @@ export class Topics {
     }
   }
 
-  /** Returns the answer. @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN` */
+  /**
+   * Carries out a request, and returns the number that answers it.
+   * @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN`
+   */
   *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
     if (name === "" || !fitsWithSuffix(name, MAX_TOPIC_LENGTH)) {
       throw invalidArgument(`A topic has 1 to ${MAX_TOPIC_LENGTH} characters.`);
@@ -250,12 +266,16 @@ export class Topics {
     return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(kind, name, "", value));
   }
 
-  /** Sends a call to a host, with all that the host must not take from the caller. @throws ConclaveError `BUSY` */
+  /**
+   * Sends a call to a host. The leader adds the caller's identity and the address for the answer, because the host
+   * can't trust the caller to state them. @throws ConclaveError `BUSY`
+   */
   *#forward(host: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
     const { identity } = peer;
     const isLimited = identity.account !== null && findMissingScope(identity, [HOSTING_SCOPE]) !== null;
     const [receiver] = this.#topics.get(idOf("call", host))?.subscribers ?? [];
-    // Otherwise the host would count as slow, and get no calls of others either.
+    // Rejects a limited caller before the host's buffer is full. Otherwise the host would count as slow, and would get
+    // no calls from other clients either.
     if (isLimited && receiver !== undefined && unsentBytesOf(receiver) > this.#maxBufferedBytes / 2) {
       throw busy("Too many calls wait for the process that runs the actor.", BUFFER_CHECK_MS);
     }
@@ -304,7 +324,8 @@ export class Topics {
     const owner = this.#subscriberOf(peer);
     const members = this.#topics.get(idOf("members", name))?.members;
     const existing = members?.get(id);
-    // The client may have connected again before this node has noticed the loss of its last link.
+    // The same client may replace its member, because it can reconnect before this node notices the loss of its old
+    // link.
     if (existing !== undefined && !isSameClient(existing.owner.peer, peer)) {
       throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
     }
@@ -387,7 +408,7 @@ export class Topics {
     for (const member of subscriber.members) yield* this.#leave(member);
   }
 
-  /** Forgets all subscriptions of the last term, and tells their clients. */
+  /** Forgets all subscriptions of the previous term, and tells their clients that this node has stepped down. */
   *#reset(term: number | null): Work {
     const subscribers = this.#subscribers;
     this.#term = term;
@@ -432,7 +453,9 @@ export class Topics {
     return subscriber.peer.send(encoded);
   }
 
-  /** Sends messages again to those clients that have read most of the last ones. */
+  /**
+   * Resumes sending to the slow clients that have read most of their buffer, and tells them that messages were dropped.
+   */
   #checkSlow(): void {
     for (const subscriber of this.#slow) {
       if (unsentBytesOf(subscriber) > this.#maxBufferedBytes / 2) continue;
@@ -451,10 +474,13 @@ export class Topics {
   }
 }
 
-/** The links of an account count together, so that more of them can't hold more memory. */
+/**
+ * Returns the bytes that a client has not read. All links of an account count together, so that a user can't hold more
+ * memory by opening more links.
+ */
 const unsentBytesOf = ({ peer }: Subscriber): number => Math.max(peer.bufferedBytes, peer.account?.bufferedBytes ?? 0);
 
-/** A process can state any id, so only that of the same account counts. */
+/** Whether two links belong to the same process. The account has to match too, because a process can claim any id. */
 const isSameClient = (a: Peer, b: Peer): boolean => a.hello.process === b.hello.process && a.account === b.account;
 
 function hasPlaceFor({ account }: Peer, members: ReadonlyMap<string, Member>): boolean {

@@ -1,4 +1,4 @@
-/** Requests to transfer leadership, until another node leads or the transfer has failed. */
+/** Keeps the requests to transfer leadership, and answers them when another node leads or the transfer has failed. */
 
 import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { findMember, getConfiguration, type RaftEvent, type TransferFailure } from "../../raft/index.ts";

@@ -9,12 +9,18 @@ import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 
-/** How many clients may read snapshots at a time, and how many nodes: backups must not prevent the repair of a node. */
+/**
+ * How many clients may read snapshots at a time. Nodes have a separate limit of the same size, so that backups can't
+ * prevent the repair of a node.
+ */
 const MAX_BACKUPS = 2;
 const RETRY_MS = 1_000;
 /** How long a snapshot is kept for a process that is connected, and has read a part of it. */
 const MAX_IDLE_MS = 600_000;
-/** How long it is kept for a process that has read nothing yet, or has lost its connection: that one may have given up. */
+/**
+ * How long a snapshot is kept for a process that has read nothing yet, or has lost its connection, and so may have
+ * given up.
+ */
 const MAX_SILENT_MS = 30_000;
 
 interface ServedSnapshot {
@@ -63,7 +69,8 @@ export class ServedSnapshots {
     const { store, replica, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
     const isNode = peer?.hello.url != null;
-    // A client that has lost its connection starts again instead of continuing. A node needs one snapshot at a time.
+    // Drops earlier requests of this process: those of a client that has lost its connection and now starts again, and
+    // all those of a node, which needs only one snapshot at a time.
     for (const backup of this.#backups) {
       if (backup.process === process && (isNode || backup.peer === null)) this.#backups.delete(backup);
     }
@@ -131,7 +138,8 @@ export class ServedSnapshots {
   handleLinkLost(peer: Peer): void {
     for (const backup of this.#backups) {
       if (backup.peer !== peer) continue;
-      if (backup.isNode) this.#backups.delete(backup); // A node starts its repair again, and others may be waiting.
+      // A node does not resume, but starts its repair again. Other nodes may be waiting for its place.
+      if (backup.isNode) this.#backups.delete(backup);
       backup.peer = null;
       backup.expiresAt = this.#after(MAX_SILENT_MS);
     }

@@ -19,7 +19,10 @@ interface Fetch {
 
 /** A part that arrives damaged is requested at most this many times. */
 const MAX_ATTEMPTS = 3;
-/** While a snapshot does not fit on the disk, the node ignores offers for longer and longer: each transfer fills the disk again. */
+/**
+ * The first and the longest pause after a snapshot did not fit on the disk. The node ignores offers during the pause,
+ * because each attempt fills the disk again.
+ */
 const MIN_DISK_FULL_RETRY_MS = 1_000;
 const MAX_DISK_FULL_RETRY_MS = 16_000;
 
@@ -29,7 +32,7 @@ export class SnapshotFetcher {
   readonly #isNeeded: (index: number) => boolean;
   /** See `SnapshotListener.onDiverged`. */
   readonly #onDiverged: (index: number) => Promise<void>;
-  /** The requested fetch, and the one in progress. They differ until the next part of the latter has arrived. */
+  /** The fetch that was requested last, and the fetch in progress. They can differ until the next part arrives. */
   #requested: Fetch | null = null;
   #current: Fetch | null = null;
   #diskFullRetryMs = MIN_DISK_FULL_RETRY_MS;
@@ -46,8 +49,8 @@ export class SnapshotFetcher {
   }
 
   /**
-   * Fetches this snapshot instead of the one in progress, and passes it to the core. If they are the same, the fetch continues.
-   *
+   * Fetches a snapshot, and passes it to the core. Cancels a fetch of another snapshot. If this snapshot is already
+   * being fetched, that fetch continues.
    * @param onEnd called once the fetch has ended
    */
   fetch(source: SnapshotSource, onEnd: ((isFetched: boolean) => void) | null = null): void {
@@ -72,7 +75,7 @@ export class SnapshotFetcher {
       this.#current = fetch;
       const { from, snapshot } = fetch.source;
       const received = await this.#fetchOne(fetch.source).catch((error: unknown) => {
-        // The leader offers the snapshot again for as long as it is needed.
+        // No retry is needed here, because the leader offers the snapshot again for as long as this node needs it.
         const reason = messageOf(error);
         if (!state.isStopped) onEvent({ type: "snapshot-interrupted", from, index: snapshot.index, reason });
         return null;
@@ -98,7 +101,7 @@ export class SnapshotFetcher {
       if (hasCode(error, "DISK_FULL")) {
         this.#nextMs = this.#context.clock.nowMs() + this.#diskFullRetryMs;
         this.#diskFullRetryMs = Math.min(2 * this.#diskFullRetryMs, MAX_DISK_FULL_RETRY_MS);
-        await file.abandon(); // The node needs space to store its votes.
+        await file.abandon(); // Deletes the partial file, because the node needs space to store its votes.
       }
       throw error;
     } finally {
@@ -121,7 +124,7 @@ export class SnapshotFetcher {
     let attempts = 0;
     while (file.offset < first.total) {
       part ??= await this.#request(from, index, file.offset).catch(async (error: unknown) => {
-        // The file on this disk is not the beginning of the snapshot that the other node has now.
+        // The other node has rejected the offset, so the partial file here is not the beginning of its snapshot.
         if (hasCode(error, "INVALID_ARGUMENT")) await file.abandon();
         throw error;
       });

@@ -1,6 +1,7 @@
 /**
- * Writes a snapshot of the replicated state when the log has grown, and removes the log that it replaces (paper, section 7).
- * The state is captured at once and written piece by piece, while the node continues to work.
+ * Writes a snapshot of the replicated state when the log has grown, and removes the log that the snapshot replaces
+ * (paper, section 7). The state is captured at one moment, and then written piece by piece, while the node keeps
+ * working.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
@@ -17,20 +18,24 @@ import type { SnapshotInfo } from "../../storage/index.ts";
 import type { Applier } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
 
-/** A snapshot is written when the log after the last one has reached this share of its limit. */
+/** A snapshot is due when the log after the last snapshot has reached this share of `maxLogBytes`. */
 const LOG_SHARE = 0.75;
-/** It is also written after this many entries, which a start applies again, once they have this many times its size. */
+/**
+ * A snapshot is also due after `MAX_ENTRIES` entries, because a restart has to apply them all again. That rule applies
+ * only if these entries are `GROWTH_FACTOR` times as large as the last snapshot.
+ */
 const MAX_ENTRIES = 10_000;
 const GROWTH_FACTOR = 4;
 /**
- * And once its entries have taken this long, because small ones can be slow, such as the changes of a large actor. The
- * size of the last snapshot adds time at a rate that is far below that of writing one.
+ * A snapshot is also due when applying the entries since the last snapshot has taken `MAX_WORK_MS`. Small entries can
+ * be slow, such as the changes of a large actor. The limit rises by 1 ms for each `BYTES_PER_WORK_MS` of the last
+ * snapshot, so that writing snapshots takes only a small part of the time.
  */
 const MAX_WORK_MS = 5_000;
 const BYTES_PER_WORK_MS = 5_000;
-/** Checks, and attempts after a failure, follow when the log has grown by this share of its limit. */
+/** The next check, or the next attempt after a failure, comes when the log has grown by this share of `maxLogBytes`. */
 const CHECK_SHARE = 1 / 16;
-/** A snapshot is encoded in slices of this length, with pauses between them, so that commands are not delayed. */
+/** Encoding a snapshot works for `MAX_SLICE_MS`, and then pauses for `PAUSE_MS`, so that it does not delay commands. */
 export const MAX_SLICE_MS = 2;
 export const PAUSE_MS = 6;
 
@@ -40,17 +45,17 @@ interface Request {
 }
 
 export class SnapshotWriter {
-  /** The entries up to this index are not kept for followers. */
+  /** The entries up to this index are removed even if followers still need them, see `Snapshots.replaceLog`. */
   obsoleteIndex = 0;
   readonly #context: NodeContext;
   /** Snapshots that must not be removed, in addition to those that the core needs. */
   readonly #getHeld: () => readonly number[];
   readonly #applier: Pick<Applier, "workMs">;
-  /** That of the applier when the last snapshot began. */
+  /** The value of `Applier.workMs` when the last snapshot began. */
   #lastWorkMs = 0;
   #writing: Promise<void> | null = null;
   #isForced = false;
-  /** Requests that are answered by the next snapshot, not by one in progress. */
+  /** The callers that wait for the next snapshot. A snapshot in progress may be too old for them. */
   #requests: Request[] = [];
   /** No snapshot is due while the log is smaller than this. */
   #nextBytes = 0;
@@ -82,7 +87,7 @@ export class SnapshotWriter {
         return;
       }
     }
-    // A joining node does not know the members before the first entry that names them.
+    // A snapshot has to name the members. A joining node does not know them before it applies the first configuration.
     if (getConfigurationAt(raft, logIndex(replica.appliedIndex)).members.length === 0) return;
     this.#isForced = false;
     this.#lastWorkMs = this.#applier.workMs;
@@ -119,16 +124,16 @@ export class SnapshotWriter {
   /** Asks the core to drop entries that no connected follower needs, or more if the log has become too large. */
   requestCompaction(): void {
     const { raft, wal, store, limits, submit } = this.#context;
-    // A slow follower that needs more log than this receives a new snapshot sooner.
+    // If a slow follower needs more of the log than this, sending it a new snapshot is faster.
     const maxKept = Math.max(limits.maxLogBytes, 2 * (store.latest?.bytes ?? 0));
     const wanted = getCompactableIndex(raft);
-    // A snapshot that was fetched for a repair can be ahead of the state.
+    // Never compacts past the applied index. A snapshot that was fetched for a repair can be ahead of that index.
     const most = logIndex(Math.min(raft.snapshot.index, raft.appliedIndex));
     const through = wanted >= this.obsoleteIndex && wal.bytesAfter(wanted) <= maxKept ? wanted : most;
     if (through > raft.log.base.index) submit({ type: "compact", index: through });
   }
 
-  /** Removes snapshots that the core does not need any more, and the log up to an entry, if one is given. */
+  /** Removes the snapshots that are no longer needed. Also removes the log up to `through`, unless that is null. */
   async compact(through: LogIndex | null): Promise<void> {
     const { wal, store, raft, onEvent } = this.#context;
     try {
@@ -138,10 +143,10 @@ export class SnapshotWriter {
       await wal.compact(through);
       if (wal.bytes < before) onEvent({ type: "compacted", through, logBytes: wal.bytes });
     } catch (error) {
-      // The files only take space, and are removed at the next compaction.
+      // A failure is harmless: the files only take space, and the next compaction removes them.
       if (!hasCode(error, "CLOSED")) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
     } finally {
-      this.#nextBytes = 0; // It was computed from the size of the log before.
+      this.#nextBytes = 0; // The threshold was computed from the size of the log before the compaction.
     }
   }
 
@@ -183,10 +188,13 @@ export class SnapshotWriter {
     }
   }
 
-  /** @param check called before each piece */
+  /**
+   * Passes the pieces on, with a pause after each `MAX_SLICE_MS` of encoding.
+   * @param check called before each piece, and throws to end the snapshot
+   */
   async *#inSlices(pieces: Iterable<Uint8Array>, check: () => void): AsyncGenerator<Uint8Array> {
     const { clock } = this.#context;
-    let workedMs = 0; // Without the time that the disk takes.
+    let workedMs = 0; // Counts only the encoding, and not the wait for the disk.
     let startMs = clock.nowMs();
     for (const piece of pieces) {
       workedMs += clock.nowMs() - startMs;
@@ -201,12 +209,12 @@ export class SnapshotWriter {
   }
 }
 
-/** Ends an unfinished snapshot. An error of the state machine has no effect on the node. */
+/** Ends the iteration over the pieces of an unfinished snapshot. */
 export function closePieces(pieces: Iterator<Uint8Array> | null): void {
   try {
     pieces?.return?.();
   } catch {
-    // See above.
+    // The snapshot is discarded anyway, so an error of the state machine must not stop the node.
   }
 }
 

@@ -22,9 +22,12 @@ interface Replacement {
 }
 
 interface SnapshotListener {
-  /** The snapshot at `index`, which is about to be fetched, may have a wrong state. The fetch waits for the result. */
+  /**
+   * Called before a snapshot of a diverged node is fetched, because its state may be wrong. The fetch waits for the
+   * promise.
+   */
   onDiverged(index: number): Promise<void>;
-  /** The state was replaced by that of another node. Nothing is applied until the result resolves. */
+  /** Called after a snapshot of another node has replaced the state. No entry is applied until the promise resolves. */
   onRestored(index: number): Promise<void>;
 }
 
@@ -36,9 +39,12 @@ export class Snapshots {
   readonly #fetcher: SnapshotFetcher;
   readonly served: ServedSnapshots;
   #replacement: Replacement | null = null;
-  /** Restores one snapshot after the other. */
+  /** The last restore. The next restore waits for it. */
   #restoring: Promise<void> = Promise.resolve();
-  /** Log files were removed up to this index. -1 at the start, because a crash may have left some. */
+  /**
+   * Log files were removed up to this index. It starts at -1, because a crash may have left files that should be
+   * removed.
+   */
   #compactedIndex = -1;
   /** The index of the core's snapshot when a compaction was last requested. */
   #snapshotIndex: LogIndex;
@@ -91,7 +97,7 @@ export class Snapshots {
         Math.min(MAX_PART_BYTES, limits.maxMessageBytes / 2),
       );
       const info = store.all.find((one) => one.index === index);
-      // Snapshots of the same state may differ in their bytes, so parts of different files must not be combined.
+      // Identifies the file. Snapshots of the same state may differ in their bytes, so their parts must not be mixed.
       const source = `${raft.config.incarnation}/${info?.checksum ?? 0}`;
       return { type: "chunks", bytes, next: done ? null : next, total: info?.bytes ?? 0, source, isDiverged };
     } catch (error) {
@@ -111,7 +117,8 @@ export class Snapshots {
    * @returns whether the state was replaced
    */
   async replaceState(source: SnapshotSource, isNeeded: () => boolean): Promise<boolean> {
-    await this.#writer.idle(); // Otherwise a snapshot of the wrong state could be written last.
+    // Otherwise a write in progress could store a snapshot of the wrong state after the right one.
+    await this.#writer.idle();
     if (!isNeeded()) return false;
     return new Promise((resolve) => {
       const replacement = { source, isNeeded, isFetched: false, resolve };
@@ -145,7 +152,8 @@ export class Snapshots {
     if (raft.log.base.index !== this.#compactedIndex) {
       this.#compactedIndex = raft.log.base.index;
       void this.#writer.compact(raft.log.base.index);
-    } else if (hasNewSnapshot) void this.#writer.compact(null); // A slow follower may still need the log.
+    // Removes only old snapshots. A slow follower may still need the log.
+    } else if (hasNewSnapshot) void this.#writer.compact(null);
     if (hasNewSnapshot) {
       this.#snapshotIndex = raft.snapshot.index;
       this.#writer.requestCompaction();
@@ -168,7 +176,7 @@ export class Snapshots {
     const { from, snapshot } = source;
     const { index } = snapshot;
     this.#replacement = null;
-    // The log may already start after a newer snapshot.
+    // Gives up if there is a newer snapshot, because the log may lack the entries between the two.
     if (!isNeeded() || raft.snapshot.index > index) {
       resolve(false);
       return;
@@ -177,7 +185,7 @@ export class Snapshots {
     void this.#restore(index, () => replica.replace(index, store.read(index))).then(() => resolve(true));
   }
 
-  /** Nothing is applied until the snapshot is restored. */
+  /** Replaces the state by a snapshot, and applies no entry until that is done. */
   #restore(index: LogIndex, restore: () => Promise<void>): Promise<void> {
     const { state, requestAdvance, fail } = this.#context;
     this.#applier.pause();

@@ -1,4 +1,7 @@
-/** The folder of `conclave backup --to`. Its backups have one history, so that the newest has the latest data. */
+/**
+ * Manages the folder of `conclave backup --to`. It accepts only a backup that continues the earlier backups, so the
+ * newest backup always has the latest data.
+ */
 
 import * as path from "node:path";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -8,10 +11,10 @@ import { originOf } from "../../transport/protocol/cluster-id.ts";
 
 const { disk } = realEnvironment;
 
-/** The name of the cluster, and the time. */
+/** Matches the file name `CLUSTER-TIME.backup`, and captures the name of the cluster. */
 const BACKUP_NAME = /^(.*)-\d{4}-\d\d-\d\dT[\d.-]+Z\.backup$/;
 
-/** A backup whose header is damaged counts as the oldest one. */
+/** Stands in for a damaged header, so that such a backup sorts as the oldest. */
 const DAMAGED = { clusterId: null, index: 0, savedAt: 0 };
 
 type StoredBackup = (BackupHead | typeof DAMAGED) & { readonly file: string };
@@ -51,10 +54,9 @@ export function checkContinues({ clusterId, index }: BackupHead, earlier: readon
 }
 
 /**
- * Gives a tested backup its name, and removes all but the newest ones. The last backup before a restore or a forced
- * cluster stays, because no later one may have its data.
- *
- * @returns the new file
+ * Renames a tested backup to its final name, and removes all but the newest `keep` backups. The last backup before a
+ * restore or a forced cluster is never removed, because it may have data that all later backups lack.
+ * @returns the path of the new backup
  */
 export async function addBackup(
   tested: string,

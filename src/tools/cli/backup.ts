@@ -51,12 +51,12 @@ export const define = (command: Command) =>
 
 const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const RETRY_MS = 60_000;
-/** The name of a backup until it is accepted. */
+/** The file name of a new backup, until it has passed the checks. */
 const UNTESTED = "untested.tmp";
 
 const { clock } = realEnvironment;
 
-/** The place of a backup until it is accepted. */
+/** The temporary location of a new backup, until it has passed the checks. */
 interface Draft {
   readonly disk: Disk;
   readonly file: string;
@@ -99,7 +99,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
         }
       };
       onEvent(await save(write, draft, values));
-      // A retry would save another backup, and remove an older one.
+      // A failure to record does not fail the backup, because a retry would save another backup, and remove an old one.
       await client?.cluster.recordBackup().catch((error) => report(error, "The backup is saved, but not recorded: "));
       return true;
     } catch (error) {
@@ -118,21 +118,28 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
 }
 
-/** @returns milliseconds */
+/** Converts a text such as `30m` or `6h` to milliseconds. */
 function parseInterval(text: string): number {
   const [, count, unit = ""] = /^([1-9]\d{0,5})([smhd])$/.exec(text) ?? [];
   if (count === undefined) throw new InvalidArgumentError("Use a time such as 30m, 6h or 1d.");
   return Number(count) * (UNIT_MS[unit] ?? 0);
 }
 
-/** Returns the time until the next backup is due. Otherwise restarts would replace old backups with recent ones. */
+/**
+ * Returns the time until the next backup is due. Without this wait, each restart of the command would save a backup,
+ * and so remove an older one.
+ */
 async function findDelayMs(folder: string, everyMs: number): Promise<number> {
-  const backups = await listBackups(folder).catch(() => []); // The first backup reports the error.
+  // Ignores the error here, because the first attempt to save a backup reports it.
+  const backups = await listBackups(folder).catch(() => []);
   const ageMs = clock.timeMs() - (backups.at(-1)?.savedAt ?? 0);
   return ageMs < 0 ? 0 : Math.max(0, everyMs - ageMs);
 }
 
-/** Prefers a temporary file to memory: a command that reads a pipe gets only a part if this process is killed. */
+/**
+ * Chooses where a backup for `--exec` is written. A temporary file is safer than memory: from memory, the backup goes
+ * through a pipe, and the command would get only a part of it if this process were killed.
+ */
 function createDraft(): Draft {
   try {
     const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backup-"));
@@ -143,11 +150,14 @@ function createDraft(): Draft {
   }
 }
 
-/** Saves the data of a stopped program whose machines this command lacks. */
+/**
+ * Saves a backup from the files of a stopped program. This command can't run that node, because it lacks the program's
+ * machines.
+ */
 async function saveFromFiles(values: ClusterValues, { disk, file }: Draft): Promise<VerifiedBackup> {
   const done = new ConclaveError("ABORTED", "The files are saved, so the node need not start.");
   const readData = async (source: Disk, folder: string): Promise<void> => {
-    await disk.remove(file).catch(() => {}); // A killed command may have left it.
+    await disk.remove(file).catch(() => {}); // An earlier command that was killed may have left the file.
     await writeLogBackup({ disk: source, path: folder }, { disk, path: file }, clock);
     throw done;
   };
@@ -155,7 +165,8 @@ async function saveFromFiles(values: ClusterValues, { disk, file }: Draft): Prom
     error === done ? null : Promise.reject(error),
   );
   if (connection === null) return verifyBackup(disk, file);
-  return saveBackup(connection.client, file, { disk }).finally(() => connection.client.close()); // The program is back.
+  // The program has started in the meantime, so a normal backup is possible.
+  return saveBackup(connection.client, file, { disk }).finally(() => connection.client.close());
 }
 
 async function save(
@@ -184,7 +195,7 @@ async function save(
     const name = to === undefined ? (exec ?? "") : await addBackup(file, backup, earlier, keep);
     return { type: "backup-saved", file: name, index, bytes, isRestored: result !== "untested" };
   } finally {
-    await disk.remove(file).catch(() => {}); // It may have been renamed, or never written.
+    await disk.remove(file).catch(() => {}); // The file may have been renamed, or never written.
   }
 }
 

@@ -72,7 +72,7 @@ const outputFor = ({ json }: { readonly json: boolean }): Pick<ConsoleContext, "
   },
 });
 
-/** @returns whether the command succeeded; an error is printed */
+/** Runs one command, and prints its error if it fails. Returns whether it succeeded. */
 async function runWords(words: readonly string[], context: ConsoleContext): Promise<boolean> {
   try {
     const result = await runCommand(CLIENT_COMMANDS, words, context);

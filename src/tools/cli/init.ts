@@ -23,7 +23,7 @@ Targets:
 
 interface Target {
   readonly files: readonly string[];
-  /** A command that needs the folder of the project. */
+  /** A command to run before `next`, in the folder of the project. */
   readonly first?: string;
   /** The commands that start the cluster. */
   readonly next: readonly string[];
@@ -42,7 +42,7 @@ const TARGETS: Readonly<Record<string, Target>> = {
     files: ["kubernetes.yaml", "kubernetes-backup.yaml", "kubernetes-restore.yaml"],
     first: `${TYPED_COMMAND} init docker --name shop && docker build --tag shop .  # Push the image, and write its name into all files.`,
     next: [
-      // Not as an option: other users of the host could read it.
+      // The secret goes through a pipe, because other users of the host can read the arguments of a command.
       `${TYPED_COMMAND} secret | kubectl create secret generic shop --from-file=secret=/dev/stdin`,
       "kubectl apply -f kubernetes.yaml -f kubernetes-backup.yaml",
     ],
@@ -76,7 +76,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
   mkdirSync(out, { recursive: true });
   const isProject = path.resolve(out) === path.resolve();
-  // An image contains packages of the project, so it is built there.
+  // The build context is the folder of the project, because the image contains the project's packages.
   const project = path.relative(out, ".").replaceAll(path.sep, "/");
   const dockerfile = path.join(path.relative(".", out), "Dockerfile").replaceAll(path.sep, "/");
   const build = isProject ? "." : `{ context: "${project}", dockerfile: "${dockerfile}" }`;

@@ -69,7 +69,10 @@ async function showNodes(folder: string, isJson = false): Promise<boolean> {
   return isSound;
 }
 
-/** The folder itself if it is a node's data directory, or else those that it contains. @throws ConclaveError `INVALID_ARGUMENT` */
+/**
+ * Returns `folder` if it is the data directory of a node, and otherwise the data directories in it.
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
 async function dataDirsIn(folder: string): Promise<string[]> {
   const entries = await readdir(folder, { withFileTypes: true }).catch((cause: unknown) => {
     throw invalidArgument(`Cannot read ${folder}: ${messageOf(cause)}`);
@@ -78,7 +81,7 @@ async function dataDirsIn(folder: string): Promise<string[]> {
   const found: string[] = [];
   for (const entry of entries.sort((a, b) => (a.name < b.name ? -1 : 1))) {
     const inner = path.join(folder, entry.name);
-    // An unreadable folder may be a node's: it is reported with the others.
+    // Includes a folder that can't be read, because it may belong to a node. Its error is then reported.
     if (entry.isDirectory() && (await isNodeFolder(disk, inner).catch(() => true))) found.push(inner);
   }
   if (found.length > 0) return found;

@@ -23,7 +23,7 @@ On the new host, set CONCLAVE_SECRET to it, and start the node with an id and th
   CONCLAVE_SECRET=... npx --no-install conclave node --id n4 --url ws://10.0.0.4:7101`,
     );
 
-/** Members are stored without the default ports, which a configuration has to name. */
+/** Adds the default port to a URL without a port. The log omits that port, but a configuration has to name it. */
 const withPort = (url: string): string => url.replace(/^(wss?:\/\/(?:\[[^\]]*\]|[^/:]+))(?=\/|$)/, `$1:${portOf(url)}`);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {

@@ -79,7 +79,8 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
       onEvent,
       getDirectoryListener: (url) => logger(directoryName(config, url), values),
       onFatal: (error) => {
-        // A person reads the error once, on standard error. Programs read the log.
+        // `fail` prints the error for a person. The event is only for programs that read the log, so that a person does
+        // not see the error twice.
         if (process.env[SUPERVISED] !== undefined || values.logFormat !== "pretty")
           onEvent({ type: "failed", code: error.code, error: error.message });
         fail(error);

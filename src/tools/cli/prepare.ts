@@ -51,7 +51,10 @@ export async function prepareDataDirs(dirs: readonly string[], { clear }: { read
   }
 }
 
-/** Deletes the identity file before the log: if this is interrupted, the node refuses to start with the rest. */
+/**
+ * Deletes all files but the lock. The identity file goes before the log, so after an interruption, the node refuses to
+ * start with the remaining files.
+ */
 async function deleteContents(dir: string): Promise<void> {
   for (const name of await disk.list(dir)) {
     const isLock = name === LOCK_FILE || name.startsWith(`${LOCK_FILE}.`);

@@ -1,4 +1,4 @@
-/** Serves the live page on this computer with a recording that has ended. */
+/** Serves the live page on this host for a finished run, such as a simulation, from the recordings of its nodes. */
 
 import type { Page } from "../../platform/runtime/environment.ts";
 import type { Recording } from "../../transport/protocol/recording.ts";
@@ -12,7 +12,7 @@ export const serveReplay = (replay: Replay): Promise<LocalServer> =>
   servePage(0, { "/ui/recording": { answer: recordingsOf(replay) } });
 
 function recordingsOf(complete: Replay): Page["answer"] {
-  // The page would take a recording without records for a node that has recorded nothing since its start.
+  // Drops empty recordings, which the page would take for a node that has recorded nothing since its start.
   const replay = new Map([...complete].map(([id, all]) => [id, all.filter(({ records }) => records.length > 0)]));
   const all = [...replay.values()].flat();
   const endMs = Math.max(...all.flatMap(({ records }) => records.at(-1)?.atMs ?? []));

@@ -29,7 +29,7 @@ interface FailedRun {
   readonly result: SimulationResult;
 }
 
-/** Ends the current run. */
+/** Thrown to end the current run after Ctrl-C. */
 class Interrupted extends Error {}
 
 const randomSeed = (): number => crypto.getRandomValues(new Uint32Array(1))[0] ?? 0;
@@ -37,14 +37,14 @@ const randomSeed = (): number => crypto.getRandomValues(new Uint32Array(1))[0] ?
 class SimulateCommand {
   readonly #plan: SimulationPlan;
   readonly #args: SimulateArguments;
-  /** How the user has started the simulator. */
+  /** The command with which the user started the simulator, for the command that repeats a failure. */
   readonly #program: string;
   readonly #progress: ProgressLine;
   readonly #totals = createTotals();
   /** Null without `--ui`. */
   readonly recordedRun: RecordedRun | null;
   readonly #startMs = performance.now();
-  /** Set after the last seed: shrinking does not count. */
+  /** When the last seed ended, so that the reported speed does not include the shrinking. */
   #endMs: number | null = null;
   /** The exit code, if the command was interrupted. */
   #interruptCode: number | null = null;

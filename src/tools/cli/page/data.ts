@@ -71,7 +71,7 @@ export async function runQuery(client: Client, name: string, query: string, args
   return inspect(result, { depth: 8 });
 }
 
-/** @throws the error if it is unexpected */
+/** Returns the message of an expected error, for the page. @throws the error itself if it is unexpected */
 export function reasonOf(error: unknown): string {
   if (error instanceof ConclaveError || error instanceof Rejection || error instanceof SyntaxError) {
     return messageOf(error);

@@ -1,4 +1,4 @@
-/** Serves the live page to browsers on this computer. */
+/** Serves the live page to browsers on this host. */
 
 import { standardRandom } from "../../../platform/runtime/clock.ts";
 import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
@@ -19,11 +19,11 @@ export interface LocalServer {
 }
 
 /**
- * Serves the page. If this process has a secret, the address contains a password: other users of this computer could use the secret otherwise.
- *
- * @param port 0 for a free one
- * @param pages what the live page requests, by path
- * @param hasStoredSecret the process has a secret from a data directory or a database
+ * Serves the page. If this process has a secret, the address of the page contains a random password. Otherwise other
+ * users of this host could use the secret through the page.
+ * @param port 0 for a free port
+ * @param pages the paths that the live page requests, with their handlers
+ * @param hasStoredSecret whether the process has a secret from a data directory or a database
  */
 export async function servePage(
   port: number,
@@ -35,13 +35,16 @@ export async function servePage(
     start + path,
     onlyLocal(page),
   ]);
-  // Without `security`, the listener accepts only this computer, and checks the header `Host`.
+  // Without the option `security`, the listener accepts only connections from this host, and checks the header `Host`.
   const options = { host: HOST, port, ...NO_SOCKETS, pages: Object.fromEntries(local) };
   const listener = await network.listen(options, (socket) => socket.terminate());
   return { url: `http://${HOST}:${listener.port}${start}/ui`, close: listener.close };
 }
 
-/** This page has all data of the cluster, so a second policy limits its requests to this server. */
+/**
+ * Returns the page with a second content security policy, which lets it connect only to this server. The page shows all
+ * data of the cluster, and must not be able to send that data elsewhere.
+ */
 async function getDocument(): Promise<PageContent> {
   const body = await getPage();
   const headers = getUiHeaders(body);
@@ -58,7 +61,9 @@ export const json = (value: object): PageContent => ({
 export const withLocalUrls = (members: readonly RecordedMember[]): readonly RecordedMember[] =>
   members.map((member) => ({ ...member, recordingUrl: `recording?node=${encodeURIComponent(member.id)}` }));
 
-/** Other web sites in the same browser could load an answer as a script, and find out its values. */
+/**
+ * Without these headers, another web site in the same browser could load an answer as a script, and learn its values.
+ */
 const ONLY_THIS_SITE = { "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" };
 
 const onlyLocal = ({ answer, ...page }: Omit<Page, "right">): Page => ({

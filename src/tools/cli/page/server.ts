@@ -62,7 +62,7 @@ export function serveLivePage(options: LivePageOptions): Promise<LocalServer> {
     "/ui/actions": {
       method: "POST",
       ...page(async ({ body, host, origin }) => {
-        // Other web sites can send requests to this address, too.
+        // Checks the origin, because other web sites in the same browser can also send requests to this address.
         if (origin !== `http://${host}`) return { status: 403, body: "Only this page may send actions.\n" };
         const lines: string[] = [];
         await runAction(
@@ -113,7 +113,7 @@ function recordingReader(client: Client, urls: readonly string[]) {
     });
   return async (node: string | null, after: number): Promise<PageContent> => {
     if (node === null) return json(await readAny(after));
-    // A page remains open while this process is restarted.
+    // Learns the members first, because a page that was opened before this process restarted already knows their ids.
     if (!members.has(node)) await readAny(after);
     const url = members.get(node);
     if (url === undefined) throw invalidArgument(`${node} is not a member.`);

@@ -32,8 +32,8 @@ export type Child = ChildProcessByStdio<Writable, Readable, Readable>;
 export const runtimeArguments: readonly string[] = "Deno" in globalThis ? ["run", "--allow-all"] : [];
 
 /**
- * A quarter of V8's default size for young objects. It saves 100 MiB per server and halves the pauses of the garbage
- * collector, at the same throughput.
+ * Limits V8's heap for young objects to a quarter of its default. That saves 100 MiB per server, and halves the pauses
+ * of the garbage collector, at the same throughput.
  */
 const V8_FLAG = "--max-semi-space-size=8";
 
@@ -42,7 +42,7 @@ function serverArguments(): readonly string[] {
   return "Bun" in globalThis ? [] : [V8_FLAG];
 }
 
-/** One malloc arena instead of one per thread, which would keep memory that other threads need. */
+/** Saves memory with one malloc arena for all threads. Separate arenas would each keep their freed memory. */
 const SERVER_ENVIRONMENT = { MALLOC_ARENA_MAX: "1" } as const;
 
 /** @param options.isServer uses settings that save memory in long-running processes */
@@ -54,13 +54,16 @@ export function spawnProgram(file: string, args: readonly string[], { isServer =
   });
 }
 
-/** Sends a signal, if the process still runs. Not by `child.kill`: on Deno no further signal would reach it. */
+/**
+ * Sends a signal, if the process still runs. Avoids `child.kill`, because on Deno no second signal would reach the
+ * child.
+ */
 export function sendSignal({ pid, exitCode, signalCode }: Child, signal: NodeJS.Signals): void {
   if (pid === undefined || exitCode !== null || signalCode !== null) return;
   try {
     process.kill(pid, signal);
   } catch {
-    // It has just ended. The event follows.
+    // The process has just ended, and its `close` event will follow.
   }
 }
 

@@ -9,7 +9,10 @@ import { integer } from "./command.ts";
 /** Where commands look for the configuration and the data unless options say otherwise. */
 export const CONFIG_FILE = "cluster.config.json";
 
-/** It has no default value, because an invitation replaces only the default file. */
+/**
+ * The option has no default value, because an invitation may replace the default file, but not a file that the user
+ * names.
+ */
 export const CONFIG_OPTION = new Option("--config <file>", `the cluster's configuration (default: "${CONFIG_FILE}")`);
 export const DATA_DIR_OPTION = new Option("--data-dir <dir>", "a node stores its data in DIR/ID").default(
   DEFAULT_DATA_DIR,

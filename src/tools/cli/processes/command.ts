@@ -28,7 +28,10 @@ function mistakeText(text: string): string {
   return `${first.toUpperCase()}${rest}. ${remedy}`;
 }
 
-/** With an empty variable in `--data-dir $DIR --fresh`, commander would take `--fresh` for the folder. */
+/**
+ * Rejects an option whose value is another option. If `$DIR` is empty in `--data-dir $DIR --fresh`, commander would
+ * take `--fresh` for the folder.
+ */
 function rejectOptionAsValue(command: CommandUnknownOpts): void {
   for (const option of command.options) {
     const values = [command.getOptionValue(option.attributeName())].flat();
@@ -69,8 +72,9 @@ export const exitCodeOf = (reason: StopReason): number =>
   reason === "orphaned" ? 1 : 128 + os.constants.signals[reason];
 
 /**
- * How long an orphaned process may take to stop. A launcher on an older Node has children of children, and all of them
- * have to end within two seconds. Without signals, this is also how a supervisor stops its children in order.
+ * How long a process may take to stop after its parent has ended. The time is short because the launcher for an older
+ * Node adds a level of child processes, and all levels have to end within two seconds. It is longer on Windows, where a
+ * supervisor has no signals, and so uses this path for every orderly stop.
  */
 const ORPHAN_TIMEOUT_MS = HAS_SIGNALS ? 700 : 5_000;
 
@@ -86,7 +90,8 @@ export function onStop(stop: (reason: StopReason) => void): void {
   process.on("SIGTERM", () => stopOnce("SIGTERM"));
   process.on("SIGHUP", () => stopOnce("SIGHUP"));
   const onInterrupt = (): void => {
-    if (!isSupervised) stopOnce("SIGINT"); // Ctrl-C reaches the whole group; the supervisor stops its children.
+    // A supervised child ignores Ctrl-C, which reaches the whole process group. Its supervisor stops it.
+    if (!isSupervised) stopOnce("SIGINT");
   };
   process.on("SIGINT", onInterrupt);
   if (!HAS_SIGNALS) process.on("SIGBREAK", onInterrupt);
@@ -95,7 +100,8 @@ export function onStop(stop: (reason: StopReason) => void): void {
     stopOnce("orphaned");
   };
   process.on("disconnect", onOrphaned);
-  // The parent may have ended before this call. Deno and Bun also report false for processes without a channel.
+  // The parent may have ended before this call. Deno and Bun can't show that: they also report false for a process that
+  // never had a channel to its parent.
   if (process.connected === false && !("Deno" in globalThis || "Bun" in globalThis)) onOrphaned();
   if (isSupervised) process.stdin.on("end", onOrphaned).on("error", onOrphaned).resume();
 }

@@ -79,10 +79,9 @@ interface Connection {
 }
 
 /**
- * Connects to the cluster that the options name. On one host and with PostgreSQL, this process runs the node while no
- * program does.
- *
- * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`; there also as `join`
+ * Connects to the cluster that the options name. On one host and with PostgreSQL, this process runs the node itself
+ * while no program does.
+ * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`; and the errors of `join` if this process runs the node
  */
 export async function connectByOptions(
   values: ClusterValues,
@@ -110,7 +109,7 @@ function explainLack(error: ConclaveError): never {
   throw new ConclaveError(error.code, `${problem} Start the program, and run the command again.`, { details });
 }
 
-/** Returns null unless the options mean the node of one host. */
+/** Returns the data directory of a deployment on one host; null if the options name another kind of deployment. */
 async function chooseFolder({ dataDir, url = [], config }: ClusterValues): Promise<HostFolder | null> {
   if (dataDir !== undefined) return HostFolder.find(dataDir);
   if (url.length > 0 || config !== undefined || existsSync(CONFIG_FILE) || configOfInvitation() !== null) return null;

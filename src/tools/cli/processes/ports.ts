@@ -1,6 +1,8 @@
 /**
- * Chooses free ports for processes that are stopped and started again on the same port. Port 0 would not do: the system then
- * chooses from the range of outgoing connections, which may take the port while its process is down.
+ * Chooses free ports for processes that are stopped and started again on the same port.
+ *
+ * Listening on port 0 would not work for that. The system would choose a port from the range for outgoing connections,
+ * and such a connection could take the port while the process is down.
  */
 
 import { createServer } from "node:net";
@@ -13,7 +15,10 @@ const BLOCK_SIZE = 32;
 /** The ports of this process's newest block that were not handed out yet. */
 const reserved: number[] = [];
 
-/** @returns ports that no process listens on. No other process gets them from here, and no port is returned twice. */
+/**
+ * Returns ports on which no process listens. No port is returned twice, not even to another process that uses this
+ * function.
+ */
 export async function freePorts(count: number): Promise<number[]> {
   const ports: number[] = [];
   while (ports.length < count) {
@@ -24,7 +29,7 @@ export async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-/** Reserves a block of ports by listening on its first one until this process ends. */
+/** Reserves a block of ports, by listening on the first port of the block until this process ends. */
 async function reserveBlock(): Promise<void> {
   const blocks = Math.floor((END_PORT - FIRST_PORT) / BLOCK_SIZE);
   const start = Math.floor(Math.random() * blocks);

@@ -28,7 +28,8 @@ export async function serve(
 ): Promise<void> {
   let close: (() => Promise<void>) | null = null;
   onStop((reason) => {
-    if (close === null) process.exit(exitCodeOf(reason)); // Still starting: a crash at this point is harmless.
+    // The server is still starting, and has acknowledged nothing, so it can end at once.
+    if (close === null) process.exit(exitCodeOf(reason));
     onEvent({ type: "stopping" });
     close().then(() => {
       onEvent({ type: "stopped" });
@@ -40,7 +41,8 @@ export async function serve(
     close = () => running.close();
   } catch (error) {
     if (process.env[SUPERVISED] === undefined || !(error instanceof ConclaveError)) fail(error);
-    onEvent({ type: "failed", code: error.code, error: error.message }); // The supervisor reports it.
+    // The supervisor reads this event, and reports the error.
+    onEvent({ type: "failed", code: error.code, error: error.message });
     process.exit(1);
   }
 }

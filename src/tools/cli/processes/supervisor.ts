@@ -1,4 +1,4 @@
-/** Starts the processes of a cluster on this computer as children of this process, and controls them. */
+/** Starts the processes of a cluster on this host as children of this process, and controls them. */
 
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -22,7 +22,7 @@ interface SupervisedProcess {
   /** The supervisor is ending it, or has ended it. */
   isStopping: boolean;
   isPaused: boolean;
-  /** It has no links to other nodes. */
+  /** The node is cut off from the other nodes, see `isolate`. */
   isIsolated: boolean;
   /** The names of the processes to which it has a link, according to its events. */
   readonly links: Set<string>;
@@ -68,10 +68,9 @@ export class Supervisor {
   }
 
   /**
-   * Starts a command. Resolves when it listens.
-   *
+   * Starts a command in a child process. Resolves when the process listens.
    * @param name the name of the process in its log
-   * @throws ConclaveError if it ends before
+   * @throws ConclaveError if the process ends before it listens
    */
   start(name: string, command: string, args: readonly string[]): Promise<void> {
     const process: SupervisedProcess = {
@@ -175,7 +174,7 @@ export class Supervisor {
     Object.assign(process, { child, isStopping: false, isPaused: false });
     process.links.clear();
     if (child.pid !== undefined) this.#emit({ type: "child-started", child: name, pid: child.pid });
-    child.stdin.on("error", () => {}); // The process has ended.
+    child.stdin.on("error", () => {}); // A write fails if the process has ended, which `close` reports.
     this.#sendUnreachable(process);
     return new Promise((resolve, reject) => {
       let failure: { readonly code: ErrorCode; readonly message: string } | null = null;
@@ -206,7 +205,8 @@ export class Supervisor {
         const expected = process.isStopping || signal === "SIGINT";
         this.#emit({ type: "child-exited", child: name, exitCode, signal, expected });
         const { code, message } = failure ?? { code: "CLOSED" as const, message: `exit code ${signal ?? exitCode}` };
-        reject(new ConclaveError(code, `${name} did not start: ${message}`)); // No effect once it has listened.
+        // Has no effect if the process had started to listen.
+        reject(new ConclaveError(code, `${name} did not start: ${message}`));
       });
     });
   }

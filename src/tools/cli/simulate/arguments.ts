@@ -7,7 +7,7 @@ import { MIN_NODES } from "../../simulation/simulate.ts";
 import { integer } from "../processes/command.ts";
 import type { RunOptions } from "./report.ts";
 
-/** Seeds have 32 bits. After the last one follows the first. */
+/** Seeds have 32 bits. A series of seeds wraps around from the highest seed to 0. */
 export const SEEDS_END = 2 ** 32;
 const MAX_COUNT = 1e9;
 const MAX_NODES = 9;
@@ -63,7 +63,7 @@ export interface SimulationPlan {
   readonly firstSeed: number | null;
   readonly maxSeeds: number;
   readonly maxMinutes: number;
-  /** Used in turn. */
+  /** The seeds use these profiles in turn. */
   readonly profiles: readonly Profile[];
   readonly options: Omit<RunOptions, "seed" | "profile">;
 }

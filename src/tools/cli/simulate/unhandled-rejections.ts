@@ -10,7 +10,8 @@ export async function simulateWithRejections(options: SimulationOptions): Promis
   const listener = (reason: unknown): void => void reasons.push(reason);
   process.on("unhandledRejection", listener);
   try {
-    // Runtimes report rejections between two of their own events. Without pauses, a run is a single one.
+    // Runtimes report unhandled rejections only between turns of the event loop. Without pauses, a run is a single
+    // turn.
     const onProgress = async (): Promise<void> => void (await setImmediate());
     const result = await simulate({ onProgress, ...options });
     await setImmediate();
