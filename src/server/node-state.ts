@@ -1,6 +1,6 @@
 /**
- * A node has two states beside its role in Raft: the state of its replica, and its state as a member. This file owns both,
- * and has the table of what they allow. `src/guides/how-it-works/node-states.md` draws them.
+ * A node has two states beside its role in Raft: the state of its replica, and its state as a member. This file owns
+ * both, and has the table of what they allow. `src/guides/how-it-works/node-states.md` draws them.
  */
 
 import { busy, ConclaveError } from "../platform/errors.ts";

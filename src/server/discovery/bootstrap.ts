@@ -69,6 +69,6 @@ export async function startClusterOfReplicas(options: StartClusterOptions): Prom
 
 function unknownReplica(id: string | undefined, replicas: readonly ReplicaDescription[]): ConclaveError {
   const newest = findNewest(replicas);
-  const hint = newest === undefined ? "None of those that answer has data." : `${newest.id} has the newest data.`;
+  const hint = newest === undefined ? "No replica that answers has data." : `${newest.id} has the newest data.`;
   return invalidArgument(`No replica "${id}" answers. ${hint}`);
 }

@@ -313,7 +313,7 @@ export class Discovery {
     if (identity.clusterId === null) return this.#explainNoCluster(names.join(" and "), command);
     const replicas = [this.#describe(), ...this.#others.filter(({ clusterId }) => clusterId === identity.clusterId)];
     const led = replicas.find(({ hasLeader }) => hasLeader);
-    if (led !== undefined) return `${led.id} at ${led.url} has one. Check that all replicas can reach each other.`;
+    if (led !== undefined) return `${led.id} at ${led.url} has a leader. Check that all replicas can reach each other.`;
     // Names a diverged replica as the cause only if this replica has no data, and so can't know whether a majority
     // runs.
     const diverged = missing === null ? replicas.find(({ isDiverged }) => isDiverged) : undefined;
@@ -338,7 +338,9 @@ export class Discovery {
     if (state === "asked") return `${seen} The option "claim" has not answered.`;
     const check = "The name has to list all replicas, also those that are not ready.";
     const when =
-      state === "lost" ? "Another replica has claimed it. If its data is lost" : "If this is the first start";
+      state === "lost"
+        ? "Another replica has claimed the first start. If its data is lost"
+        : "If this is the first start";
     return `${seen} ${check} ${when}, run "${command}" once.`;
   }
 }

@@ -66,7 +66,10 @@ export class MemberKeeper {
     const configuration = getConfiguration(raft);
     const member = findMember(configuration, id);
     if (member !== undefined && member.incarnation !== incarnation) {
-      throw new ConclaveError("NAME_TAKEN", `${id} is a member with other data. Empty the data directory of this one.`);
+      throw new ConclaveError(
+        "NAME_TAKEN",
+        `${id} is a member with other data. Empty the data directory of this replica.`,
+      );
     }
     const count = new Set([...configuration.members.map((one) => one.id), ...this.#joining.keys(), id]).size;
     if (member === undefined && count > MAX_MEMBERS) {

@@ -78,7 +78,7 @@ export class Conflicts {
     const { raft, system } = this.#context;
     const message =
       `${name} at ${url} belongs to a new cluster that was forced or restored from the data of this one, so ` +
-      `${raft.config.id} must not continue. To add it to the new cluster, ${REJOIN_ADVICE} If that was a mistake, ` +
+      `${raft.config.id} must not continue. To add it to the new cluster, ${REJOIN_ADVICE} If the new cluster is a mistake, ` +
       "stop its nodes, and use --force-new-cluster on the node with the newest data.";
     system.stopForGood({ code: "WRONG_CLUSTER", message });
   }
@@ -154,7 +154,7 @@ export class Conflicts {
       `ACKNOWLEDGED WRITES ARE LOST: the leader ${hello.name} lacks entry ${index}, which ${id} knows to be ` +
       "committed. Likely cause: another node was restored from an older copy of its disk. Keep a copy of the data " +
       `directory of ${id}. To continue with that data, and lose what was written since, stop the others and ` +
-      `use --force-new-cluster. To continue with the leader's, ${REJOIN_ADVICE}`;
+      `use --force-new-cluster. To continue with the leader's data instead, stop ${id}, ${REJOIN_ADVICE}`;
     system.stopForGood({ code: "ENTRIES_LOST", message: text });
     return true;
   }
@@ -180,7 +180,7 @@ export class Conflicts {
         `${id} is a member of the cluster of ${from.id} at ${from.url}, but its data belongs to another cluster. ` +
         "Likely cause: it has started a new one after its disk was lost, or it has the wrong data directory. " +
         "Start it with the right directory if that exists. If the other cluster is the outdated one, stop its nodes " +
-        "for good, and use --force-new-cluster on this one. Otherwise keep a copy of its data, " +
+        "for good, and use --force-new-cluster on this node. Otherwise keep a copy of this node's data, " +
         REJOIN_ADVICE;
       system.stopForGood({ code: "WRONG_CLUSTER", message });
     }

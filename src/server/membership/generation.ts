@@ -101,7 +101,7 @@ function readClock({ environment, clockOffsetMs = 0 }: GenerationOptions, source
   throw new ConclaveError(
     "CONFIG_INVALID",
     `${shows}, which is earlier than the data: fencing tokens and revisions could be used again. Set the clock, and ` +
-      "start the node again. If it is right, and those of the old cluster were ahead, pass by how much in " +
+      "start the node again. If this clock is right, and the old clocks were ahead, pass the difference in " +
       `--clock-offset-ms or clockOffsetMs, now and at later recoveries: more than ${Math.max(usedMs, backupMs) - clockMs}.`,
   );
 }

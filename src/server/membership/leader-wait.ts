@@ -83,7 +83,7 @@ export class LeaderWait {
     if (state === "first-start" && missing.length > 0) {
       return (
         `The first start needs all nodes, and it waits for ${this.#describeAll(missing)}. Start them with the same ` +
-        'peers and secret. If one can\'t run yet, use "conclave bootstrap".'
+        'peers and secret. If a node can\'t run yet, use "conclave bootstrap".'
       );
     }
     if (state === "joining" && isUnregistered) {
@@ -94,7 +94,7 @@ export class LeaderWait {
     if (hasQuorum(configuration, peers.isPresent)) {
       return (
         explainDivergence(this.#context, getVoters(configuration)) ??
-        "It reaches a majority, which has not elected one yet. Check their disks, and the links between them. " +
+        "It reaches a majority, which has not elected one yet. Check the disks of these nodes, and their links. " +
           "Also read what they report: this node may have missed a change of the members."
       );
     }

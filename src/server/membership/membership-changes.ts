@@ -147,7 +147,7 @@ export class MembershipChanges {
   #change(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer>): void {
     this.#admission.checkDisks();
     if (this.#submitted.size + this.#appended.length >= MAX_REQUESTS) {
-      throw busy("Too many membership changes wait.", RETRY_MS);
+      throw busy("Too many membership changes are waiting. Try again later.", RETRY_MS);
     }
     this.submit(changes, answer);
   }

@@ -152,8 +152,7 @@ export class Snapshots {
     if (raft.log.base.index !== this.#compactedIndex) {
       this.#compactedIndex = raft.log.base.index;
       void this.#writer.compact(raft.log.base.index);
-    // Removes only old snapshots. A slow follower may still need the log.
-    } else if (hasNewSnapshot) void this.#writer.compact(null);
+    } else if (hasNewSnapshot) void this.#writer.compact(null); // Keeps the log, which a slow follower may need.
     if (hasNewSnapshot) {
       this.#snapshotIndex = raft.snapshot.index;
       this.#writer.requestCompaction();

@@ -42,7 +42,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
   const secret = readOwnSecret();
   if (secret === undefined)
-    throw invalidArgument("Set CONCLAVE_SECRET to the secret of the cluster: others are derived from it.");
+    throw invalidArgument("Set CONCLAVE_SECRET to the secret of the cluster: the new secret is derived from it.");
   const grant: Grant = {
     right,
     ...(subject === undefined ? {} : { subject }),

@@ -254,7 +254,7 @@ test(
   withReplicas(async (replicas) => {
     const cases = [
       [undefined, `If this is the first start, run "${COMMAND}" once.`],
-      [() => false, `Another replica has claimed it. If its data is lost, run "${COMMAND}" once.`],
+      [() => false, `Another replica has claimed the first start. If its data is lost, run "${COMMAND}" once.`],
       [never, 'The option "claim" has not answered.'],
       [() => Promise.reject(new Error("no database")), 'The option "claim" has failed: no database'],
       [() => 1 as unknown as boolean, 'The option "claim" has failed: it has to return true or false'],

@@ -27,14 +27,14 @@ export const forceOption = () =>
   new Option(
     "--force-new-cluster <id>",
     "disaster recovery, after the majority of the nodes is lost for good. Starts a new cluster from the data " +
-      "of this node alone; ID is its id again, as a confirmation. Choose the survivor with the highest last " +
-      'term, and of these the one with the longest log ("inspect" shows both): writes that it does not have are ' +
+      "of this node alone; as a confirmation, pass the id of the node. Choose the node with the highest last " +
+      'term, and then the longest log ("inspect" shows both), because writes that it does not have are ' +
       "lost. Delete the data of all other nodes, and start them with --join",
   );
 export const CLOCK_OFFSET_OPTION = new Option(
   "--clock-offset-ms <ms>",
   "a restored or forced cluster takes its revisions and fencing tokens from the clock. If the clocks of the old " +
-    "cluster were ahead of this one, say by how much",
+    "cluster were ahead of this host's clock, pass the difference",
 ).argParser(integer(0, Number.MAX_SAFE_INTEGER));
 
 /**
