@@ -48,7 +48,7 @@ export function handleElectionTimeout(raft: Raft, effects: Effects, role: Follow
 const isWritingVote = (raft: Raft): boolean => raft.persistsInFlight.some(({ hasNewVote }) => hasNewVote);
 
 /**
- * The longest wait for the votes of other servers, in election timeouts. This server's own write is no good estimate if
+ * The longest wait for the votes of other servers, in election timeouts. This server's own write is a poor estimate if
  * it has waited for disk space, or if the process was paused.
  */
 const MAX_FLUSH_WAIT_TIMEOUTS = 4;
@@ -175,7 +175,7 @@ export function handleRequestVote(raft: Raft, effects: Effects, from: NodeId, re
 }
 
 /**
- * Whether this pre-candidate gives way to a rival to which it has granted a pre-vote. The rival continues if its log is
+ * Whether this pre-candidate yields to a rival to which it has granted a pre-vote. The rival continues if its log is
  * newer, or if the logs are equal and its id is lower.
  */
 const isPreferred = ({ config, log }: Raft, rival: NodeId, { lastLogIndex, lastLogTerm }: RequestVote): boolean =>

@@ -81,13 +81,14 @@ export function step(raft: Raft, inputs: readonly RaftInput[], nowMs: number): E
     deadlineMs: Infinity,
   };
   for (const input of inputs) handleInput(raft, effects, input);
-  startReadRound(raft, effects); // Before the timers: these heartbeats replace the ones that are due.
+  // Runs before the timers, so that the heartbeats for the reads replace the regular heartbeats that are due.
+  startReadRound(raft, effects);
   handleTimers(raft, effects);
   if (getLeader(raft) !== leader || raft.term !== term) rejectForwardedReads(raft, effects);
   forwardReads(raft, effects);
   reportCommittedConfigurations(raft, effects, commitIndex, committedConfiguration);
   if (raft.role.name === "leader") continueChange(raft, effects, raft.role);
-  replicate(raft, effects); // After all inputs, so that one message carries the entries of the whole batch.
+  replicate(raft, effects); // Runs after all inputs, so that one message carries the entries of the whole batch.
   if (raft.role.name === "leader") continueTransfer(raft, effects, raft.role);
   raft.log.evict(Math.min(raft.appliedIndex, raft.durableIndex) as LogIndex, raft.config.maxLogCacheBytes);
   effects.persist = nextPersist(raft);

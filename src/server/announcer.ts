@@ -51,7 +51,7 @@ export class Announcer {
     for (const url of [...this.#connections.keys()]) this.#disconnect(url);
   }
 
-  /** Sends every new leader to this client from now on, and returns the present one. */
+  /** Subscribes a client to changes of the leader, and returns the present leader. */
   subscribe(peer: Peer | null, name: string): LeaderView {
     if (peer !== null) {
       this.#subscribers.add(peer, name);

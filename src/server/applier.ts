@@ -57,7 +57,7 @@ export class Applier {
     if (index > this.#commitIndex) this.#commitIndex = index;
   }
 
-  /** Applies entries for as long as a turn may take, and returns them one by one. */
+  /** Applies committed entries for at most `MAX_TURN_MS`, and yields each entry with its result. */
   *run(): Generator<AppliedEntry> {
     const { clock, replica, requestAdvance } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;

@@ -25,7 +25,10 @@ export class EndedProcesses {
     if (context.processes !== undefined) context.processes.onEnd = () => this.#propose();
   }
 
-  /** Called at the maintenance of a leader, after it has proposed its first tick. */
+  /**
+   * Proposes the entry for the ended processes. Called at each maintenance of a leader, after its first tick is
+   * proposed.
+   */
   run(): void {
     this.#tickedTerm = this.#context.raft.term;
     this.#propose();

@@ -48,7 +48,7 @@ export class MachineActivation {
   readonly #connected = new WeakMap<Peer, SupportedVersions>();
   /** The versions of members that have lost their connection. */
   readonly #disconnected = new Map<string, SupportedVersions>();
-  /** By machine, the version of the last proposal, if it is not applied yet or has failed. */
+  /** The version that was last proposed for each machine. It stays here until the proposal has taken effect. */
   readonly #proposed = new Map<string, number>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;

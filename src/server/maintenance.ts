@@ -100,7 +100,7 @@ export class Maintenance {
     this.#isDue = true;
   }
 
-  /** Called after every step. Returns whether maintenance was due. */
+  /** Runs maintenance if it is due, and returns whether it was. Called after every step. */
   run(): boolean {
     const before = this.#situation;
     const situation = getSituation(this.#context.raft);

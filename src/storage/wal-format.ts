@@ -84,7 +84,7 @@ export interface SegmentStart {
   readonly firstFrame: number;
   /** The last entry before the segment. */
   readonly base: EntryId;
-  /** Null if none was written yet. */
+  /** The term, vote and commit index; null if they were never written. */
   readonly state: StoredState | null;
 }
 

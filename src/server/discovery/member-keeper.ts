@@ -93,7 +93,7 @@ export class MemberKeeper {
     this.#leaving.set(id, answer);
   }
 
-  /** Called at every maintenance, and so with every heartbeat. */
+  /** Submits the membership change that is due, if any. Called at every maintenance, and so with every heartbeat. */
   maintain(): void {
     const { raft, peers, discovery } = this.#context;
     const { role, config } = raft;

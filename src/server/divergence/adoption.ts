@@ -42,7 +42,7 @@ export class Adoption {
   readonly #context: NodeContext;
   readonly #parts: Parts;
   readonly #alarm: Alarm;
-  /** Null unless the replica is `adopting`. */
+  /** The adoption in progress; null unless the replica is `adopting`. */
   #attempt: Attempt | null = null;
 
   constructor(context: NodeContext, parts: Parts) {
@@ -80,7 +80,7 @@ export class Adoption {
     this.#alarm.setFor(clock.nowMs() + ELECTION_TIMEOUTS * electionTimeoutMaxMs);
   }
 
-  /** Called at every maintenance. */
+  /** Completes or aborts an adoption, depending on which node was elected. Called at every maintenance. */
   maintain(): void {
     const { raft, replica, state, fail } = this.#context;
     const attempt = this.#attempt;

@@ -117,7 +117,9 @@ export class OutcomeCheck {
     if (this.#hasOutcomes) this.#prepareTrials();
   }
 
-  /** Called after entries were applied, if there is work. */
+  /**
+   * Compares new records, and on the leader proposes the next record. Called after entries were applied, if `hasWork`.
+   */
   run(): void {
     if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
     this.#compareEarly();

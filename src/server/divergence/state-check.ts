@@ -163,7 +163,7 @@ export class StateCheck {
     const { clock, replica, onEvent } = this.#context;
     if (this.#computation !== null || this.#context.state.isStopped) return;
     try {
-      const form = replica.snapshotFormat; // It may change before the digest is complete.
+      const form = replica.snapshotFormat; // Reads the format now, because it may change before the digest is complete.
       const pieces = replica.snapshot().pieces[Symbol.iterator]();
       const computation: Computation = { index, form, pieces, digest: new Digest(), timer: null };
       this.#computation = computation;

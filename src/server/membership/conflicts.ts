@@ -61,7 +61,7 @@ export class Conflicts {
     if (clusterId === null || !isMember || peers.isLinked(hello.name)) return;
     const isLater = isSuccessor(other, clusterId);
     if (isLater) this.#replaced.add(hello.name);
-    // This node gives way to a forced cluster at once, but to a restored cluster only if that has a majority of the
+    // This node yields to a forced cluster at once, but to a restored cluster only if that has a majority of the
     // members. A minority may only have lost its disks while the option `restore` was still set.
     if (isLater && (isForced(other) || this.#replaced.size * 2 > members.length))
       this.stopAsSuperseded(hello.name, url);
@@ -205,10 +205,10 @@ export class Conflicts {
   }
 
   /**
-   * Whether this node has to give way to another cluster that lists it as a member.
+   * Whether this node has to yield to another cluster that lists it as a member.
    *
    * The nodes of a wrong cluster report conflicts too. So the other cluster has to be at least as large as this node's
-   * cluster, and needs a leader unless this node is alone. A node that is still in its first start always gives way.
+   * cluster, and needs a leader unless this node is alone. A node that is still in its first start always yields.
    *
    * Between two generations of a cluster, the later generation wins. The exception is a restored node that no other
    * node has joined yet: it may have restored a backup only because it has lost its disk.

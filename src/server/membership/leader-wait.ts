@@ -33,7 +33,7 @@ export class LeaderWait {
     this.#alarm = new Alarm(context.timers, () => this.#report());
   }
 
-  /** Called at every maintenance. */
+  /** Starts or cancels the timer for the event `no-leader`. Called at every maintenance. */
   maintain(): void {
     const { raft, clock } = this.#context;
     if (getLeader(raft) === null) {

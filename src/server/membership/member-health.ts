@@ -78,7 +78,7 @@ export class MemberHealth {
       if (health[peer.hello.name] === "proven") this.#provenByLeader.add(peer);
   }
 
-  /** Called at every maintenance. */
+  /** Judges the health of all members again. Called at every maintenance. */
   maintain(): void {
     const { raft, peers } = this.#context;
     const configuration = getConfiguration(raft);

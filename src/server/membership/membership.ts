@@ -200,7 +200,7 @@ export class Membership {
     const isMember = peers.isMember(peer);
     if (isMember === true) {
       // Does not recognize a node whose incarnation is in the log, because it may have replaced a node that has voted.
-      // Such a node may vote once its own log has that entry.
+      // That node may vote once its own log has that entry.
       const isInLog = findMember(configuration, peer.hello.name)?.incarnation !== null;
       if (!isInLog) peers.send(peer, { type: "recognized" });
     } else if (isMember === false || index > 0) peers.send(peer, { type: "unrecognized" });
@@ -338,7 +338,7 @@ export class Membership {
     if (denied.length * 2 > members.length) this.#markRemoved();
   }
 
-  /** Called when the leader, the members or the links have changed, and periodically. */
+  /** Updates the member state, and looks for a leader if there is none. Called at every maintenance. */
   maintain(): void {
     const { raft, clock, peers } = this.#context;
     const nowMs = clock.nowMs();

@@ -101,7 +101,7 @@ export class Readiness {
     this.#sent.commitIndex = Math.max(this.#sent.commitIndex, commitIndex);
   }
 
-  /** Called after every step. */
+  /** Updates the progress of catching up, and asks the leader for its status if needed. Called after every step. */
   run(): void {
     this.#updateRound();
     const { raft } = this.#context;

@@ -136,7 +136,7 @@ export class Recorder {
     if (vote !== null) this.#add({ type: "received", from, message: vote }, true);
   }
 
-  /** Called after every turn of the node. */
+  /** Records the state of the node if it has changed. Called after every turn. */
   recordState(state: RecordedState): void {
     const nowMs = this.#clock.nowMs();
     if (this.#arrivedMs < nowMs) this.#commitMs = Math.max(this.#commitMs ?? 0, nowMs - this.#arrivedMs);

@@ -90,7 +90,7 @@ export class Reports {
     return this.#parts.membership.views.some(({ url }) => new URL(httpUrlOf(url)).origin === origin);
   }
 
-  /** Called after every turn, for the live page. */
+  /** Passes the state of the node to the recorder, for the live page. Called after every turn. */
   record(): void {
     const { raft, state, recorder } = this.#context;
     const { admission, applier } = this.#parts;

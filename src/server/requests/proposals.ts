@@ -102,7 +102,9 @@ export class Proposals {
     }
   }
 
-  /** Called before entries are applied, and after `abandon` if this node no longer leads. */
+  /**
+   * Calls `onCommit` of the proposals that are now committed. If this node no longer leads, `abandon` has to run first.
+   */
   handleCommitted(commitIndex: number): void {
     while ((this.#uncommitted[0]?.index ?? Number.POSITIVE_INFINITY) <= commitIndex)
       this.#uncommitted.shift()?.onCommit();

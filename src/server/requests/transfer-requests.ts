@@ -46,7 +46,7 @@ export class TransferRequests {
     for (const answer of this.#waiting.splice(0)) answer.fail(errorOf(event.reason, event.to ?? "The other node"));
   }
 
-  /** Called at every maintenance. */
+  /** Answers the waiting requests once this node no longer leads. Called at every maintenance. */
   settle(): void {
     if (this.#context.raft.role.name === "leader") return;
     for (const answer of this.#waiting.splice(0)) answer.ok({ type: "done" });

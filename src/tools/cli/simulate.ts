@@ -41,7 +41,7 @@ class SimulateCommand {
   readonly #program: string;
   readonly #progress: ProgressLine;
   readonly #totals = createTotals();
-  /** Null without `--ui`. */
+  /** The recordings for the live page; null without `--ui`. */
   readonly recordedRun: RecordedRun | null;
   readonly #startMs = performance.now();
   /** When the last seed ended, so that the reported speed does not include the shrinking. */

@@ -59,7 +59,7 @@ export type SimulateArguments = ReturnType<ReturnType<typeof define>["opts"]>;
 
 /** The seeds to run, and the options for all of them. */
 export interface SimulationPlan {
-  /** Null for a random one. */
+  /** Null if the first seed is random. */
   readonly firstSeed: number | null;
   readonly maxSeeds: number;
   readonly maxMinutes: number;

@@ -9,7 +9,7 @@ import type { Replay } from "../replay-page.ts";
 export class RecordedRun {
   readonly #processes: { readonly recorder: Recorder; readonly raft: Raft }[] = [];
 
-  /** For `SimulationOptions`. */
+  /** Keeps the recorder of each node that starts. Pass it as `SimulationOptions.onNodeStart`. */
   readonly onNodeStart = (recorder: Recorder, raft: Raft): void => void this.#processes.push({ recorder, raft });
 
   getReplay(cluster: string): Replay {
