@@ -2,10 +2,12 @@
  * The quota bounds the memory of the replicated state. It is set by an entry of the log, and all sizes are estimates
  * that depend on the state alone (`size.ts`), so every replica rejects the same commands.
  *
- * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a part may grow to a
- * multiple of the room that is still free. A name that floods, such as one queue, is stopped at four fifths of what the
- * others leave. The others can still grow, and nothing has to be set aside for names that do not exist yet.
- * The holders of limited secrets have shares of their own, too: `charges.ts`.
+ * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): nothing may take more than
+ * 90 % of the room that the others leave. The rule applies to each machine, and again to each name within a machine. Of
+ * 100 MiB, all queues get 90 MiB, and a single queue 81 MiB. No room has to be set aside for names that do not exist yet.
+ *
+ * Commands that a full cluster needs can exceed that limit by a reserve. Data that only helps, such as a history, gets
+ * 10 % of the free room. All fractions of the quota are in this file, and `guides/reference/limits.md` explains them.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -75,7 +77,7 @@ export interface Share {
 
 /** The room for data that can be dropped. */
 export interface Room {
-  /** The largest size of each history of changes. */
+  /** The largest size of each history of changes or of finished jobs, and of each rate limiter. */
   readonly historyBytes: number;
   /** The largest size of all caches together. */
   readonly cacheBytes: number;
@@ -91,28 +93,29 @@ export class OverQuota extends Error {
   }
 }
 
-/** How many times the free room one name may take. */
-const NAME_FACTOR = 4;
-/** The same for all names of one machine. It is higher, so that a name that floods does not stop the others. */
-const MACHINE_FACTOR = 16;
-/** The share of the quota that each machine has in reserve, and that each history keeps however little is free. */
-const RESERVE_SHARE = 1 / 32;
-/** The reserve for commands without which a machine could never shrink again. */
-const OVERDRAFT_SHARE = 1 / 2;
-/** The share of the free room that each history may take. */
-const HISTORY_SHARE = 1 / 8;
-/** The share for sessions, and again for their results, and for leases. Clients need them also if nothing is free. */
-export const CLIENTS_SHARE = 1 / 8;
-/** The limit that `Shares` divides among accounts, of what the others leave. Together they then get half of that. */
-const ACCOUNTS_SHARE = 2 / 3;
+/** The most that a machine, a name within a machine, or all caches may take of the room that the others leave. */
+const LARGE_SHARE = 0.9;
+/** The most that data may take which only helps: a history, a rate limiter, or the records of clients. */
+const SMALL_SHARE = 0.1;
+/** The share of the quota by which each machine may exceed its limit, with commands that a full cluster needs. */
+const RESERVE_SHARE = 0.04;
+/** Replaces the reserve for a command without which the machine could never shrink again. */
+const OVERDRAFT_SHARE = 0.5;
+/** The most that all accounts together may take of the room that other data leaves. `Shares` divides it among them. */
+const ACCOUNTS_SHARE = 0.5;
 /** An account can exceed its share by this much with commands that use the reserve. */
 const ACCOUNT_RESERVE_BYTES = 64 * 1024;
-/** Nodes warn from this share of the quota on. The rule above rejects nothing up to four fifths. */
+/** Nodes warn when this share of the quota is used, which is before the first name reaches its limit at 81 %. */
 export const WARNING_SHARE = 0.7;
 
+/** Returns the room for sessions, and again for their results, and for leases. Clients need it also if nothing is free. */
+export const clientBytesOf = (quotaBytes: number): number => quotaBytes * SMALL_SHARE;
+
 /** Returns how many sessions or leases of a size there may be. */
-export const maxCountOf = (quotaBytes: number, bytes: number): number =>
-  Math.floor((quotaBytes * CLIENTS_SHARE) / bytes);
+export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.floor(clientBytesOf(quotaBytes) / bytes);
+
+/** Returns how much of the reserve the keys of one rate limiter may use, so that several limiters fit into it. */
+export const limiterReserveOf = (quotaBytes: number): number => quotaBytes * RESERVE_SHARE * SMALL_SHARE;
 
 /** A quota that rejects nothing. */
 export const UNLIMITED: Quota = {
@@ -204,12 +207,12 @@ export class ReplicaQuota implements Quota {
     this.#usedReserves = new Map(usedReserves);
   }
 
-  /** All caches together are treated like one name, which evicts instead of being rejected. */
   get room(): Room {
     const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
     return {
-      historyBytes: Math.max(this.#bytes * RESERVE_SHARE, freeBytes * HISTORY_SHARE),
-      cacheBytes: (freeBytes * NAME_FACTOR) / (NAME_FACTOR + 1),
+      // In a full cluster, a history keeps 1 % of the quota, which fits into the reserve of its machine.
+      historyBytes: Math.max(freeBytes, this.#bytes * SMALL_SHARE) * SMALL_SHARE,
+      cacheBytes: freeBytes * LARGE_SHARE,
     };
   }
 
@@ -248,20 +251,25 @@ export class ReplicaQuota implements Quota {
   #hasRoom(account: string, bytes: number, usesReserve: boolean): boolean {
     const { shares } = this.#usage.charges();
     const leftBytes = Math.min(this.#bytes, this.#bytes - this.#usage.usedBytes() + shares.total);
-    const roomBytes = shares.roomOf(account, leftBytes * ACCOUNTS_SHARE);
+    const roomBytes = shares.roomOf(account, leftBytes, ACCOUNTS_SHARE);
     if (!usesReserve) return bytes <= roomBytes;
-    // Its share may have shrunk since it has filled it, and it still has to be able to delete.
+    // The account may use twice its share, because the share may have shrunk, and the account must be able to delete.
     const shareBytes = Math.max(0, roomBytes + shares.usedBy(account));
     return bytes <= roomBytes + shareBytes + ACCOUNT_RESERVE_BYTES;
   }
 
-  /** Returns the name that would take more than its share, or "" for the whole machine; null if there is room. */
+  /**
+   * Returns null if the name has room to grow by `bytes`. Otherwise it returns the data to name in the error: the name
+   * itself, or "" for the whole machine if its other names are larger.
+   */
   #findNameWithoutRoom(bytes: number, machineBytes: number, share: Claim["share"]): string | null {
-    const freeBytes = this.#bytes - this.#usage.usedBytes() - bytes;
-    if (machineBytes + bytes <= NAME_FACTOR * freeBytes) return null;
+    const machineLimit = LARGE_SHARE * (this.#bytes - (this.#usage.usedBytes() - machineBytes));
+    // Even a name that had all data of the machine would fit, so the size of the name is not needed.
+    if (machineBytes + bytes <= LARGE_SHARE * machineLimit) return null;
     const { name, bytes: nameBytes } = share?.() ?? { name: "", bytes: machineBytes };
-    if (nameBytes + bytes > NAME_FACTOR * freeBytes) return name;
-    return machineBytes + bytes > MACHINE_FACTOR * freeBytes ? "" : null;
+    const otherBytes = machineBytes - nameBytes;
+    if (nameBytes + bytes <= LARGE_SHARE * (machineLimit - otherBytes)) return null;
+    return nameBytes + bytes >= otherBytes ? name : "";
   }
 }
 

@@ -3,7 +3,7 @@
 import type { Tree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
 import type { Outcome } from "../transport/protocol/entry.ts";
-import { CLIENTS_SHARE, maxCountOf } from "./quota.ts";
+import { clientBytesOf, maxCountOf } from "./quota.ts";
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
 
 export interface Session {
@@ -61,7 +61,7 @@ const MIN_ACCOUNT_SHARE_BYTES = 1024;
  * @param getRoom returns how much of a limit the other sessions of its account leave
  */
 export function storedShare(storedBytes: number, quotaBytes: number, getRoom: (limit: number) => number): number {
-  const limit = Math.min(MAX_STORED_BYTES, quotaBytes * CLIENTS_SHARE);
+  const limit = Math.min(MAX_STORED_BYTES, clientBytesOf(quotaBytes));
   const share = Math.max(MIN_SHARE_BYTES, Math.min(MAX_SHARE_BYTES, (limit - storedBytes) / 4));
   return Math.min(share, Math.max(MIN_ACCOUNT_SHARE_BYTES, getRoom(limit)));
 }

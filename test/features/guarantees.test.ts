@@ -238,12 +238,12 @@ test("by default, a method is aborted after 30 seconds, or after the timeout of 
 });
 
 test.virtual.slow(
-  "a rate limiter is exact up to about 200 keys for each MiB of the quota",
+  "a rate limiter is exact up to about 160 keys for each MiB of the quota",
   withHosts(async (hosts) => {
     const client = await withSmallQuota(hosts);
     const limiter = client.rateLimiter("api", { limit: 2, windowMs: 3_600_000 });
-    await times(850, (i) => limiter.take(i));
-    assert.is((await client.space(RATE_LIMITS).list("", { limit: 1_000 })).entries.length, 850);
+    await times(680, (i) => limiter.take(i));
+    assert.is((await client.space(RATE_LIMITS).list("", { limit: 1_000 })).entries.length, 680);
   }),
 );
 

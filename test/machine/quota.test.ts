@@ -56,20 +56,28 @@ class Fixture {
   }
 }
 
-test("a name that floods gets four fifths of the quota, and other names of its machine and others still grow", () => {
+test("a name that floods gets 81 % of the quota, and other names of its machine and others still grow", () => {
   const state = new Fixture();
-  assert.is(state.flood("queues/mail"), 0.8 * QUOTA_BYTES);
+  assert.is(state.flood("queues/mail"), 0.81 * QUOTA_BYTES);
   assert.is(state.grow("queues/mail", STEP_BYTES), "queues/mail");
-  assert.is(state.grow("queues/orders", 0.1 * QUOTA_BYTES), null);
+  assert.is(state.grow("queues/orders", 0.08 * QUOTA_BYTES), null);
   assert.is(state.grow("actors/room", 0.05 * QUOTA_BYTES), null);
 });
 
-test("a flood of names is stopped as a whole, and leaves room for other machines", () => {
+test("a flood of names is stopped at 90 % of the quota, and leaves room for other machines", () => {
   const state = new Fixture();
   let count = 0;
   while (state.grow(`queues/${count}`, 100) === null) count++;
-  assert.equal([count, state.grow("queues/next", 100)], [301, "queues/"]);
+  assert.equal([count, state.grow("queues/next", 100)], [287, "queues/"]);
   assert.is(state.grow("actors/room", 1_000), null);
+});
+
+test("a history gets 10 % of the free room, or 1 % of the quota if that is more, and caches get 90 % of it", () => {
+  const state = new Fixture();
+  state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
+  assert.equal(state.quota.room, { historyBytes: 1_000, cacheBytes: 9_000 });
+  state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
+  assert.equal(state.quota.room, { historyBytes: 320, cacheBytes: 0 });
 });
 
 test("a command that does not grow passes, also if the quota was lowered below the size of the state", () => {
@@ -84,13 +92,13 @@ test("a command that does not grow passes, also if the quota was lowered below t
 test("each machine has a reserve, which deletions refill, and which a snapshot keeps", () => {
   const state = new Fixture();
   state.flood("queues/mail");
-  assert.is(state.flood("queues/mail", true), QUOTA_BYTES / 32);
+  assert.is(state.flood("queues/mail", true), 0.04 * QUOTA_BYTES);
   state.quota.state = readQuota(new ByteReader(writeQuota(new ByteWriter(), state.quota.state).finish()));
   assert.is(state.flood("queues/mail", true), 0);
   state.grow("queues/mail", -100);
   assert.equal([state.flood("queues/mail"), state.flood("queues/mail", true)], [0, 100]);
   state.flood("locks/a");
-  assert.is(state.flood("locks/a", true), QUOTA_BYTES / 32);
+  assert.is(state.flood("locks/a", true), 0.04 * QUOTA_BYTES);
 });
 
 test("a command that may overdraw the reserve gets up to half of the quota, until deletions have paid that back", () => {

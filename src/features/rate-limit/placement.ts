@@ -8,7 +8,7 @@
  * An entry starts as a copy of the shared one that it replaces, because its keys may have been counted there.
  */
 
-import { OverQuota } from "../../machine/quota.ts";
+import { limiterReserveOf, OverQuota } from "../../machine/quota.ts";
 import type { Space, UpdateContext } from "../key-value/machine.ts";
 import type { StoredEntry, Write } from "../key-value/plan.ts";
 import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
@@ -19,10 +19,8 @@ import { type Next, type RateLimitUpdate, updateRateLimit, VALUE_LENGTH } from "
 const FIRST_CALL = "*";
 /** A key is evicted only after at least this many newer ones. */
 const MIN_EVICTABLE = 16;
-/** A limiter has one shared entry for each such part of the quota. Together, they take about a 64th of it. */
+/** A limiter has one shared entry for each 32 KiB of the quota. */
 const QUOTA_BYTES_PER_SHARED = 32 * 1024;
-/** In a full cluster, the keys of a limiter may take this share of the quota: an eighth of the reserve. */
-const RESERVE_SHARE = 1 / 256;
 /** A shared window without an end would block other keys permanently. It ends after this time. */
 const SHARED_TTL_MS = 24 * 60 * 60 * 1_000;
 
@@ -76,8 +74,7 @@ function tryAdd(
 ): boolean {
   const { quota, nowMs, group } = context;
   const write = toWrite(key, inherit(next, shared, nowMs), call === "counts");
-  const usesReserve = group.bytes < quota.bytes * RESERVE_SHARE;
-  // A limiter has as much room as a history of changes.
+  const usesReserve = group.bytes < limiterReserveOf(quota.bytes);
   if (group.bytes < quota.room.historyBytes && tryWrite([write], usesReserve, context)) return true;
   const { evictable, count } = group;
   if (evictable.size < Math.max(MIN_EVICTABLE, count / 2)) return false;

@@ -88,7 +88,7 @@ export class CommandEffects implements CommandContext {
   }
 
   get historyBytes(): number {
-    return this.#quota.room.historyBytes / 2;
+    return this.#quota.room.historyBytes;
   }
 
   id(): string {

@@ -42,7 +42,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   clearTimer(id: string): void;
   /**
    * Lets this command succeed although the quota has no room, if it makes the state grow only a little. Call it in
-   * commands that lead to deletions, such as taking a job. The reserve is a 32nd of the quota for each machine, and what
+   * commands that lead to deletions, such as taking a job. The reserve is 4 % of the quota for each machine, and what
    * the machine deletes refills it. Commands of timers always use it, and are delayed while it is used up.
    *
    * @example

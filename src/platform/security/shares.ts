@@ -1,13 +1,13 @@
 /**
- * Divides a limit among accounts, which are the holders of limited secrets. Together they get three quarters of it, and the
- * rest stays for nodes and programs with unlimited secrets. One account gets an eighth of what the accounts have left
- * (dynamic thresholds: Choudhury and Hahne, 1998), so there is room for a new one until many have used up their shares.
+ * Divides a limit among accounts, which are the holders of limited secrets. Together they get 75 % of it, and the rest
+ * stays for nodes and programs with unlimited secrets. One account gets 10 % of the room that the other accounts leave
+ * (dynamic thresholds: Choudhury and Hahne, 1998), so a new account finds room until dozens have used up their shares.
  */
 
 import type { Clock } from "../runtime/environment.ts";
 
-const ALL_ACCOUNTS_SHARE = 3 / 4;
-const ACCOUNT_SHARE = 1 / 8;
+const ALL_ACCOUNTS_SHARE = 0.75;
+const ACCOUNT_SHARE = 0.1;
 /** The share of the time that a process spends on one account, and how much an idle account can spend at once. */
 export const TIME_SHARE = 1 / 4;
 const BURST_MS = 250;
@@ -32,10 +32,15 @@ export class Shares {
     return this.#used.get(account) ?? 0;
   }
 
-  /** Returns how much more of a limit an account may use; 0 or less if it has used up its share. */
-  roomOf(account: string | null, limit: number): number {
+  /**
+   * Returns how much more of a limit an account may use; 0 or less if it has used up its share.
+   *
+   * @param allShare the share of the limit for all accounts together
+   */
+  roomOf(account: string | null, limit: number, allShare = ALL_ACCOUNTS_SHARE): number {
     if (account === null) return Number.POSITIVE_INFINITY;
-    return (limit * ALL_ACCOUNTS_SHARE - this.#total) * ACCOUNT_SHARE - this.usedBy(account);
+    const used = this.usedBy(account);
+    return (limit * allShare - (this.#total - used)) * ACCOUNT_SHARE - used;
   }
 
   /** @param amount negative if the account releases something */

@@ -253,7 +253,8 @@ test("a user who has filled its share with actors can't grow them, and others in
       let filled = 0;
       while ((await outcomeOf(eve.actor(room, `${filled}`).say(text))) === "done") filled++;
       assert.ok(filled > 1 && filled < 10, `${filled} rooms`);
-      const calls = [eve, ann, eve, ann, eve, ann].map((one) => one.actor(room, "0").say(one === eve ? text : "hello"));
+      const textOf = (one: typeof eve): string => (one === eve ? text.repeat(2) : "hello");
+      const calls = [eve, ann, eve, ann, eve, ann].map((one) => one.actor(room, "0").say(textOf(one)));
       const outcomes = await Promise.all(calls.map(outcomeOf));
       assert.equal(outcomes, Array.from({ length: 3 }, () => ["QUOTA_EXCEEDED", "done"]).flat());
     },

@@ -70,7 +70,7 @@ test("accounts that take all they can leave room for a new one, and a quarter fo
     if (i < 40) assert.ok(shares.roomOf(`${i}`, 10_000) > 0, `account ${i}`);
     while (shares.roomOf(`${i}`, 10_000) > 0) shares.add(`${i}`, 1);
   }
-  assert.equal([shares.usedBy("0"), shares.total], [834, 7_500]);
+  assert.equal([shares.usedBy("0"), shares.total], [750, 7_500]);
 });
 
 const TEXT = "x".repeat(20_000);
@@ -132,7 +132,7 @@ test.virtual(
   withUsers(
     async ({ system, ref }) => {
       const connectWith = (secret: string) => ref(system(secret), "n1").ask({ type: "members" }, ASK);
-      assert.equal(await exhaust(() => connectWith(EVE)), [3, "UNREACHABLE"]);
+      assert.equal(await exhaust(() => connectWith(EVE)), [2, "UNREACHABLE"]);
       await connectWith(ANN);
       const [count] = await exhaust(() => connectWith(secretFor({ right: "write" })));
       assert.ok(count > 20 && count < 35, `${count} connections`);
@@ -147,7 +147,7 @@ test.virtual(
   withUsers(
     async ({ server, ann, system, ref, nodes }) => {
       const node = ref(system(EVE), "n1");
-      assert.equal(await exhaust(() => node.ask({ type: "open-session", secret: "" }, ASK)), [9, "BUSY"]);
+      assert.equal(await exhaust(() => node.ask({ type: "open-session", secret: "" }, ASK)), [8, "BUSY"]);
       await ann.put("a", "1");
       await server.cluster.revokeSecret("eve");
       assert.is(nodes.get("n1")?.status().sessions, 2);
@@ -179,7 +179,7 @@ test.virtual(
       const ofEve = Array.from({ length: 8 }, () => poll(EVE, 100)).flat();
       await sleep(100);
       assert.equal(await Promise.all(poll(ANN, 5)), new Array(5).fill("done"));
-      assert.is((await Promise.all(ofEve)).filter((outcome) => outcome === "done").length, 9);
+      assert.is((await Promise.all(ofEve)).filter((outcome) => outcome === "done").length, 8);
     },
     { maxWatches: 100 },
   ),
@@ -188,7 +188,7 @@ test.virtual(
 test.virtual(
   "a user can't take the subscriptions of others, nor the places in a topic",
   withUsers(async ({ eve, ann, connect }) => {
-    assert.equal(await exhaust(() => eve.presence("hall", { value: 1 })), [112, "BUSY"]);
+    assert.equal(await exhaust(() => eve.presence("hall", { value: 1 })), [75, "BUSY"]);
     await ann.presence("hall", { value: 2 });
     const outcomes = await Promise.all(
       Array.from({ length: 9_000 }, (_, i) => outcomeOf(eve.subscribe(`${i}`, () => {}))),

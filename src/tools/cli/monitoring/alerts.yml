@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: "The state on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
           runbook: >-
-            Find what grows in `conclave_machine_bytes` and delete data, or give every node more memory: from 80 % on, the largest
+            Find what grows in `conclave_machine_bytes` and delete data, or give every node more memory: from 81 % on, the largest
             queue, machine or store is not allowed to grow.
 
       - alert: ConclaveQuotaExceeded

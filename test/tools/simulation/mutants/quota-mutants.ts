@@ -26,8 +26,8 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/quota.ts",
-        find: "    if (machineBytes + bytes <= NAME_FACTOR * freeBytes) return null;",
-        replace: "    if (freeBytes >= 0) return null;",
+        find: "    if (machineBytes + bytes <= LARGE_SHARE * machineLimit) return null;",
+        replace: "    if (machineBytes + bytes <= machineLimit / LARGE_SHARE) return null;",
       },
     ],
   },

@@ -44,10 +44,10 @@ import { ADVERSARY, allowFor, createUser, INBOX, idOf, NEWS, USER_TYPE, type Use
 import { ScopeChecker } from "./scope-checker.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 
-/** An eighth of the room for accounts has to hold the locks, actors and two queues of a victim. */
-const QUOTA_BYTES = 768 * 1024;
-/** An account gets less than a sixteenth of the quota, and a key with its charge takes more than 256 bytes. */
-const MAX_OWN_KEYS = QUOTA_BYTES / 16 / 256;
+/** The share of one account has to hold the locks, actors and two queues of a victim. */
+const QUOTA_BYTES = 864 * 1024;
+/** An account gets at most 5 % of the quota, and a key with its charge takes more than 256 bytes. */
+const MAX_OWN_KEYS = Math.ceil((0.05 * QUOTA_BYTES) / 256);
 const FLOOD_PREFIX = `${ADVERSARY}/flood/`;
 /** The results of more commands would exceed the share of its session. */
 const FLOOD_BATCH = 20;
