@@ -43,8 +43,6 @@ const MAX_CLIENT_ENTRIES = 10_000;
 const MAX_ENTRIES = 100_000;
 /** The most members of one topic. The number is limited because each join and leave is sent to all members. */
 const MAX_MEMBERS = 1_000;
-/** One account may have this share of the places that are free in a topic. */
-const MEMBERS_SHARE = 1 / 8;
 const MAX_ID_LENGTH = 64;
 /** Matches `TYPE/ID`, the name of a virtual actor. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
@@ -483,8 +481,9 @@ const unsentBytesOf = ({ peer }: Subscriber): number => Math.max(peer.bufferedBy
 /** Whether two links belong to the same process. The account has to match too, because a process can claim any id. */
 const isSameClient = (a: Peer, b: Peer): boolean => a.hello.process === b.hello.process && a.account === b.account;
 
-function hasPlaceFor({ account }: Peer, members: ReadonlyMap<string, Member>): boolean {
-  if (account === null) return true;
-  const own = [...members.values()].filter(({ owner }) => owner.peer.account === account);
-  return own.length < (MAX_MEMBERS - members.size) * MEMBERS_SHARE;
+function hasPlaceFor({ identity }: Peer, members: ReadonlyMap<string, Member>): boolean {
+  if (identity.account === null) return true;
+  const shares = new Shares();
+  for (const { owner } of members.values()) shares.add(owner.peer.identity.account, 1);
+  return shares.roomOf(identity.account, MAX_MEMBERS) > 0;
 }
