@@ -40,7 +40,7 @@ export type NodeParts = ReturnType<typeof createParts>;
 export function createParts(context: NodeContext) {
   const { replica } = context;
   const stallDetector = new StallDetector(context);
-  const admission = new Admission(context, () => stallDetector.lagMs);
+  const admission = new Admission(context);
   const roundTrips = new RoundTrips(context);
   const outbox = new Outbox(context, roundTrips);
 

@@ -65,8 +65,7 @@ export class Admission {
   #unwrittenBytes = 0;
   readonly #fullDisks = new Set<string>();
 
-  /** @param getLagMs returns the longest recent delay of the event loop */
-  constructor(context: NodeContext, getLagMs = (): number => 0) {
+  constructor(context: NodeContext) {
     const { clock, limits } = context;
     const { maxReads: maxCount, maxReadBytes: maxBytes, maxLinkReads, maxLinkReadBytes } = limits;
     const reads = { maxCount, maxBytes, maxLinkCount: maxLinkReads, maxLinkBytes: maxLinkReadBytes };
@@ -80,7 +79,6 @@ export class Admission {
       maxLinkBytes: limits.maxLinkProposalBytes,
       maxAccountCount: MAX_ACCOUNT_ENTRIES,
       maxWaitMs: limits.maxProposalWaitMs,
-      isBlocked: () => getLagMs() > limits.maxProposalWaitMs / 2,
     });
     this.renewals = new Backlog({
       clock,

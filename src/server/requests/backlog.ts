@@ -20,8 +20,6 @@ export interface BacklogOptions {
   readonly maxAccountCount?: number;
   /** A request is rejected if it would probably wait for longer than this. */
   readonly maxWaitMs?: number;
-  /** Whether the event loop was recently blocked for long. Then requests wait for the program, and not for each other. */
-  readonly isBlocked?: () => boolean;
 }
 
 /** The connection on which a request came; null if it is the node's own. */
@@ -31,8 +29,6 @@ interface Request {
   readonly link: Origin;
   readonly bytes: number;
   readonly sinceMs: number;
-  /** No other request was waiting when it came. */
-  readonly isFirst: boolean;
 }
 
 /** A waiting request, with which it is removed again. */
@@ -45,8 +41,11 @@ interface Usage {
 
 const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
 
-/** If requests do not wait for each other, each connection may add one to fewer than these, however long they have waited. */
-const MAX_BLOCKED_COUNT = 100;
+/**
+ * A backlog with fewer requests accepts one from each connection, however long they wait. So few requests do not wait for
+ * each other, but for a slow disk or a blocked program, and rejecting them could lock out a client for ever.
+ */
+const SHORT_BACKLOG_SIZE = 100;
 const MIN_RETRY_MS = 20;
 const MAX_RETRY_MS = 1_000;
 /** Rejected callers should retry when about this share of the backlog is processed. */
@@ -58,8 +57,6 @@ export class Backlog {
   /** Oldest first. */
   readonly #requests = new List<Request>();
   #bytes = 0;
-  /** How long the last request took that had no other one before it. */
-  #aloneMs = 0;
   readonly #usageByLink = new WeakMap<object, Usage>();
   readonly #countShares = new Shares();
   readonly #byteShares = new Shares();
@@ -67,7 +64,7 @@ export class Backlog {
   constructor(options: BacklogOptions) {
     const unlimited = Number.POSITIVE_INFINITY;
     const defaults = { maxCount: unlimited, maxLinkCount: unlimited, maxLinkBytes: unlimited, maxWaitMs: unlimited };
-    this.#options = { ...defaults, maxAccountCount: unlimited, isBlocked: () => false, ...options };
+    this.#options = { ...defaults, maxAccountCount: unlimited, ...options };
     this.#drainRate = new DrainRate(this.#options.maxWaitMs);
   }
 
@@ -101,9 +98,7 @@ export class Backlog {
       throw this.#busy(`Too many ${name} of this secret wait.`);
     }
     if (maxWaitMs === Number.POSITIVE_INFINITY) return;
-    // On a very slow disk or network, only those that happen to come right after an answer would be accepted.
-    const isSlowAnyway = this.#aloneMs >= maxWaitMs || this.#options.isBlocked();
-    if (count === 0 && this.#requests.size < MAX_BLOCKED_COUNT && isSlowAnyway) return;
+    if (count === 0 && this.#requests.size < SHORT_BACKLOG_SIZE) return;
     const nowMs = clock.nowMs();
     if (this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs)) {
       throw this.#busy(`Too many ${name} wait on this node to be processed within ${maxWaitMs} ms.`);
@@ -115,16 +110,12 @@ export class Backlog {
     this.#bytes += bytes;
     this.#drainRate.add(bytes, nowMs);
     if (link !== null) this.#addUsage(link, 1, bytes);
-    return this.#requests.add({ link, bytes, sinceMs: nowMs, isFirst: this.#requests.size === 0 });
+    return this.#requests.add({ link, bytes, sinceMs: nowMs });
   }
 
   /** Removes a request that was processed. */
   complete(item: BacklogItem): void {
-    if (!this.#remove(item)) return;
-    const { bytes, sinceMs, isFirst } = item.item;
-    const nowMs = this.#options.clock.nowMs();
-    this.#drainRate.complete(bytes, nowMs);
-    if (isFirst) this.#aloneMs = nowMs - sinceMs;
+    if (this.#remove(item)) this.#drainRate.complete(item.item.bytes, this.#options.clock.nowMs());
   }
 
   /** Removes a request that was not processed. */

@@ -35,8 +35,6 @@ function rejection(backlog: Backlog, link: Origin = null): ConclaveError | null 
   }
 }
 
-const retryMs = (backlog: Backlog): number => retryAfterMs(rejection(backlog)) ?? Number.NaN;
-
 /** Adds requests until one is rejected. */
 function fill(backlog: Backlog, link: Origin, bytes = 1): BacklogItem[] {
   const items: BacklogItem[] = [];
@@ -98,13 +96,14 @@ test("completing a request twice counts once", () => {
 
 test("a request is rejected if the oldest one has waited for too long", () => {
   const { backlog, clock } = setUp();
-  const item = backlog.add(null, 1);
+  const link = createPeer("a");
+  const item = backlog.add(link, 1);
   clock.advance(999);
-  assert.is(rejection(backlog), null);
+  assert.is(rejection(backlog, link), null);
   clock.advance(1);
-  assert.match(rejection(backlog)?.message ?? "", /to be processed within 1000 ms/);
+  assert.match(rejection(backlog, link)?.message ?? "", /to be processed within 1000 ms/);
   backlog.complete(item);
-  assert.is(rejection(backlog), null);
+  assert.is(rejection(backlog, link), null);
 });
 
 test("a request is rejected if the backlog is processed too slowly", () => {
@@ -125,13 +124,15 @@ test("a request is rejected if the backlog is processed too slowly", () => {
 
 test("rejected callers retry after about the time in which an eighth of the backlog is processed", () => {
   const { backlog, clock } = setUp({ maxWaitMs: 800 });
-  backlog.add(null, 1);
+  const link = createPeer("a");
+  const retryMs = () => retryAfterMs(rejection(backlog, link));
+  backlog.add(link, 1);
   clock.advance(800);
-  assert.is(retryMs(backlog), 100);
+  assert.is(retryMs(), 100);
   clock.advance(200);
-  assert.is(retryMs(backlog), 325, "the overdue time, and an eighth of the whole");
+  assert.is(retryMs(), 325, "the overdue time, and an eighth of the whole");
   clock.advance(100_000);
-  assert.is(retryMs(backlog), 1_000);
+  assert.is(retryMs(), 1_000);
 });
 
 test("at ten times the possible load, accepted requests wait for about the allowed time", () => {
@@ -153,22 +154,12 @@ test("at ten times the possible load, accepted requests wait for about the allow
   assert.ok(longestMs < 2.5 * maxWaitMs, `${longestMs} ms`);
 });
 
-test("while a single request takes longer than requests may wait, each connection can add one", () => {
-  const { clock, backlog } = setUp();
-  const [a, b] = [createPeer("a"), createPeer("b")];
-  /** Whether `a` and `b` are rejected while a request of `a` waits for too long, after a single one has taken `ms`. */
-  const areRejectedAfter = (ms: number): boolean[] => {
-    const single = backlog.add(a, 10);
-    clock.advance(ms);
-    backlog.complete(single);
-    const waiting = backlog.add(a, 10);
-    clock.advance(1_000);
-    const rejected = [a, b].map((link) => rejection(backlog, link) !== null);
-    backlog.cancel(waiting);
-    return rejected;
-  };
-  assert.equal(areRejectedAfter(3_000), [true, false]);
-  assert.equal(areRejectedAfter(10), [true, true]);
+test("a short backlog accepts one request of each connection, however long the others have waited", () => {
+  const { clock, backlog } = setUp({ maxCount: 1e6, maxBytes: 1e9 });
+  backlog.add(createPeer("first"), 1);
+  clock.advance(60_000);
+  const accepted = Array.from({ length: 101 }, (_, i) => fill(backlog, createPeer(`${i}`)).length);
+  assert.equal(accepted, [...new Array(99).fill(1), 0, 0]);
 });
 
 test.run();
