@@ -6,15 +6,11 @@
 
 import { Rejection } from "../machine/typed/definition.ts";
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
-import {
-  MAX_CLIENT_BATCH_SIZE,
-  MAX_CLIENT_WINDOW,
-  MAX_NAMED_BATCH_BYTES,
-  MAX_NAMED_BATCH_SIZE,
-} from "../platform/limits.ts";
+import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TraceContexts } from "../platform/runtime/tracing.ts";
+import { fitsInBatch } from "../transport/protocol/batch-limits.ts";
 import {
   type CommandBatch,
   decodeOutcomes,
@@ -23,7 +19,6 @@ import {
   type Outcome,
   sessionSecretOf,
 } from "../transport/protocol/entry.ts";
-import { isForRootMachine } from "../transport/protocol/target.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
@@ -123,8 +118,8 @@ export class Commands {
     this.#calls = new Calls(options);
     this.#queue = options.requests.createQueue({
       to: "leader",
-      maxBatchSize: MAX_CLIENT_BATCH_SIZE,
-      admit: (command, batch) => this.#admit(command, batch),
+      maxBatchSize: MAX_CLIENT_WINDOW,
+      admit: (command, batch, bytes) => fitsInBatch(command.bytes, batch.length, bytes) && this.#admit(command, batch),
       send: (attempt, batch) =>
         this.#session === null ? this.#openSession(attempt) : this.#send(attempt, this.#session, batch),
     });
@@ -167,10 +162,6 @@ export class Commands {
     // wait until that attempt has ended, so that they can't overtake the oldest command.
     const { first } = this.#queue.requests;
     if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
-    if (batch.length > 0 && !isForRootMachine(command.bytes)) {
-      const bytes = batch.reduce((sum, { byteLength }) => sum + byteLength, command.byteLength);
-      if (batch.length >= MAX_NAMED_BATCH_SIZE || bytes > MAX_NAMED_BATCH_BYTES) return false;
-    }
     const last = batch.at(-1);
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;

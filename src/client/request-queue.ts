@@ -134,7 +134,7 @@ export interface QueueOptions<R> extends RouteOptions {
   /** The most unanswered attempts. */
   readonly maxWindow?: number;
   /** Returns true to add a request to the batch. False means that it has to wait, or needs a batch of its own. */
-  admit?(request: R, batch: readonly R[]): boolean;
+  admit?(request: R, batch: readonly R[], batchBytes: number): boolean;
   /** Sends a batch, and resolves or rejects its requests. Requests that are still open afterwards are sent again. */
   send(attempt: Attempt, batch: readonly R[]): Promise<void>;
 }
@@ -311,10 +311,10 @@ export class RequestQueue<R extends Request> {
         // After an answer was too large, sends one batch at a time, so that large answers do not fill the link.
         if (this.#attempts.size > 0 && hasCode(request.split.error, "ANSWER_TOO_LARGE")) break;
       }
-      bytes += request.byteLength;
-      if (batch.length >= maxBatchSize || (batch.length > 0 && bytes > MAX_CLIENT_BATCH_BYTES)) break;
-      if (admit?.(request, batch) === false) break;
+      const isTooLarge = batch.length > 0 && bytes + request.byteLength > MAX_CLIENT_BATCH_BYTES;
+      if (batch.length >= maxBatchSize || isTooLarge || admit?.(request, batch, bytes) === false) break;
       batch.push(request);
+      bytes += request.byteLength;
     }
     return batch;
   }

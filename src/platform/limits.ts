@@ -66,11 +66,6 @@ export const MIN_QUOTA_BYTES = 4 * MiB;
 export const MAX_CLIENT_WINDOW = 2_048;
 /** The most bytes of commands or queries in one message of a client. A larger one is sent alone. */
 export const MAX_CLIENT_BATCH_BYTES = 512 * KiB;
-/** A batch is one entry, which each node applies without a break: heartbeats and renewals wait for that. */
-export const MAX_CLIENT_BATCH_SIZE = 1_024;
-/** Commands of machines with a name take about ten times as long as those of the store, and more for each byte. */
-export const MAX_NAMED_BATCH_SIZE = 128;
-export const MAX_NAMED_BATCH_BYTES = 64 * KiB;
 /** The most bytes of unanswered commands of a client, and of unanswered queries. */
 export const MAX_CLIENT_WINDOW_BYTES = 4 * MiB;
 /** The most unanswered messages with queries of a client. */

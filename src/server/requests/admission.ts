@@ -4,18 +4,12 @@
  */
 
 import { busy, ConclaveError } from "../../platform/errors.ts";
-import {
-  MAX_CLIENT_BATCH_SIZE,
-  MAX_LEASES,
-  MAX_NAMED_BATCH_BYTES,
-  MAX_NAMED_BATCH_SIZE,
-  maxClientBatchBytes,
-  maxCommandBytes,
-} from "../../platform/limits.ts";
+import { MAX_LEASES, maxClientBatchBytes, maxCommandBytes } from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
+import { fitsInBatch } from "../../transport/protocol/batch-limits.ts";
 import { type CommandBatch, decodeClientBatch, principalBytes } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
-import { describeCall, isForRootMachine } from "../../transport/protocol/target.ts";
+import { describeCall } from "../../transport/protocol/target.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { getRole } from "../role.ts";
 import { Backlog, type Origin } from "./backlog.ts";
@@ -218,11 +212,12 @@ const isPlausible = ({ first, floor, commands }: CommandBatch): boolean =>
 
 /** Whether a batch keeps to the limits of clients. */
 function isQuickToApply(commands: readonly Uint8Array[]): boolean {
-  const named = commands.filter((command) => !isForRootMachine(command));
-  const bytes = named.length === 1 ? 0 : named.reduce((sum, { byteLength }) => sum + byteLength, 0);
-  return (
-    commands.length <= MAX_CLIENT_BATCH_SIZE && named.length <= MAX_NAMED_BATCH_SIZE && bytes <= MAX_NAMED_BATCH_BYTES
-  );
+  let bytes = 0;
+  for (const [count, command] of commands.entries()) {
+    if (!fitsInBatch(command, count, bytes)) return false;
+    bytes += command.byteLength;
+  }
+  return true;
 }
 
 export const notLeader = (view: LeaderView): ConclaveError => {
