@@ -1,10 +1,12 @@
 /**
- * A cart for each user, in any number of processes: NODES=ws://127.0.0.1:7101 PORT=3000 node scripts/examples/cart.mjs
+ * A shopping cart for each user. Start the program any number of times, each time with another PORT:
  *
+ *     NODES=ws://127.0.0.1:7101 PORT=3000 node scripts/examples/cart.mjs
  *     curl -X POST localhost:3000/ann/tea      # {"tea":1}
  *     curl -X POST localhost:3000/ann/tea      # {"tea":2}
  *
- * Each cart lives in one of the processes. All of them answer for all carts, also while processes start and stop.
+ * Each cart is an actor that runs in one of the processes. Every process can answer for every cart, even while
+ * processes start and stop.
  */
 
 import { createServer } from "node:http";

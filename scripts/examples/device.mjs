@@ -1,7 +1,9 @@
 /**
- * The twin of a device, which knows its last state while it is offline: node scripts/examples/device.mjs
+ * A "digital twin": an actor that knows the last state of a device, even while the device is offline.
+ * Run it with `node scripts/examples/device.mjs`.
  *
- * The twin sleeps most of the time. A report wakes it, and so does its timer when the device has not reported for too long.
+ * The actor sleeps most of the time. A report of the device wakes it. If the reports stop, a timer wakes the actor,
+ * which then marks the device as offline.
  */
 
 import { EventEmitter, once } from "node:events";
@@ -14,7 +16,7 @@ const device = defineActor({
   name: "device",
   state: () => ({ isOnline: false, reported: {}, desired: {} }),
   methods: {
-    /** Called by the device. Returns the settings that it should change. */
+    /** Called by the device. Returns the settings that the device should change. */
     report({ state, schedule, cancel, broadcast }, reported) {
       if (!state.isOnline) broadcast("online");
       if (state.timer !== undefined) cancel(state.timer);

@@ -1,7 +1,7 @@
 /**
- * A text that several people edit in their browsers: `npm run build && node scripts/examples/document.mjs` serves it on
- * ports 7401 to 7403. With a name (a, b or c) it starts only this server; give all of them the same CONCLAVE_SECRET.
- * When one fails, the text moves to another one. Every visitor can edit it: chat/server.mjs shows logins.
+ * A text that several people edit in their browsers: `npm run build && node scripts/examples/document.mjs` starts three
+ * servers on ports 7401 to 7403. The argument a, b or c starts only one: then give each the same CONCLAVE_SECRET. If a
+ * server fails, the text moves to another server. Every visitor can edit. For logins, see chat/server.mjs.
  */
 
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -13,7 +13,7 @@ import { createSecret, defineActor, join, Rejection } from "../../src/index.ts";
 
 /** An edit replaces the text from `start` to `end` with `insert`. */
 const apply = (text, { start, end, insert }) => text.slice(0, start) + insert + text.slice(end);
-/** Returns an edit with the positions that it has after another one. */
+/** Shifts the positions of `edit`, so that it can be applied after the second edit. */
 const move = (edit, { start, end, insert }) => {
   const to = (at) => (at <= start ? at : Math.max(at, end) - end + start + insert.length);
   return { ...edit, start: to(edit.start), end: to(edit.end) };
@@ -25,7 +25,9 @@ const document = defineActor({
   state: () => ({ text: "", revision: 0, edits: [] }),
   args: { edit: v.tuple([whole, v.object({ start: whole, end: whole, insert: v.string() })]) },
   methods: {
-    /** Makes an edit of a page that knows the text at `revision`. Returns the edits it has missed, and then its own. */
+    /**
+     * Applies an edit from a page that has the text at `revision`. Returns the edits that the page missed, and its own.
+     */
     edit({ state, broadcast }, revision, edit) {
       const count = state.revision - revision;
       const everything = { start: 0, end: Number.MAX_SAFE_INTEGER, insert: state.text };

@@ -1,7 +1,7 @@
 /**
- * A race between players, with a lobby and a tick: node scripts/examples/game.mjs
+ * A race that starts when all players have entered, and advances on a timer: node scripts/examples/game.mjs
  *
- * Every step is saved, so the race continues in another process when the first one is killed in the middle.
+ * The actor saves its state after every step. If its process is killed, the race continues in another process.
  */
 
 import { setTimeout } from "node:timers/promises";
@@ -44,6 +44,6 @@ await today.enter("ann");
 await today.enter("bob");
 await today.steer("bob", 2);
 await setTimeout(3 * TICK_MS);
-cluster.kill("n1"); // Its races continue in the other processes.
+cluster.kill("n1"); // Actors that ran on n1 continue in the other processes.
 while ((await today.winner()) === null) await setTimeout(TICK_MS);
 await cluster.close();

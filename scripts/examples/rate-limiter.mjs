@@ -18,7 +18,7 @@ const server = createServer(async (request, response) => {
     if (!allowed) response.setHeader("retry-after", Math.ceil(retryAfterMs / 1_000));
     response.writeHead(allowed ? 200 : 429).end(allowed ? "welcome\n" : "too many requests\n");
   } catch (error) {
-    // Without the cluster, this service rejects all requests. Another one may prefer to allow them.
+    // If the cluster is unavailable, this service rejects the request. Your service may prefer to allow it.
     response.writeHead(hasCode(error, "NO_LEADER") ? 503 : 500).end(`${error}\n`);
   }
 });

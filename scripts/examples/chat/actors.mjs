@@ -1,16 +1,17 @@
 /**
- * The rooms and the users of the chat. Browsers call these actors directly. The token decides which of them a browser
- * can reach, so no method checks that again. Every argument has a schema, and every list a limit.
+ * The rooms and the users of the chat. Browsers call these actors directly. The access token decides which actors a
+ * browser can call, so the methods need not check that. Browsers can send anything, so every argument has a schema, and
+ * every list has a limit.
  */
 
 import * as v from "valibot";
 import { defineActor, Rejection } from "../../../src/client.ts"; // In your program: "conclave/client".
 
-/** Names go into tokens. There a "/" at the end would allow all names that begin with it, so a name has none. */
+/** A name must not contain "/". Names go into tokens, where "ann/" would allow every id that starts with "ann/". */
 export const nameSchema = v.pipe(v.string(), v.regex(/^[a-z0-9-]{1,20}$/, "A name has 1 to 20 of a-z, 0-9 and -."));
 const textSchema = v.pipe(v.string(), v.maxLength(1_000), v.trim(), v.nonEmpty("The message is empty."));
 
-/** Its id is "lobby", or the name of its creator and a title: "ann:plans". */
+/** A room. Its id is "lobby", or the name of its creator and a title, such as "ann:plans". */
 export const room = defineActor({
   name: "room",
   state: () => ({ count: 0, messages: [] }),
@@ -26,7 +27,7 @@ export const room = defineActor({
   },
 });
 
-/** Its id is the name of the user. It broadcasts when its lists change. */
+/** A user. The id is the user's name. The actor broadcasts "changed" when its rooms or invitations change. */
 export const user = defineActor({
   name: "user",
   state: () => ({ isActive: false, rooms: ["lobby"], invitations: [] }),
@@ -43,7 +44,7 @@ export const user = defineActor({
       return addRoom(context, roomId);
     },
     addInvitation({ state, broadcast }, roomId) {
-      // Every id is an actor. Without this check, the invitation would wait for anyone who takes the name.
+      // An actor exists for every id. Without this check, the next person to take the name would get the invitation.
       if (!state.isActive) throw new Rejection("NO_SUCH_USER");
       if (state.rooms.includes(roomId) || state.invitations.includes(roomId)) return;
       state.invitations = [...state.invitations, roomId].slice(-20);
@@ -54,7 +55,7 @@ export const user = defineActor({
 
 function addRoom({ state, broadcast }, roomId) {
   if (!state.rooms.includes(roomId)) state.rooms.push(roomId);
-  if (state.rooms.length > 50) throw new Rejection("TOO_MANY_ROOMS"); // A token names all of them.
+  if (state.rooms.length > 50) throw new Rejection("TOO_MANY_ROOMS"); // The token lists every room.
   state.invitations = state.invitations.filter((id) => id !== roomId);
   broadcast("changed");
   return roomId;

@@ -1,4 +1,4 @@
-/** Passwords and logins, in the key-value store. No token allows any of its keys, so browsers can't read them. */
+/** Passwords and logins, in the key-value store. Browsers can't read them, because no token allows these keys. */
 
 import { createHash, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
@@ -13,7 +13,7 @@ export const credentialsSchema = v.object({
 });
 
 const hashOf = (password, salt) => promisify(scrypt)(password, salt, 32, { N: 2 ** 14, r: 8, p: 5 });
-/** The store has only a hash of each cookie, so a backup contains no valid one. */
+/** The store has only a hash of each cookie, so that a person who reads a backup can't log in with it. */
 const keyOf = (cookie) => `logins/${createHash("sha256").update(cookie).digest("hex")}`;
 
 /** Returns false if the name is taken. */

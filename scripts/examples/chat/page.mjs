@@ -1,4 +1,4 @@
-/** The script of the page. It shows what users write only with `textContent`, so markup stays text. */
+/** The script of the page. It shows the text of users only through `textContent`, so that they can't inject HTML. */
 
 import { connect } from "/conclave.js";
 
@@ -30,11 +30,13 @@ function leaveIfLoggedOut(error) {
   throw error;
 }
 const urlOf = (roomId) => `/?room=${encodeURIComponent(roomId)}`;
-/** A connection keeps the rooms of its token. The next page connects again, with a token that has the new room. */
+/** A connection can use only the rooms in its token. Loading the page again gets a token that includes the new room. */
 const enter = (roomId) => location.assign(urlOf(roomId));
 
 async function showChat({ name }) {
-  /** Called for each connection, and when the token expires. If it fails, the client tries again. */
+  /**
+   * The client calls this for each connection, and when the token expires. If the call fails, the client tries again.
+   */
   const accessToken = async () => (await fetchToken().catch(leaveIfLoggedOut)).token;
   const client = await connect({ nodes: [`${location.origin.replace("http", "ws")}/cluster`], accessToken });
   const roomId = new URLSearchParams(location.search).get("room") ?? "lobby";
@@ -49,7 +51,9 @@ async function showChat({ name }) {
     find("nav").replaceChildren(...links, ...invitations.map(offer));
   };
   let shown = [];
-  /** A message can arrive twice, and in any order: as a broadcast, and in the history. */
+  /**
+   * A message can arrive twice, as a broadcast and in the history, and in any order. Its number solves both problems.
+   */
   const show = (...messages) => {
     const byNumber = new Map([...shown, ...messages].map((message) => [message.number, message]));
     shown = [...byNumber.values()].sort((a, b) => a.number - b.number).slice(-100);

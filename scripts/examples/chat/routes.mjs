@@ -14,7 +14,7 @@ const FILES = new Map([
 ]);
 const POLICY = "default-src 'self'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'";
 
-/** Allows the user's own actor and rooms, and nothing else. It works until it expires, also after a logout. */
+/** Creates a token for the user's own actor and rooms only. The token works until it expires, even after a logout. */
 async function createToken(client, name) {
   const { rooms } = await client.actor(user, name).read();
   const actors = [`user/${name}`, ...rooms.map((id) => `room/${id}`)];

@@ -1,7 +1,8 @@
 /**
  * A chat with logins and private rooms, on port 7301: `npm run build && node scripts/examples/chat/server.mjs`
- * The server checks passwords and creates tokens. With these, pages call the actors in actors.mjs directly.
- * On the internet, use an HTTPS server, "https" and "wss" in the URLs, a fixed CONCLAVE_SECRET, and a lasting `dataDir`.
+ * The server checks passwords and creates access tokens. With a token, a page calls the actors in actors.mjs directly.
+ * On the internet, use an HTTPS server, "https" and "wss" in the URLs, a fixed CONCLAVE_SECRET, and a persistent
+ * `dataDir`.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";

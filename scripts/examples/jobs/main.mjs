@@ -1,8 +1,10 @@
 /**
  * A web application with jobs in the background, on port 3000: `node scripts/examples/jobs/main.mjs`
- * Its tenants share the workers fairly, and a book is a flow: it is made from the results of other jobs.
+ * Its tenants share the workers fairly. A job "book" is a flow, which means that it uses the results of other jobs.
+ *
  * With the argument `web` or `worker`, a process has only that role. Start any number of each, with different PORTs.
- * They share a node if they run in one folder. In production, set NODES to the URLs of a cluster, and HOST to 0.0.0.0.
+ * Processes that run in one folder share a node. In production, set NODES to the URLs of a cluster, and HOST to
+ * 0.0.0.0.
  */
 
 import { connect, join } from "../../../src/index.ts"; // In your program: "conclave".
@@ -13,9 +15,9 @@ if (!roles.every((role) => ROLES.includes(role))) throw new Error(`The roles are
 
 const nodes = process.env["NODES"]?.split(",");
 const client = nodes === undefined ? (await join()).client : await connect({ nodes });
-// Other workers get the jobs of a killed one after `visibilityTimeoutMs`. A job itself may take longer.
+// If a worker is killed, other workers get its jobs after `visibilityTimeoutMs`. A job may run for longer than that.
 const queue = client.queue("documents", { visibilityTimeoutMs: 10_000 });
-// Tenants take turns anyway. With this limit, the slow jobs of one tenant also leave workers free for the others.
+// Tenants take turns even without a limit. The limit keeps the slow jobs of one tenant from occupying all workers.
 await queue.setLimits({ group: { concurrency: 5 } }, { timeoutMs: 120_000 }); // The cluster may still be starting.
 const started = roles.map(async (role) => (await import(`./${role}.mjs`)).start(queue));
 

@@ -15,7 +15,7 @@ export const tasks = {
     return texts;
   },
 
-  /** Runs when its children have completed. They are reports, see web.mjs. */
+  /** Runs when its child jobs have completed. web.mjs adds a `report` for each chapter as the children. */
   async book(job) {
     const chapters = await job.getChildrenValues();
     await job.progress(100);

@@ -36,7 +36,8 @@ export async function start(queue) {
 
   app.post("/jobs", { schema }, async (request, reply) => {
     const { tenant, name, title, pages } = request.body;
-    // A request without an answer, or with 503, may have added its job. With the same key, it is safe to repeat.
+    // A request that got no answer, or 503, may still have added its job. Repeating it with the same key adds no second
+    // job.
     const key = request.headers["idempotency-key"];
     const deduplication = key === undefined ? undefined : { id: JSON.stringify([tenant, key]), ttlMs: 600_000 };
     const chapter = (number) => ({ name: "report", data: { title: `${title} ${number}`, pages } });

@@ -3,7 +3,7 @@
 import { tasks } from "./tasks.mjs";
 
 function run(job) {
-  // During a deployment, a newer web process may add a kind of job that only newer workers have.
+  // During a deployment, a new web process may add a kind of job that this worker lacks. Leave it to a new worker.
   if (!Object.hasOwn(tasks, job.name)) return job.moveToDelayed({ delayMs: 1_000 });
   return tasks[job.name](job);
 }
@@ -16,6 +16,7 @@ function onError(error, job) {
 export function start(queue) {
   const worker = queue.work(run, { concurrency: 10, onError });
   console.log("waiting for jobs");
-  // Lets running jobs end. Most platforms kill a process 30 s after SIGTERM: before that, other workers get the rest.
+  // Waits 25 s for running jobs, and then gives them to other workers. Most platforms kill a process 30 s after
+  // SIGTERM.
   return { stop: () => worker.close({ timeoutMs: 25_000 }) };
 }

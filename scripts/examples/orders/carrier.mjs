@@ -1,9 +1,10 @@
 /**
  * The carrier: an HTTP service outside of the cluster, at CARRIER_URL.
  *
- * "Shipped once" rests on two things. The cluster repeats the request until it has saved an answer, so the carrier gets
- * it at least once. And the carrier makes one shipment for each idempotency key. No program can do without that second
- * part: a process may be killed just after the carrier has accepted. Check how long your carrier remembers its keys.
+ * Two things together ship each order exactly once. The cluster repeats the request until it has saved an answer, so
+ * the carrier gets the request at least once. The carrier makes only one shipment for each idempotency key. Every
+ * program needs this help from the carrier, because a process may be killed just after the carrier has accepted the
+ * request. Check how long your carrier remembers its keys.
  */
 
 import { once } from "node:events";
@@ -19,7 +20,7 @@ export async function createShipment(order, items, signal) {
   return (await response.json()).trackingNumber;
 }
 
-/** Stands for the carrier on a laptop. It knows only the keys that this process has sent. */
+/** Starts a fake carrier for development. It knows only the keys that this process has sent. */
 async function startCarrier() {
   const shipments = new Map();
   const server = createServer(({ headers: { "idempotency-key": key } }, response) => {

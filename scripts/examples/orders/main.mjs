@@ -10,7 +10,7 @@
 import { join } from "../../../src/index.ts"; // In your program: "conclave".
 import { createApp } from "./routes.mjs";
 
-// A real program has only its own version. Its machine also needs the one before, which v2/stock.mjs imports.
+// A real program imports only its own version. Version 2 of the stock also needs version 1, and imports it itself.
 const version = process.argv[2] ?? "v1";
 const { order } = await import(`./${version}/order.mjs`);
 const { stock } = await import(`./${version}/stock.mjs`);

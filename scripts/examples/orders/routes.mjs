@@ -25,7 +25,7 @@ export function createApp(client, { order, stock }) {
     return one.read();
   });
 
-  // 200: the order will be shipped. 409: it will not, so refund the payment. Otherwise repeat the request.
+  // Status 200 means that the order will be shipped. After 409, refund the payment. After other answers, try again.
   app.put("/orders/:id/payment", async ({ params }) => {
     const one = client.actor(order, params.id);
     await one.pay();

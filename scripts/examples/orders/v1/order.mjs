@@ -1,9 +1,10 @@
 /**
  * An order is "placed", "reserved", "paid" and "shipped", or it is "cancelled" if the payment does not come in time.
- * It handles one call at a time, so either `pay` or `expire` comes first, and the other one sees that.
+ * The actor handles one call at a time, so `pay` and `expire` can't race: the later call sees the new status.
  *
- * The stock and the carrier are not part of a save. So each step saves its decision first, and a later call acts on it.
- * If `expire` itself gave the items back, and its process crashed before the save, a payment could still be accepted.
+ * Calls to the stock and the carrier are not saved atomically with the order. Therefore each step first saves its
+ * decision, and a later call acts on the decision. If `expire` gave the items back itself, and its process crashed
+ * before the save, the order could still accept a payment.
  */
 
 import { defineActor, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
@@ -26,7 +27,7 @@ export const order = defineActor({
       schedule(Date.now() + PAY_WITHIN_MS, "expire");
     },
 
-    /** Follows `place`, so `expire` gives the items back even if this call is never saved. */
+    /** Runs after `place` has saved the timer, so `expire` gives the items back even if this call is never saved. */
     async reserve({ id, state, machine }) {
       if (state.status !== "placed") return;
       await machine(stock).reserve({ order: id, items: state.items });
@@ -40,7 +41,10 @@ export const order = defineActor({
       send(order, id).ship(); // Saved together with the status, or not at all.
     },
 
-    /** Is repeated while the carrier fails. After a day it is set aside: watch `conclave_actor_calls_set_aside`. */
+    /**
+     * The cluster repeats this call while the carrier fails. After a day, the cluster sets the call aside, so alert on
+     * the metric `conclave_actor_calls_set_aside`.
+     */
     async ship({ id, state, signal }) {
       state.trackingNumber = await createShipment(id, state.items, signal);
       state.status = "shipped";

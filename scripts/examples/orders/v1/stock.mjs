@@ -1,6 +1,6 @@
 /**
- * The stock is a state machine, because its items belong together: an order gets all of them, or none.
- * A method of an order may run again after a crash, so each command takes effect once for each order.
+ * The stock is a state machine, because its items belong together: an order gets all of its items, or none. A method of
+ * an order may run again after a crash. Therefore each command ignores a repetition for the same order.
  */
 
 import { defineMachine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
@@ -26,7 +26,7 @@ export const stock = defineMachine({
       for (const [item, count] of Object.entries(reservations.get(order) ?? {})) {
         available.set(item, available.get(item) + count);
       }
-      reservations.set(order, {}); // Stays, because a `reserve` of a process that was paused can still arrive.
+      reservations.set(order, {}); // Not deleted, so that a late `reserve` from a paused process has no effect.
     },
   },
   queries: {

@@ -1,6 +1,6 @@
 /**
- * Version 2 of an order has a parcel, with the time of its shipment. Processes of both versions run orders side by side,
- * and call each other: so the methods keep their names and arguments, and `read` only gets another field.
+ * Version 2 of an order has a parcel, with the time of its shipment. During a deployment, processes of both versions
+ * run orders and call each other. Therefore the methods keep their names and arguments, and `read` only adds a field.
  */
 
 import { defineActor } from "../../../../src/index.ts"; // In your program: "conclave".

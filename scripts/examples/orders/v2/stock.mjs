@@ -1,6 +1,7 @@
 /**
- * Version 2 of the stock also counts the items that cancelled orders have given back. The cluster changes to it when all
- * nodes have it, and goes back when one starts with version 1. Arguments and results suit both versions.
+ * Version 2 of the stock also counts the items that cancelled orders have given back. The cluster upgrades when all
+ * nodes have version 2, and goes back when a node starts with version 1. Both versions accept the same arguments, and
+ * the results of version 2 only have an additional field.
  */
 
 import { defineMachine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
