@@ -11,7 +11,7 @@ export const NO_COVERAGE = {
   /** Terms in which more than one server was a candidate. */
   contestedElections: 0,
   leadershipTransfers: 0,
-  /** Logs that lost entries to that of a newer leader. */
+  /** Times that a node removed entries because they conflicted with the log of a newer leader. */
   logTruncations: 0,
   logCompactions: 0,
   snapshotsTaken: 0,
@@ -39,14 +39,14 @@ export const NO_COVERAGE = {
   quotaRejections: 0,
   /** Calls of virtual actors that have succeeded. */
   actorCalls: 0,
-  /** Slots with actors that another process runs now. */
+  /** Times that a slot, which is a group of virtual actors, moved to another process. */
   actorMoves: 0,
   /** Comparisons of the replicas' states. */
   comparisons: 0,
   /** Replicas whose state was found to differ from that of a majority. */
   divergences: 0,
   repairs: 0,
-  /** Times that a node has applied the decision of an operator for the state of one node. */
+  /** Times that a node applied an operator's decision to adopt the state of one node. */
   adoptions: 0,
   /** Times that faults were postponed, because an election or a call was late. */
   livenessWaits: 0,

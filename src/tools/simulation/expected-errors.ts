@@ -3,7 +3,10 @@
 import { hasCode } from "../../platform/errors.ts";
 import { isRetryable } from "../../platform/retry.ts";
 
-/** Returns true if the cluster was not available. A client must not pass on the codes that are meant for itself. */
+/**
+ * Returns true if the error means that the cluster was not available. The excluded codes are internal: the client has
+ * to handle them itself, and must not pass them on to its caller.
+ */
 export const isUnavailable = (error: unknown): boolean =>
   isRetryable(error) &&
   !hasCode(error, "NOT_LEADER", "SESSION_EXPIRED", "UNKNOWN_ACTOR", "UNREACHABLE", "ACTOR_FAILED");

@@ -22,7 +22,7 @@ export const INVARIANTS = {
   "check-quorum": "A leader that has not heard from a majority for two election timeouts steps down (thesis, 6.2).",
   "stable-leader": "A healthy leader that reaches a healthy majority is not replaced (thesis, 9.6).",
   "elections-end":
-    "Soon after a majority is reachable, it elects a leader. Slow disks and long round trips extend the time.",
+    "Soon after a majority is reachable, a leader is elected. Slow disks and long round trips extend the time.",
   "messages-before-election":
     "A server that was paused reads the messages that it received from its leader before it starts an election.",
 
@@ -35,7 +35,7 @@ export const INVARIANTS = {
   "current-term-commit":
     "A leader counts replicas only for entries of its own term; earlier entries are committed with them (5.4.2).",
   "committed-forever": "A committed entry is never removed or replaced.",
-  "commit-survives-elections": "No server without a committed entry could win an election (5.4.1 and 5.4.2).",
+  "commit-survives-elections": "A server that lacks a committed entry can't win an election (5.4.1 and 5.4.2).",
   "commit-monotonic": "The commit index of a running server never decreases, nor exceeds the end of its log.",
   "no-stale-commit": "Once a newer leader has committed an entry, no older leader commits anything.",
 
@@ -69,13 +69,13 @@ export const INVARIANTS = {
   "one-cluster":
     "Nodes that reach each other never form two clusters, even if several were bootstrapped, or one has lost its disk.",
   "wrong-disk-detected":
-    "A node with an older copy of its disk, or with a copy of a running node's, stops and never leads.",
+    "A node with an older copy of its disk, or with a copy of a running node's disk, stops and never leads.",
   "ready-means-safe": "A ready node is a member with its present disk, and has all entries committed before its start.",
   "voters-kept":
-    "Replicas reach three or five voters on different hosts by themselves. One that stops in order keeps no vote, one that exits with its vote says so, and absence alone takes none away.",
+    "Replicas reach three or five voters on different hosts by themselves. A replica that shuts down hands over its vote. A replica that exits as a voter reports this. The number of voters does not fall just because a replica is absent.",
   "majority-stays-healthy":
     "A release that crashes soon after its start never takes the majority from healthy replicas.",
-  "loss-tolerated": "Three ready replicas survive the loss of one.",
+  "loss-tolerated": "Three ready replicas survive the loss of any one replica.",
   "admission-durable": "A node that was admitted, and has voted, stays admitted for as long as it keeps its disk.",
 
   // Clients
@@ -94,19 +94,19 @@ export const INVARIANTS = {
   "permit-limit": "A lock or semaphore never has more holders than permits.",
   "fencing-tokens":
     "Each grant has a higher fencing token than the grants before it, so that a store can reject earlier holders.",
-  "queue-exact": "A job stays in its queue until it has finished, once, or is discarded.",
+  "queue-exact": "A job stays in its queue until it has finished or is discarded. It finishes only once.",
   "jobs-exact":
     "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
   "group-order":
-    "An ordered job starts only when the earlier ones of its group have finished, and no job before a more urgent one of its group.",
+    "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
   "groups-fair": "A group with a job that may start waits for at most one job of each other group.",
   "jobs-start": "If a job may start, a worker that asks gets a job, and one of the workers that wait is notified.",
   "flows-exact":
     "Jobs change their states as the guides say. A flow is added as a whole, and a parent runs after its children, with their results.",
   "actors-exact":
-    "A call of an actor that succeeds takes effect once, and one that fails never does. Only the owner of an actor saves it.",
-  "once-exact": "Only the caller that has claimed it marks a job of `runOnce` as done, and only that caller gets true.",
+    "A call of an actor that succeeds takes effect once, and a call that fails has no effect. Only the process that owns an actor saves its state.",
+  "once-exact": "Only the caller that has claimed a job of `runOnce` marks it as done, and only that caller gets true.",
   "timer-safety": "A timer does not fire before its delay has passed, nor after it was replaced or cleared.",
   "timer-on-time": "A timer that is due fires within a few commits, whatever happened to the nodes since it was set.",
   "lease-on-time": "A lease that is not renewed ends within a few commits of its time to live, under any leader.",
@@ -115,20 +115,23 @@ export const INVARIANTS = {
 
   // Other features
   "lock-order": "Clients get a lock in the order of their requests.",
-  "barrier-complete": "A barrier opens only for as many calls as it has parties, and only these pass.",
+  "barrier-complete": "A barrier opens only when as many calls wait as it has parties, and only these calls pass.",
   "rate-limit": "A rate limiter allows what its limit and its rate allow, and nothing more.",
-  "registry-exact": "An instance that believes to be registered is listed, with its newest data.",
-  "schedule-exact": "Each time of a schedule has one run, not before it is due. Missed ones follow if they should.",
-  "topics-exact": "Subscribers get each message at most once and in the same order, and miss none without a gap.",
-  "presence-exact": "A member joins and leaves in turn, and sees itself.",
+  "registry-exact": "An instance that believes it is registered is listed, with its newest data.",
+  "schedule-exact":
+    "A schedule runs once for each of its times, and never early. Missed runs are made up if its options say so.",
+  "topics-exact":
+    "Subscribers get each message at most once and in the same order, and are told of a gap if they miss a message.",
+  "presence-exact": "The joins and leaves of a member alternate, and a member sees itself in the list.",
   "backup-exact":
-    "A backup holds the state of all machines at one moment of the call, and a restore yields exactly it.",
+    "A backup holds the state of all machines at one moment of the call, and a restore yields exactly that state.",
   "generations-apart":
     "A restored or forced cluster uses no revision or token again, and no watch continues in it without an error.",
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
-  "access-limited": "A secret does only what it allows, and nothing after it was revoked.",
-  "work-bounded": "The work that a limited secret has caused keeps to the limits of the program, and ends.",
+  "access-limited": "A process can do only what its secret allows, and nothing after the secret was revoked.",
+  "work-bounded":
+    "The work that a client with a limited secret has caused stays within the program's limits, and ends.",
   "secrets-kept":
     "A process with a limited secret receives no data from outside its scope, and no internal error text.",
 
@@ -137,15 +140,16 @@ export const INVARIANTS = {
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
   "outcomes-kept":
-    "Outcomes are recorded before they are answered, and ready nodes keep them until an operator adopts a state. No node answers from a replay that differs from them, or saves it. Commands without a record are named before they run again.",
+    "The outcome of a command is recorded before the client gets it, and ready nodes keep that outcome until an operator adopts a state. If a replay gives another outcome, the node neither answers from that state nor saves it. A node reports a command without a record before it runs the command again.",
   "ready-states-equal": "Ready nodes have equal states, also if they run different code, and after an adoption.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
   "activation-supported": "A leader activates a version of a state machine only if every connected member supports it.",
   "rollback-by-command":
-    "Only an operator's command takes a state machine back or removes it. It is not upgraded until it is unpinned.",
-  "rollback-prepared": "After a pin that has named no member as unprepared, the older program starts on every member.",
+    "Only an operator's command rolls a state machine back or removes it. A pinned machine is not upgraded.",
+  "rollback-prepared":
+    "If pinning a state machine has reported no member as unprepared, the older program starts on every member.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 

@@ -27,7 +27,7 @@ export interface RecoveryOptions {
   hasViolation(): boolean;
 }
 
-/** The longest time that each step may take. */
+/** The longest time that each step of the recovery may take. */
 const MAX_STEP_MS = 30_000;
 /** Ends a step in which the cluster is busy, but time hardly advances. */
 const MAX_STEP_EVENTS = 1_000_000;
@@ -43,7 +43,7 @@ export class ClusterRecovery {
     this.#options = options;
   }
 
-  /** A node has found that its state at `index` equals that of a majority. */
+  /** Called when a node has found that its state at `index` equals the state of a majority. */
   stateConfirmed(id: string, index: number): void {
     this.#confirmedIndexes.set(id, index);
   }
@@ -146,7 +146,7 @@ export class ClusterRecovery {
     const excusedBeforeMs = workers.excusedMs;
     const getEndMs = (): number => endMs + (workers.excusedMs - excusedBeforeMs);
     while (!isDone() && scheduler.nowMs < getEndMs()) {
-      // A change of the members may still be under way.
+      // Repeated while waiting, because a change of the members may still remove the nodes that a client knows.
       workers.replaceLostClients();
       await advance(Math.min(getEndMs(), scheduler.nowMs + LOST_CLIENTS_INTERVAL_MS), isDone);
     }

@@ -13,7 +13,7 @@ const MICROTASK_TURNS_BEFORE_PROGRESS = 1_000;
 
 export class RunLog {
   readonly coverage = { ...NO_COVERAGE };
-  /** The first one. Others may be consequences of it. */
+  /** The first violation. Later violations are ignored, because they may be consequences of the first. */
   violation: Violation | null = null;
   readonly #options: SimulationOptions;
   readonly #scheduler: Scheduler;
@@ -56,7 +56,7 @@ export class RunLog {
     }
   }
 
-  /** Runs events. An exception that escapes from one of them would end a real process. */
+  /** Runs events. Reports an exception that escapes from an event, because it would end a real process. */
   async advance(untilMs: number, isDone: () => boolean): Promise<void> {
     try {
       await this.#scheduler.run(untilMs, isDone);

@@ -29,7 +29,7 @@ export interface ShrinkResult {
   /** The options that reproduce the run. */
   readonly options: SimulationOptions;
   readonly result: SimulationResult;
-  /** The number of runs. */
+  /** The number of runs that `shrink` has made. */
   readonly attempts: number;
 }
 
@@ -104,7 +104,7 @@ class Search {
   }
 
   async removeFaults(): Promise<void> {
-    // Many mistakes need no fault at all.
+    // Tries without faults first, because many bugs need no fault at all.
     if (this.#faults.length === 0 || (await this.#failsWith({ faults: [] }))) return;
     for (let parts = 2; parts <= this.#faults.length && !this.#isFinished; ) {
       if (await this.#removeOnePart(parts)) parts = Math.max(parts - 1, 2);
@@ -124,7 +124,10 @@ class Search {
     return false;
   }
 
-  /** Searches for a shorter run if the violation was found after recovery, and so does not tell when the mistake happened. */
+  /**
+   * Searches for a shorter run that also fails. This is needed only if the violation was found during or after the
+   * recovery, because its time then does not tell when the bug occurred.
+   */
   async endEarlier(): Promise<void> {
     const { violation } = this.#best.result;
     if (violation !== null && violation.event <= this.#events) return;

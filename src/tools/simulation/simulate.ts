@@ -106,7 +106,9 @@ class Simulation {
   readonly #liveness: LivenessChecker;
   readonly #recovery: ClusterRecovery;
   readonly #log: RunLog;
-  /** The option `faultKinds` may add faults to the calm profile that do replace the leader. */
+  /**
+   * True if the leader must stay. False if `faultKinds` adds faults to the calm profile that may replace the leader.
+   */
   readonly #isCalm: boolean;
   /** The leader that must not be replaced in the calm profile. */
   #stableLeader: string | null = null;
@@ -173,7 +175,8 @@ class Simulation {
       onClientStop: (client) => this.#workers.nodeStopped(client),
       onEvent: (process, event) => this.#handleEvent(process, event),
       onNodeDown: (id, hasFailedToStart) => {
-        // With a disk that stays full, a node fails again and again. The run would never end.
+        // A failed start does not restart the time limits. With a disk that stays full, a node fails again and again,
+        // so the run would never end.
         if (!hasFailedToStart) this.#liveness.disturb();
         this.#faultSchedule.scheduleRestart(id);
       },
@@ -256,7 +259,7 @@ class Simulation {
     if (this.#isCalm) this.#checkStableLeader();
   }
 
-  /** The leader is stable once all nodes know it. Before, one of them may have started another election. */
+  /** Checks that the leader is never replaced once all nodes know it. Until then, a node may start another election. */
   #checkStableLeader(): void {
     const { rafts, leader } = this.#cluster;
     if (leader === this.#stableLeader) return;
@@ -278,7 +281,7 @@ class Simulation {
   }
 }
 
-/** Returns the machine of a workload, or what all clusters have: the key-value store and the features. */
+/** Returns the state machine of a node. Unless the workload has only `machine`, this includes the built-in machines. */
 function createMachine({ machine, machines }: Workload): StateMachine {
   if (machine !== undefined && machines === undefined) return machine();
   const store = machine?.() ?? new KeyValueMachine();

@@ -26,11 +26,11 @@ export interface SimulationOptions {
   readonly workload?: (context: WorkloadContext) => Workload;
   /** The features that the default workload uses, such as `locks`; by default the seed picks a few. */
   readonly features?: readonly string[];
-  /** The kinds of faults that occur, such as `crash`; by default the seed picks a few of those of the profile. */
+  /** The kinds of faults that occur, such as `crash`. By default, the seed picks a few of the profile's kinds. */
   readonly faultKinds?: readonly FaultKind[];
-  /** The numbers of the only faults that may occur; all by default. `shrink` uses it. */
+  /** The faults of a run are numbered. If this is set, only the faults with these numbers occur. `shrink` uses it. */
   readonly faults?: readonly number[];
-  /** Called for everything that happens. */
+  /** Called for each line of the trace: each event of the scheduler, each log event of a node, and each fault. */
   readonly onTrace?: (line: TraceLine) => void;
   /**
    * Called every few thousand events. The run waits for the promise, which gives the real event loop time for signals and
@@ -51,7 +51,7 @@ export interface SimulationOptions {
 export type TraceLine = {
   /** The virtual time since the start of the run. */
   readonly atMs: number;
-  /** The name of the process; empty if it concerns none. */
+  /** The name of the process. Empty if the line concerns no process. */
   readonly process: string;
 } & (
   | { readonly type: "event"; readonly kind: EventKind }
@@ -64,7 +64,7 @@ export interface Violation {
   readonly invariant: Invariant;
   readonly detail: string;
   readonly atMs: number;
-  /** The number of events before it. */
+  /** The number of events of the run before the violation. */
   readonly event: number;
 }
 

@@ -11,11 +11,11 @@ import type { Process } from "./engine/process.ts";
 import type { FixedProfile } from "./faults/profiles.ts";
 import type { ReportViolation } from "./invariants.ts";
 
-/** A sequence of operations in a client: the next one starts a moment after the last one has ended. */
+/** A loop that calls `Workload.work` with a client. Each call starts a moment after the previous call has ended. */
 export interface Worker {
-  /** The client that the worker shares with others. It has a host of its own, or is the client of a node. */
+  /** The client, which several workers share. It runs on a host of its own, or is the `node.client` of a node. */
   readonly client: Client;
-  /** The name of the client. It is another one after each restart. */
+  /** The name of the client. A client gets a new name after each restart. */
   readonly name: string;
   readonly prng: Prng;
   /** The names of all nodes. */
@@ -26,29 +26,29 @@ export interface Worker {
   readonly process: Process;
 }
 
-/** Additional clients that do something else than `Workload.work`. */
+/** Additional clients, whose workers run their own `work` instead of `Workload.work`. */
 export interface WorkerGroup {
   /** The clients have this name and a number. */
   readonly name: string;
   readonly clients: number;
   readonly workersPerClient: number;
   /**
-   * The share by which the clocks of most clients may be slower than that of a node; unlimited by default. Clients with
-   * slower clocks lose their locks before they notice.
+   * Limits how much slower than a node's clock the clocks of most of these clients run, as a fraction. There is no
+   * limit by default. A client with a slower clock may lose its locks before it notices.
    */
   readonly maxClockLag?: number;
-  /** As `Workload.work`. */
+  /** Performs an operation, like `Workload.work`. */
   work(worker: Worker): Promise<void>;
 }
 
 /**
- * The state machines and the clients of a simulated cluster. Only `work` is required: replicas that diverge, and the invariants of Raft, are checked
- * for every state machine.
+ * The state machines and the clients of a simulated cluster. Only `work` is required. For every state machine, the
+ * simulator checks the invariants of Raft, and that the replicas do not diverge.
  */
 export interface Workload {
   /** State machines that were created with `defineMachine`, as for `join`. */
   readonly machines?: readonly AnyMachine[];
-  /** Creates a state machine of bytes in place of the key-value store. Called at each start of each node. */
+  /** Creates a low-level state machine that replaces the key-value store. Called at each start of each node. */
   machine?(): StateMachine;
   /** Creates the state machine of an older version. Some runs start with it, and upgrade the nodes one by one. */
   oldMachine?(): StateMachine;
@@ -62,20 +62,21 @@ export interface Workload {
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
-  /** @internal The processes have keys, whatever the seed picks. */
+  /** @internal True if the processes need secrets, whatever the seed picks. */
   readonly needsSecrets?: boolean;
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
   /**
-   * Makes one call with these options, and throws its error. Each client does that now and then, and has to succeed soon
-   * after a majority is reachable. Without this method, only elections are checked for liveness.
+   * Makes any one call with these options, and throws if the call fails. Each client calls `probe` now and then, and
+   * the call has to succeed soon after a majority is reachable. Without this method, the simulator checks only that
+   * elections end.
    */
   probe?(client: Client, options: CallOptions): Promise<unknown>;
-  /** Returns the clients for which it is risky now to be slow, for example because they hold a lock: faults prefer them. */
+  /** Returns the names of the clients that faults should prefer now, for example because these clients hold a lock. */
   clientsAtRisk?(): readonly string[];
   /** Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation. */
   finish?(worker: Worker): Promise<void>;
-  /** Returns how long `finish` has waited so far for something that may be slow. That does not count for its time limit. */
+  /** Returns how long `finish` has waited so far for something that may be slow. Its time limit grows by this time. */
   getExcusedMs?(): number;
   /** Checks the answers that were collected, and throws an error if they are wrong. Not called in the `diverging` profile. */
   check?(): void;
@@ -88,7 +89,7 @@ export interface WorkloadContext {
   readonly prng: Prng;
   /** Ends the run with a violation. */
   readonly report: ReportViolation;
-  /** Calls `act` later, whatever happens to the processes: for systems outside of the cluster. */
+  /** Calls `act` after a delay, even if processes crash. Use it to simulate systems outside of the cluster. */
   schedule(delayMs: number, act: () => void): void;
   /** Increments a counter of the coverage. */
   readonly count: Count;
@@ -98,7 +99,10 @@ export interface WorkloadContext {
   readonly timeline: Pick<Timeline, "find" | "renewedAt">;
   /** @internal Whether the outcomes of the entry have a committed record. */
   isRecorded(index: number): boolean;
-  /** @internal Runs `oldMachine` on all members for a time, if `isUpgrade`. While `isPrepared`, it has to start. */
+  /**
+   * @internal Runs `oldMachine` on all members for `forMs`, if `isUpgrade`. While `isPrepared` returns true, the old
+   * version has to start on every member.
+   */
   rollBack(forMs: number, isPrepared: () => boolean): void;
   /** True if the nodes start with `oldMachine`, if there is one. */
   readonly isUpgrade: boolean;

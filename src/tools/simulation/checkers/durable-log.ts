@@ -1,6 +1,6 @@
 /**
- * The log, hard state and snapshots that are durable on a node's disk. Learns them from the node's writes and flushes, and
- * does not ask the node.
+ * Tracks which log entries, term, vote and snapshots are durable on a node's disk. It observes the writes and flushes
+ * of the node, so that a bug in the node can't mislead the checkers.
  */
 
 import type { Disk, DiskFile } from "../../../platform/runtime/environment.ts";
@@ -13,7 +13,7 @@ import { type DurableSnapshot, DurableSnapshots } from "./durable-snapshots.ts";
 export interface DurableState {
   /** The last index that the snapshot covers; 0 without a snapshot. */
   readonly snapshotIndex: number;
-  /** The log continues where the snapshot ends. If not, it is discarded. */
+  /** True if the log continues where the snapshot ends. Otherwise a restart discards the log. */
   readonly isLogContinuous: boolean;
   /** The terms of the entries after the snapshot. */
   readonly terms: readonly number[];
@@ -23,7 +23,7 @@ export interface DurableState {
 
 export interface DurableLogOptions {
   readonly cluster: string;
-  /** Called when another snapshot has become durable. */
+  /** Called when a new snapshot has become durable. */
   onSnapshot(snapshot: DurableSnapshot): void;
   /** Called when an entry was removed that no durable snapshot covers. */
   onEntryLost(index: number): void;
@@ -36,7 +36,7 @@ type LogRecord =
 
 /** The records of one write. */
 interface DurableFrame {
-  /** The segment that contains it. */
+  /** The file of the log segment that contains the frame. */
   readonly path: string;
   readonly offset: number;
   readonly records: readonly LogRecord[];
@@ -44,9 +44,9 @@ interface DurableFrame {
 
 interface DurableEntry {
   readonly term: number;
-  /** The segment that contains it. */
+  /** The file of the log segment that contains the entry. */
   readonly path: string;
-  /** Null for other kinds of entries. */
+  /** Null unless the entry is a configuration. */
   readonly configuration: Configuration | null;
 }
 
@@ -56,7 +56,7 @@ const UNKNOWN_TERM = -1;
 
 /** The log that results from a sequence of frames. */
 class ReplayedLog {
-  /** The entry before the first one. */
+  /** The entry just before the first entry of the log. */
   base: EntryId = LOG_START;
   lastIndex = 0;
   term = 0;
@@ -93,7 +93,7 @@ class ReplayedLog {
     }
   }
 
-  /** Returns true if the log contains that entry, or starts right after it. */
+  /** Returns true if the log contains the given entry, or starts right after that entry. */
   continuesAfter({ index, term }: EntryId): boolean {
     if (index === 0) return this.base.index === 0;
     return this.entries.get(index)?.term === term || (this.base.index === index && this.base.term === term);
@@ -120,7 +120,7 @@ export class DurableLog {
   #log = new ReplayedLog();
   #disk = new MemoryDisk();
   #foundingConfiguration = EMPTY_CONFIGURATION;
-  /** The entry before the first one of each segment, by path. */
+  /** For the path of each segment, the entry just before the first entry of the segment. */
   readonly #segmentBases = new Map<string, EntryId>();
   /** Written but not flushed, oldest first. */
   #unsyncedFrames: DurableFrame[] = [];
@@ -153,7 +153,10 @@ export class DurableLog {
     return lastIndex === index ? term : (this.#log.entries.get(lastIndex)?.term ?? 0);
   }
 
-  /** Whole segments have entries that a new leader has overwritten. They are deleted once the log has passed them again. */
+  /**
+   * True if whole segments contain only entries that a new leader has overwritten. The node deletes these segments only
+   * when its log has grown past them again.
+   */
   get hasSegmentsPastEnd(): boolean {
     return this.#disk.paths().some((path) => (this.#segmentBases.get(path)?.index ?? 0) > this.#log.lastIndex);
   }
@@ -181,7 +184,10 @@ export class DurableLog {
     return this.#possibleStates.map(({ state }) => state);
   }
 
-  /** A process that exits before it has called `recovered` has changed nothing. */
+  /**
+   * Works out the states that the next restart may find. If the process has exited before `recovered` was called, it
+   * has changed nothing, so the earlier states still apply.
+   */
   processExited(): void {
     if (this.#isRecovered) this.#possibleStates = this.#findPossibleStates();
     this.#isRecovered = false;
@@ -232,7 +238,7 @@ export class DurableLog {
     return this.#snapshots.newest ?? LOG_START;
   }
 
-  /** The log continues where the snapshot ends. If not, a restart would discard it. */
+  /** True if the log continues where the snapshot ends. Otherwise a restart would discard the log. */
   get #isContinuous(): boolean {
     return this.#log.continuesAfter(this.#snapshot);
   }
@@ -253,7 +259,8 @@ export class DurableLog {
           this.#segmentBases.set(path, { index: lastIndex, term: entries.get(lastIndex)?.term ?? base.term });
         }
         for (const chunk of chunks) {
-          // The header only repeats what older segments contain. Zeros reserve space for later frames.
+          // Skips the header at offset 0, which only repeats what older segments contain. Also skips chunks of zeros,
+          // which reserve space for later frames.
           if (offset > 0 && chunk.some((byte) => byte !== 0)) this.#unsyncedFrames.push(readFrame(path, offset, chunk));
         }
         await file.write(offset, chunks);
@@ -263,7 +270,7 @@ export class DurableLog {
         try {
           await file.sync(expectedPath);
         } catch (error) {
-          // A later flush does not write them (cockroach#37102), but a restart may find them.
+          // A later flush does not make these frames durable (cockroach#37102), but a restart may still find them.
           for (const frame of frames) this.#failedFrames.add(frame);
           throw error;
         }
@@ -298,7 +305,7 @@ export class DurableLog {
 
 /** Combines a log and a snapshot as a restart does. */
 function recover(log: ReplayedLog, snapshot: EntryId): PossibleState {
-  // A snapshot of a newer term shows that the server has reached this term. It has not voted in it.
+  // If the snapshot has a newer term than the log, the server has reached that term, but has not voted in it.
   const { term, votedFor } = snapshot.term > log.term ? { term: snapshot.term, votedFor: null } : log;
   const terms: number[] = [];
   const isLogContinuous = log.continuesAfter(snapshot);

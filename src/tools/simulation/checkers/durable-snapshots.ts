@@ -29,7 +29,7 @@ export class DurableSnapshots {
   /** By path. */
   readonly #snapshots = new Map<string, DurableSnapshot>();
 
-  /** @param onSnapshot called when another snapshot has become durable */
+  /** @param onSnapshot called when a new snapshot has become durable */
   constructor(cluster: string, onSnapshot: (snapshot: DurableSnapshot) => void) {
     this.#salt = clusterSaltOf({ cluster });
     this.#onSnapshot = onSnapshot;
@@ -54,7 +54,7 @@ export class DurableSnapshots {
     }
   }
 
-  /** Returns the newer snapshots that a restart may find as well: their name or content is not durable yet. */
+  /** Returns the snapshots that are newer than `newest`, but not durable yet. A restart may or may not find them. */
   findUnsynced(disk: MemoryDisk): readonly DurableSnapshot[] {
     const newest = this.newest?.index ?? 0;
     const paths = disk.paths().filter((path) => SNAPSHOT_PATH.test(path));

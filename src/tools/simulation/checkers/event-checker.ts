@@ -44,7 +44,8 @@ export class EventChecker {
     const isLinked = (from: string, to: string): boolean => hosts.get(from)?.node?.status().links[to] === true;
     for (const [id, { machine }] of hosts) {
       if (machine === null || supports(machine, activation)) continue;
-      // A link that only the leader has leads to a crashed process, which may have run another program.
+      // Both sides must have the link. If only the leader has it, the link leads to a crashed process, which may have
+      // run another version of the program.
       if (!isLinked(leader, id) || !isLinked(id, leader)) continue;
       const version = `version ${activation.version} of ${activation.name}`;
       report("activation-supported", `${leader} activates ${version}, which ${id} does not support`);
@@ -55,14 +56,14 @@ export class EventChecker {
     const { hosts, raftChecker, report } = this.#options;
     const { replicas, configuration } = raftChecker;
     if (event.type === "diverged") {
-      // A node that repeats after a restart what it found before it names no others.
+      // After a restart, a node reports its earlier divergence again. That report names no other nodes.
       const isRepeated = event.others.length === 0;
       const memberCount = configuration?.members.length ?? 0;
       if (!isRepeated && !replicas.isDiverged(id) && !replicas.canMajorityBeWrong(memberCount)) {
         const others = event.others.join(" and ");
         report(
           "divergence-detection",
-          `${id} reports another state than ${others} at entry ${event.index}, but has none`,
+          `${id} reports another state than ${others} at entry ${event.index}, but has not diverged`,
         );
       }
     }
@@ -81,7 +82,7 @@ export class EventChecker {
     }
   }
 
-  /** A former leader may serve reads for as long as it has a lease by its own clock. */
+  /** Checks that no former leader still has a lease by its own clock. With a lease it could serve stale reads. */
   #checkLeases(id: string, term: number): void {
     for (const { id: other, raft, process } of this.#options.hosts.values()) {
       if (raft === null || process === null || raft.role.name !== "leader" || raft.term >= term) continue;
@@ -93,7 +94,10 @@ export class EventChecker {
     }
   }
 
-  /** A node that was paused long enough to detect it has to read what its leader has sent before it starts an election. */
+  /**
+   * Checks a node that starts an election. After a pause that was long enough to be detected, the node must first read
+   * the messages that its leader has sent during the pause.
+   */
   #checkUnreadMessages(id: string): void {
     const { hosts, network, report, timing, getLeader } = this.#options;
     const leaderId = getLeader();

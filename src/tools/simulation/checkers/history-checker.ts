@@ -1,8 +1,10 @@
 /**
- * Checks that ready nodes have equal states, and that acknowledged outcomes stay, while nodes run different code.
+ * Checks two promises while nodes run different code for one state machine: ready nodes have equal states, and the
+ * acknowledged outcome of a command never changes.
  *
- * The changed code leaves no trace in the state of its machine, so that all other checks still apply. This checker adds
- * the trace: the history of outcomes from which a state has resulted, which snapshots carry from node to node.
+ * The changed code leaves the state of its machine as it is, so that all other checks still apply. To tell the states
+ * apart anyway, this checker gives each replica a history: the outcomes that have led to its state. Snapshots carry the
+ * history from node to node.
  */
 
 import type { StateMachine } from "../../../machine/index.ts";
@@ -14,7 +16,7 @@ import { HISTORY_PART, overrideMachine } from "./observed-machine.ts";
 import { EDITED_MACHINE, isEdited } from "./outcome-checker.ts";
 import type { RaftChecker } from "./raft-checker.ts";
 
-/** The outcomes of one entry, and those before it. Equal histories are the same object. */
+/** The hash of one entry's outcomes, linked to the history before that entry. Equal histories are the same object. */
 interface History {
   readonly id: number;
   readonly index: number;
@@ -22,7 +24,7 @@ interface History {
   readonly before: History | null;
 }
 
-/** An entry that settles the history up to `through`. */
+/** A committed entry that makes the history up to the index `through` final. */
 interface Settlement {
   readonly index: number;
   readonly through: number;
@@ -60,7 +62,7 @@ export class HistoryChecker {
     return this.#replicas.size > 0;
   }
 
-  /** Returns the observed replica of a node that starts, with its history as a part of each snapshot. */
+  /** Wraps the state machine of a node that starts. The wrapper tracks the history, and adds it to each snapshot. */
   observe(id: string, machine: StateMachine): StateMachine {
     this.#replicas.delete(id);
     if (!isEdited(machine)) return machine;

@@ -1,8 +1,9 @@
 /**
  * Checks during a run that elections end, and that calls succeed, soon after a majority is reachable.
  *
- * Faults usually follow each other too closely for that. So if there is no leader for a while, or a call is late,
- * further faults wait. A correct cluster catches up soon and the faults continue; a stuck one exceeds the time limit.
+ * Faults usually follow each other too closely to leave time for this. Therefore new faults are postponed if there is
+ * no leader for a while, or if a call is late. A correct cluster soon makes progress, and the faults continue. A
+ * cluster that is stuck exceeds the time limit.
  */
 
 import type { SimulatedCluster } from "../cluster/cluster.ts";
@@ -24,9 +25,9 @@ export interface LivenessCheckerOptions {
 /** Something that has to happen: an election has to end, or a call has to succeed. */
 interface Wait {
   readonly startMs: number;
-  /** The time since which no fault has stood in its way; null if one does. */
+  /** The time since which no fault prevents the election or the call. Null while a fault prevents it. */
   unhinderedSinceMs: number | null;
-  /** The longest flush plus the longest round trip since then. */
+  /** The longest flush plus the longest round trip since `unhinderedSinceMs`. */
   stepMs: number;
   /** The last error of a call. */
   error?: unknown;
@@ -39,14 +40,16 @@ const PROBE_INTERVAL = 2;
 /** In an idle period, the checks are at least this share of its duration apart. */
 const IDLE_CHECK_SHARE = 0.05;
 /**
- * The time limits: a fixed time, election timeouts, and steps of one flush and one round trip.
+ * The time limits. Each is the sum of a fixed time, a number of election timeouts, and a number of steps. A step is one
+ * flush plus one round trip.
  *
- * That of an election starts when the nodes are linked. That of a call includes the start of nodes, and new links: one
- * that has gone silent is closed after 8 s, and the next one takes up to 3 s if the first attempt gets no answer.
+ * The limit of an election starts when the nodes are connected. The limit of a call also includes the time to start
+ * nodes and to reconnect: a silent connection is closed after 8 s, and a new connection takes up to 3 s if the first
+ * attempt gets no answer.
  */
 const ELECTION_LIMIT = { ms: 0, timeouts: 12, steps: 15 };
 const CALL_LIMIT = { ms: 11_000, timeouts: 15, steps: 50 };
-/** No time limit is that long. */
+/** Longer than any time limit of this checker, so that a probe never ends by its own timeout. */
 const PROBE_TIMEOUT_MS = 24 * 3_600_000;
 
 export class LivenessChecker {
@@ -81,7 +84,7 @@ export class LivenessChecker {
     this.#isStopped = true;
   }
 
-  /** A fault has started or ended, or a node has stopped. The time limits start again. */
+  /** Restarts the time limits. Called when a fault has started or ended, or when a node has stopped. */
   disturb(): void {
     this.#disturbedMs = this.#options.context.scheduler.nowMs;
     for (const wait of [this.#election, ...this.#calls.values()]) if (wait !== null) wait.unhinderedSinceMs = null;
@@ -110,14 +113,16 @@ export class LivenessChecker {
       context.report("elections-end", `there was no leader ${this.#describe(election, majority)}`);
     }
     for (const [client, wait] of late) {
-      // If a step takes longer than commands may wait, the leader admits one of each client, and rejects others as `BUSY`.
+      // If a step takes longer than `maxProposalWaitMs`, the leader admits only one command of each client, and rejects
+      // the rest with `BUSY`. The call then needs more steps.
       const steps = CALL_LIMIT.steps * Math.max(1, wait.stepMs / context.limits.maxProposalWaitMs);
       const canCall = majority !== null && this.#canCall(client, majority);
       if (!this.#isOverdue(wait, canCall, { ...CALL_LIMIT, steps })) continue;
       const outcome = wait.error === undefined ? "has not ended" : `has only failed (${String(wait.error)})`;
       context.report("calls-succeed", `a call of ${client.name} ${outcome} ${this.#describe(wait, majority)}`);
     }
-    // If a fault is still in the way some time after the last one, it is a lasting one, and waiting is of no use.
+    // If a fault still prevents progress long after the last disturbance, it is a lasting fault. Postponing the next
+    // faults would not help then.
     const canEnd = this.#disturbedMs > lateMs || waits.some(({ unhinderedSinceMs }) => unhinderedSinceMs !== null);
     const isWaiting = waits.length > 0 && canEnd;
     if (isWaiting && !this.#isWaiting) count("livenessWaits");
@@ -131,7 +136,8 @@ export class LivenessChecker {
   /** Makes a call without a time limit, and repeats it until it succeeds. */
   #probe(client: SimulatedClient): void {
     const { context, workload } = this.#options;
-    // On slow disks one of several clients is always late, so with new calls the wait would never end.
+    // Starts no probe while faults are postponed. On slow disks some call is always late, so with new probes the faults
+    // would never continue.
     if (workload.probe === undefined || this.#calls.has(client) || this.#isWaiting) return;
     const wait = this.#createWait();
     this.#calls.set(client, wait);
@@ -149,7 +155,10 @@ export class LivenessChecker {
     context.scheduler.schedule(0, "workload", client.process, call);
   }
 
-  /** A client needs an address that leads to the majority, and has to reach whichever node leads. */
+  /**
+   * Returns true if the client is not paused, knows the address of a node of the majority, and can reach each node that
+   * may lead.
+   */
   #canCall({ process, nodes }: SimulatedClient, majority: readonly string[]): boolean {
     const { cluster } = this.#options;
     const { availability, leader } = cluster;

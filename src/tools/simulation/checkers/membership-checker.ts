@@ -41,7 +41,7 @@ export class MembershipChecker {
   readonly #count: Count;
   /** The committed configurations, oldest first. The founding configuration has index 0. */
   readonly #committed: ConfigurationEntry[] = [];
-  /** A server was elected with the founding configuration. */
+  /** True once a server was elected with the founding configuration. */
   #isFounded = false;
   /** Pairs of configurations that were already checked. */
   readonly #checkedPairs = new Set<string>();
@@ -56,8 +56,8 @@ export class MembershipChecker {
   }
 
   /**
-   * Stores the founding configuration, once a server that knows it has started. If the cluster is bootstrapped, that of the first
-   * leader replaces it.
+   * Stores the founding configuration when a server that knows it has started. The configuration of the first leader
+   * replaces the stored one, because a bootstrap may have changed it.
    */
   found(configuration: Configuration, isLeader: boolean): void {
     if (configuration.members.length === 0 || this.#isFounded) return;
@@ -83,7 +83,8 @@ export class MembershipChecker {
     const expected = last !== undefined && last.index > base ? last.configuration : this.getCommittedAt(base);
     const { configuration } = getConfigurationEntry(raft);
     const isJoining = base === 0 && last === undefined && configuration.members.length === 0;
-    // In its first start, a server may still leave its configuration for a bootstrapped cluster.
+    // A server with an empty log is not checked, because it may still give up its configuration to join a bootstrapped
+    // cluster.
     if (expected === null || isJoining || raft.log.lastIndex === 0 || isEqual(configuration, expected)) return;
     this.#report(
       "configuration-in-log",
@@ -118,8 +119,8 @@ export class MembershipChecker {
   }
 
   /**
-   * A server can be elected if it is a voter in the newest configuration, or in an earlier one that may still be in force.
-   * It cannot lead once the configuration without it is committed.
+   * Checks that a leader may lead. A server can be elected if it is a voter in the newest configuration, or in an
+   * earlier configuration that may still be in force. It must step down once a configuration without it is committed.
    */
   checkLeader(id: string, raft: Raft, isNewLeader: boolean): void {
     const { incarnation } = raft.config;

@@ -39,22 +39,25 @@ export interface ReplicaObserver {
   checkState(digest: number): void;
   /** Called after each command, timer and activation, and after changes or cached keys were dropped. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
-  /** The state is larger than the quota allows. */
+  /** Called when the state is larger than the quota allows. */
   exceeded(detail: string): void;
-  /** Returns true if the next command is to be applied twice: a fault. */
+  /** Returns true if the fault `double-apply` is due, so that the next command is applied twice. */
   shouldApplyTwice(): boolean;
-  /** A command was applied twice, and this has changed the state. */
+  /** Called when a command was applied twice, and the second time has changed the state. */
   diverged(): void;
   /** Called after a snapshot was restored, with the digest of its state. */
   restored(digest: number): void;
 }
 
-/** Observes a replica. Splits its snapshots into small pieces, so that even a small state is transferred in several. */
+/**
+ * Wraps a state machine so that it reports to `observer`. The wrapper splits snapshots into small parts, so that even a
+ * small state is transferred in several parts.
+ */
 export function observeReplica(machine: StateMachine, observer: ReplicaObserver): StateMachine {
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
-  /** All replicas have to reject the same commands. */
+  /** Also reports a command that the quota rejects, because all replicas have to reject the same commands. */
   const applyOrReject = (command: Uint8Array, context: ApplyContext): Uint8Array => {
     try {
       return machine.apply(command, context);
@@ -110,7 +113,7 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
   });
 }
 
-/** Returns the CRC of a snapshot. Equal states have equal snapshots, and equal sizes. */
+/** Returns a CRC of the state's sizes and snapshot. Replicas with equal states must agree on both. */
 function digestOf(machine: StateMachine): number {
   let digest = crc32(`${machine.bytes} ${machine.cacheBytes}`);
   for (const piece of machine.snapshot()) digest = crc32(piece, digest);
@@ -142,7 +145,7 @@ function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
 const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
   parts.reduce((piece, part) => piece.raw(part.subarray(1)), new ByteWriter()).finish();
 
-/** Returns the pieces of a snapshot of an observed replica. */
+/** Joins the parts that `split` has made into the original pieces of the snapshot. */
 export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const pending: Uint8Array[] = [];
   for await (const part of parts) {

@@ -15,16 +15,19 @@ export const EDITED_MACHINE = "edited";
 export const isEdited = (machine: StateMachine): boolean =>
   machine.supported?.().some(({ name }) => name === EDITED_MACHINE) === true;
 
-/** One process of a node. */
+/** The state of this checker for one process of a node, from its start to its exit. */
 interface Run {
-  /** An operator has allowed other outcomes than the recorded ones. `HistoryChecker` still applies. */
+  /** True if an operator has allowed outcomes that differ from the recorded ones. `HistoryChecker` still applies. */
   acceptsReplay: boolean;
-  /** The end of its log at its start, and how much of that was committed. */
+  /** The last index of the log when the process started, and the index up to which that log was committed. */
   lastIndex: number;
   committedIndex: number;
-  /** The hashes of the committed entries that it has replayed, and not yet exposed. */
+  /**
+   * The outcome hashes of the committed entries that the process has replayed. A hash is removed when the process
+   * exposes the outcome, by answering a query or by writing a snapshot.
+   */
   readonly replayed: Map<number, OutcomeHash>;
-  /** The last entry for which it has reported `command-resumed`. */
+  /** The last entry for which the process has reported `command-resumed`. */
   resumedIndex: number;
 }
 
@@ -32,7 +35,7 @@ export class OutcomeChecker {
   readonly #raftChecker: RaftChecker;
   readonly #report: ReportViolation;
   readonly #runs = new Map<string, Run>();
-  /** The nodes that have stopped with `MACHINE_CHANGED`. As an operator would, the next start accepts the replay. */
+  /** The nodes that have stopped with `MACHINE_CHANGED`. Their next start sets `acceptReplay`, as an operator would. */
   readonly #refused = new Set<string>();
   /** The committed hashes of the edited machine, by index. */
   readonly #recorded = new Map<number, number>();
@@ -40,7 +43,7 @@ export class OutcomeChecker {
   #readIndex = 0;
   /** Replayed outcomes that a node has exposed before their record was committed. */
   #exposed: (OutcomeHash & { readonly text: string })[] = [];
-  /** The last entry for which any log has had a record. */
+  /** The highest index whose outcomes any leader has tried to record, whether or not that record was committed. */
   #proposedIndex = 0;
 
   constructor(raftChecker: RaftChecker, report: ReportViolation) {
@@ -59,7 +62,9 @@ export class OutcomeChecker {
     return this.#refused.has(id) ? Number.MAX_SAFE_INTEGER : undefined;
   }
 
-  /** An operator has chosen the state of this node, whatever its replay has given. */
+  /**
+   * Called when an operator has chosen the state of this node. The outcomes of its replay are accepted from then on.
+   */
   handleChoice(id: string): void {
     const run = this.#runs.get(id);
     if (run === undefined) return;
@@ -74,12 +79,12 @@ export class OutcomeChecker {
     return isRefusal;
   }
 
-  /** A leader has appended an entry with this payload. */
+  /** Called when a leader has appended an entry with this payload. */
   handlePayload(payload: Uint8Array): void {
     this.#proposedIndex = Math.max(this.#proposedIndex, recordHeadOf(payload)?.through ?? 0);
   }
 
-  /** Returns the machine of a node that starts, observed. */
+  /** Wraps the state machine of a node that starts, to observe its replay and its queries. */
   observe(id: string, machine: StateMachine): StateMachine {
     const acceptsReplay = this.#refused.delete(id);
     const run: Run = { acceptsReplay, lastIndex: 0, committedIndex: 0, replayed: new Map(), resumedIndex: 0 };
@@ -121,7 +126,7 @@ export class OutcomeChecker {
     if (own?.machine !== EDITED_MACHINE) return;
     if (index <= run.committedIndex && !run.acceptsReplay) run.replayed.set(index, own);
     if (index > this.#proposedIndex && index !== run.resumedIndex) {
-      this.#report("outcomes-kept", `${id} runs entry ${index} again, which has no record, and does not name it`);
+      this.#report("outcomes-kept", `${id} runs entry ${index} again, which has no record, without reporting it`);
     }
   }
 

@@ -1,6 +1,6 @@
 /**
- * Quorums, as the checkers count them. This does not use the code of the core on purpose: a mistake there must not hide
- * itself. Section 4.3 of the thesis defines joint configurations.
+ * Quorums, as the checkers count them. On purpose, this file does not use the Raft core: a bug in the core would
+ * otherwise also be in the check. Section 4.3 of the thesis defines joint configurations.
  */
 
 import type { Configuration, Member } from "../../../raft/index.ts";
@@ -8,7 +8,9 @@ import type { Configuration, Member } from "../../../raft/index.ts";
 const NEW_VOTERS: readonly Member["role"][] = ["voter", "incoming"];
 const OLD_VOTERS: readonly Member["role"][] = ["voter", "demoting", "leaving"];
 
-/** Returns the sets of voters of which a majority each is needed: during a change both the new and the old set. */
+/**
+ * Returns the sets of voters. A quorum needs a majority of each set. There are two sets during a change: new and old.
+ */
 export function getVoterSets({ members }: Configuration): readonly (readonly Member[])[] {
   const withRoles = (roles: readonly Member["role"][]): Member[] => members.filter(({ role }) => roles.includes(role));
   const isJoint = members.some(({ role }) => role === "incoming" || role === "demoting" || role === "leaving");
@@ -39,7 +41,10 @@ export function doQuorumsOverlap(one: Configuration, other: Configuration): bool
   return true;
 }
 
-/** A server is a member with its disk. Members of one name are different servers if both have a known incarnation. */
+/**
+ * Returns a function that names the server of a member. A server is a member together with its disk. Two members with
+ * the same id are different servers only if both incarnations are known, and differ.
+ */
 function identifyServers(one: Configuration, other: Configuration): (member: Member) => string {
   const members = [...one.members, ...other.members];
   const unknown = new Set(members.filter(({ incarnation }) => incarnation === null).map(({ id }) => id));

@@ -35,7 +35,7 @@ interface Server {
   wasLeader: boolean;
   commitIndex: number;
   configuration: Configuration;
-  /** The time at which it started to use the configuration, by its own clock. */
+  /** The time at which the server started to use `configuration`, by its own clock. */
   configuredMs: number;
   baseIndex: number;
   /** The term of each entry from index 1 on, including those that a snapshot covers. */
@@ -69,14 +69,17 @@ export interface RaftCheckerOptions {
 export class RaftChecker {
   readonly replicas: ReplicaChecker;
   readonly disks = new ServerDisks();
-  /** Nodes run different code for one version of a machine, so the hashes of outcomes in their snapshots may differ. */
+  /**
+   * True if nodes run different code for one version of a machine. Their snapshots may then differ in the hashes of
+   * outcomes.
+   */
   hasEditedCode = false;
   readonly #options: RaftCheckerOptions;
   readonly #memberships: MembershipChecker;
   readonly #servers = new Map<string, Server>();
   /** The leader of each term. */
   readonly #leaders = new Map<number, string>();
-  /** The candidate of each term, or "several". */
+  /** The candidate of each term, or "several" if the term has had more than one candidate. */
   readonly #candidates = new Map<number, string>();
   /** The candidate that each disk has voted for, by term. */
   readonly #votes = new Map<number, Map<DurableLog, string>>();
@@ -84,7 +87,7 @@ export class RaftChecker {
   readonly #entries = new Map<string, KnownEntry>();
   /** The term of each committed entry from index 1 on. */
   readonly #committedTerms: number[] = [];
-  /** The first snapshot at each index. */
+  /** For each index, the node that first saved a snapshot there, and the digest of that snapshot. */
   readonly #snapshots = new Map<number, { readonly id: string; readonly digest: number }>();
 
   constructor(options: RaftCheckerOptions) {
@@ -99,7 +102,7 @@ export class RaftChecker {
     return this.#memberships.newestCommitted?.configuration ?? null;
   }
 
-  /** A server has recovered its state from its disk. */
+  /** The highest index that any server has committed. */
   get committedIndex(): number {
     return this.#committedTerms.length;
   }
@@ -116,7 +119,8 @@ export class RaftChecker {
     this.#options.timeline?.nodeStarted(raft);
     this.#checkRecovery(id, raft, disk);
     if (this.disks.isAdmitted(disk) && !raft.isAdmitted) {
-      // Before its first vote, it may have left its first start for a bootstrapped cluster.
+      // A node that has never voted may lose its admission: it can give up its first start to join a bootstrapped
+      // cluster.
       if (term === 0) this.disks.revokeAdmission(disk);
       else report("admission-durable", `${id} has to be admitted again`);
     }
@@ -196,7 +200,7 @@ export class RaftChecker {
     for (const voter of event.votes) this.#checkVote(id, event.term, voter);
   }
 
-  /** A replica has applied the next command of an entry. */
+  /** Called when a replica has applied the next command of an entry. */
   commandApplied(id: string, index: number, command: Uint8Array, result: Uint8Array): void {
     const server = this.#servers.get(id);
     if (server !== undefined) this.replicas.applied(id, index, server.raft.commitIndex, command, result);
@@ -250,7 +254,7 @@ export class RaftChecker {
     this.#checkNewEntries(id, server);
   }
 
-  /** A snapshot covers the entries up to the base of the log, so they are committed. */
+  /** Checks that the log starts after a committed entry, because a snapshot covers the entries up to its base. */
   #checkBase(id: string, server: Server): void {
     const { base } = server.raft.log;
     const expected = this.#committedTerms[base.index - 1] ?? 0;
@@ -324,13 +328,17 @@ export class RaftChecker {
     this.#leaders.set(term, id);
     const lastCommitted = this.#committedTerms.length;
     const newestTerm = this.#committedTerms.at(-1) ?? 0;
-    // A leader can be elected late, after a newer one. It need not have the entries committed since.
+    // The election of a leader can end after a leader of a newer term has committed entries. The older leader need not
+    // have these entries.
     if (newestTerm < term && this.#termAt(raft, lastCommitted) !== newestTerm) {
       report("leader-completeness", `${id} leads term ${term} without the committed entry ${lastCommitted}`);
     }
   }
 
-  /** A leader needs contact with a majority. After a change of the members it has time to reach the new ones. */
+  /**
+   * Checks that a leader has recently heard from a majority. After a change of the members, the leader gets time to
+   * reach the new members.
+   */
   #checkContact(id: string, { raft, configuredMs }: Server, role: Raft["role"] & { readonly name: "leader" }): void {
     const timeoutMs = raft.config.electionTimeoutMinMs;
     const hasStalled = raft.nowMs - role.stalledMs < timeoutMs;
@@ -345,7 +353,7 @@ export class RaftChecker {
     this.#options.report("check-quorum", `${id} still leads; it last heard from ${contacts.join(", ")}`);
   }
 
-  /** @param index up to which the leader believes that the server has its log */
+  /** Checks that the server `id` has durably stored the log up to `index`, as the leader believes. */
   #checkReplicated(leader: string, id: string, raft: Raft, disks: readonly DurableLog[], index: number): void {
     if (index === 0) return;
     const term = this.#termAt(raft, index);
@@ -433,13 +441,14 @@ export class RaftChecker {
     this.#committedTerms[index - 1] = term;
     const configuration = this.#entries.get(`${index}/${term}`)?.configuration ?? null;
     if (configuration !== null) this.#memberships.commit({ index: logIndex(index), configuration });
-    // Committing a configuration may have led to the next one in the same step.
+    // Either configuration may have been in force, because the commit of one can append the next in the same event.
     const configurations = [server.configuration, getConfiguration(raft)];
     if (!configurations.some((one) => isQuorum(one, (member) => this.disks.contains(member, index, term)))) {
       report("committed-durable", `${id} commits entry ${index}, which is not durable on a majority`);
     }
     if (index !== raft.commitIndex) return;
-    // The leader counts replicas only for the last of the entries that it commits together.
+    // Only the last of the entries that are committed together is checked, because the leader counts replicas only for
+    // that entry.
     const electable = this.disks.findElectableWithout(index, term);
     if (electable !== null) {
       report("commit-survives-elections", `${id} commits entry ${index}, and ${electable} could be elected without it`);

@@ -8,7 +8,7 @@ import type { RaftChecker } from "./raft-checker.ts";
 
 /** A process that has not been ready yet. */
 interface Starting {
-  /** The highest commit index at its start, and the term of the node that had it. */
+  /** The highest commit index of any node when the process started, and the term of the node that had this index. */
   readonly committed: { readonly index: number; readonly term: number };
 }
 
@@ -27,7 +27,7 @@ export class ReadinessChecker {
     this.#report = report;
   }
 
-  /** Returns the environment for a new process of a node, through which the checker gets its page. */
+  /** Returns the environment for a new process of a node. Through it, the checker gets the node's page `/readyz`. */
   observe(id: string, environment: Environment): Environment {
     let committed = { index: 0, term: 0 };
     for (const { raft } of this.#hosts.values()) {
@@ -58,7 +58,7 @@ export class ReadinessChecker {
     const { raft, durableLog } = host;
     const { configuration } = this.#raftChecker;
     const member = configuration === null ? undefined : findMember(configuration, id);
-    // It may not know yet that it was removed, nor that its leader was replaced.
+    // A ready node may not know yet that it was removed, or that its leader was replaced. Both checks allow that.
     if (configuration === null || (member !== undefined && member.incarnation !== raft.config.incarnation)) {
       this.#report("ready-means-safe", `${id} is ready, but the committed members do not have it with this disk`);
     }

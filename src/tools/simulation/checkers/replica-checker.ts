@@ -25,13 +25,13 @@ const LOG_START: AppliedPosition = { index: 0, commands: 0 };
 export class ReplicaChecker {
   readonly #report: ReportViolation;
   readonly #progress = new Map<string, AppliedPosition>();
-  /** The number of commands in each entry, known once a replica has passed it. */
+  /** The number of commands in each entry. It is known once a replica has applied a later entry. */
   readonly #commandCounts: number[] = [];
   /** The commands of each entry, as the first replica applied them. */
   readonly #applied: AppliedCommand[][] = [];
   /** The state after each compared entry, and the first replica that reached it. */
   readonly #states = new Map<number, { readonly id: string; readonly digest: number }>();
-  /** Replicas whose state has diverged. It is not compared with that of others. */
+  /** The replicas whose state has diverged. Their states are not compared with those of other replicas. */
   readonly #diverged = new Set<string>();
   /** All replicas that have diverged since the last time when every state was correct. */
   readonly #everDiverged = new Set<string>();
@@ -40,7 +40,7 @@ export class ReplicaChecker {
     this.#report = report;
   }
 
-  /** A fault has made the state of a replica diverge. Before, all states were correct. */
+  /** Called when a fault has made the state of a replica diverge. All states were correct before that fault. */
   diverged(id: string): void {
     this.#everDiverged.clear();
     this.#everDiverged.add(id);
@@ -60,12 +60,12 @@ export class ReplicaChecker {
     return this.#everDiverged.size > 0;
   }
 
-  /** Returns true if a node with a correct state may see a majority that has another one. */
+  /** Returns true if so many replicas have diverged that a correct node may find itself in the minority. */
   canMajorityBeWrong(members: number): boolean {
     return this.wasAnyDiverged && 2 * this.#everDiverged.size >= members;
   }
 
-  /** A replica has started with the snapshot at `index`, or without one if it is 0. */
+  /** Called when a replica has started with the snapshot at `index`. The index is 0 without a snapshot. */
   started(id: string, index: number): void {
     this.#progress.set(id, index === 0 ? LOG_START : { index, commands: null });
     if (index === 0) this.#diverged.delete(id);
@@ -75,7 +75,7 @@ export class ReplicaChecker {
     this.#progress.delete(id);
   }
 
-  /** @param isRepair the snapshot replaces a diverged state, and may be older */
+  /** @param isRepair true if the snapshot replaces a diverged state. It may then be older than that state. */
   restored(id: string, index: number, digest: number, isRepair: boolean): void {
     const before = this.#progress.get(id);
     if (before !== undefined && index < before.index && !isRepair) {
@@ -84,7 +84,7 @@ export class ReplicaChecker {
     this.started(id, index);
     const last = this.#lastEntryWithCommands(index);
     if (!this.wasAnyDiverged) this.#compare(id, last, digest);
-    // The snapshot may be the replica's own from before the repair, or that of another diverged replica.
+    // The snapshot may itself be wrong: the replica's own from before a repair, or one from a diverged replica.
     else if (this.#states.get(last)?.digest === digest) this.#diverged.delete(id);
     else {
       this.#diverged.add(id);
@@ -105,7 +105,7 @@ export class ReplicaChecker {
     this.#compare(id, this.#lastEntryWithCommands(progress.index), digest);
   }
 
-  /** A replica has applied the next command of an entry. */
+  /** Called when a replica has applied the next command of an entry. */
   applied(id: string, index: number, commitIndex: number, command: Uint8Array, result: Uint8Array): void {
     const progress = this.#progress.get(id) ?? LOG_START;
     const isRepeated = index < progress.index || (index === progress.index && progress.commands === null);
@@ -116,12 +116,12 @@ export class ReplicaChecker {
     }
     const position = index === progress.index ? (progress.commands ?? 0) : 0;
     this.#progress.set(id, { index, commands: position + 1 });
-    if (this.isDiverged(id)) return; // It also fires other timers, and drops changes at other entries.
+    if (this.isDiverged(id)) return; // A diverged replica may also fire other timers, so nothing is compared.
     if (index > progress.index) this.#checkCommandCounts(id, progress, index);
     this.#checkResult(id, index, position, { command, result });
   }
 
-  /** Every replica has to apply the same number of commands from each entry that it has passed. */
+  /** Checks that all replicas apply the same number of commands from each entry before `end`. */
   #checkCommandCounts(id: string, { index: from, commands }: AppliedPosition, end: number): void {
     for (let index = from; index < end; index++) {
       if (index === from && commands === null) continue; // The snapshot covers this entry.
@@ -137,7 +137,7 @@ export class ReplicaChecker {
     this.#applied[index] ??= [];
     const expected = this.#applied[index][position];
     if (expected === undefined) {
-      // Copies, because state machines may reuse their buffers.
+      // Stores copies, because state machines may reuse their buffers.
       this.#applied[index][position] = { command: command.slice(), result: result.slice() };
       return;
     }
@@ -149,7 +149,7 @@ export class ReplicaChecker {
     }
   }
 
-  /** Entries without commands do not change the state. */
+  /** Returns the last entry up to `index` that has commands. Entries without commands do not change the state. */
   #lastEntryWithCommands(index: number): number {
     let last = index;
     while (last > 0 && this.#applied[last] === undefined) last--;

@@ -17,7 +17,7 @@ export class ServerDisks {
   /** By incarnation. */
   readonly #servers = new Map<string, ServerDisk>();
   readonly #admitted = new Set<DurableLog>();
-  /** Their entries still count for a leader that has received the acknowledgements. */
+  /** The disks that were destroyed. Their entries still count for a leader that has received the acknowledgements. */
   readonly #lost = new Set<DurableLog>();
 
   add(server: ServerDisk): void {
@@ -40,7 +40,10 @@ export class ServerDisks {
     this.#lost.add(disk);
   }
 
-  /** Returns the disks that a member may have: if its incarnation is unknown, those that were admitted, or else any. */
+  /**
+   * Returns the disks that a member may have. If its incarnation is unknown, returns the admitted disks with its id. If
+   * none is admitted, returns all disks with its id.
+   */
   disksOf({ id, incarnation }: Member): DurableLog[] {
     if (incarnation !== null) {
       const server = this.#servers.get(incarnation);

@@ -1,6 +1,7 @@
 /**
- * Knows the virtual time at which a leader has stamped each entry, and from that, how much time the replicas may count
- * between two entries. The checkers of timers compare with this, and do not trust the time in the log.
+ * Records the virtual time at which a leader has put its timestamps on each entry. From this, it calculates how much
+ * time the replicas may count between two entries. The checkers of timers use these bounds, and do not trust the times
+ * in the log.
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
@@ -8,11 +9,14 @@ import { decodePayload, timesOf } from "../../../transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
-/** An entry with times. The bounds are sums from the first entry on: subtract those of two entries. */
+/**
+ * An entry with timestamps. The `min…` and `max…` bounds are sums from the first entry on. To get the bounds for the
+ * time between two entries, subtract their values.
+ */
 export interface Moment {
   readonly index: number;
   readonly term: number;
-  /** The virtual time of the stamp, and of the first stamp of its term. */
+  /** The virtual times at which the leader stamped this entry, and the first entry of its term. */
   readonly atMs: number;
   readonly termAtMs: number;
   readonly timeMs: number;
@@ -24,7 +28,7 @@ export interface Moment {
   readonly minUptimeMs: number;
 }
 
-/** A reading that another node has passed on has lost the delay of that message. */
+/** A clock reading that another node has passed on is too low by the delay of that message. */
 const MESSAGE_DELAY_MS = 500;
 const ROUNDING_MS = 3;
 
@@ -32,18 +36,21 @@ export class Timeline {
   readonly #rates: ClockRates;
   readonly #nowMs: () => number;
   readonly #report: ReportViolation;
-  /** The last moment up to each entry, by index and term. */
+  /** For each `index/term`, the moment of that entry, or of the last entry with timestamps before it. */
   readonly #byEntry = new Map<string, Moment | undefined>();
-  /** By index and time of day. */
+  /** The moments by `index/timeMs`. */
   readonly #byStamp = new Map<string, Moment>();
-  /** When any log has last received an entry of each term. */
+  /** For each term, the last time at which any log has received an entry of that term. */
   readonly #receivedMs = new Map<number, number>();
   /** The highest `minUptimeMs` of the renewals of each lease, committed or not. */
   readonly #renewals = new Map<string, number>();
   readonly #startMs = new WeakMap<Raft, number>();
-  /** By term: the last command that a node has received from its own leader. It is a reading of that leader's clock. */
+  /**
+   * For each node and term, the index of the last command that the node has received from the leader of that term. The
+   * timestamp of this command is the node's last reading of the leader's clock.
+   */
   readonly #readings = new WeakMap<Raft, Map<number, number>>();
-  /** By term: the last command that its leader has appended. */
+  /** For each term, the index of the last command that its leader has appended. */
   readonly #lastCommands = new Map<number, number>();
 
   constructor(rates: ClockRates, nowMs: () => number, report: ReportViolation) {
@@ -72,7 +79,7 @@ export class Timeline {
     if (kind === EntryKind.command && term === raft.term) this.#readings.get(raft)?.set(term, index);
   }
 
-  /** A leader has appended a new entry. */
+  /** Called when a leader has appended a new entry. */
   entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
     const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
     this.#byEntry.set(`${index}/${term}`, last);
@@ -114,12 +121,14 @@ export class Timeline {
     const driftMs = (last.atMs - last.termAtMs) * (fastest - slowest);
     const readIndex = this.#readings.get(leader)?.get(last.term);
     if (readIndex === undefined || (this.#startMs.get(leader) ?? 0) >= last.atMs) {
-      // The leader has restarted since the last entry, or has missed its term. It may have an older reading, or none.
+      // The new leader has restarted since the last entry, or has missed the term of that entry. Its reading of the old
+      // leader's clock may be outdated or missing, so it may use the wall clock.
       const wallMs = Math.max(0, timeMs - last.timeMs);
       return [Math.max(0, Math.min(min - driftMs, wallMs)), Math.max(max + driftMs, wallMs), 0];
     }
     if (readIndex === this.#lastCommands.get(last.term)) return [min, max, min];
-    // Another node may have passed on a later reading, in a message with any delay.
+    // The new leader has missed the last commands of the old term. Another node may have passed on a later reading of
+    // the old leader's clock, in a message with any delay.
     return [0, readIndex < last.index ? max + driftMs : max, 0];
   }
 }

@@ -38,7 +38,10 @@ export class Availability {
     return [...this.#hosts.values()].flatMap(({ id, node }) => (node?.status().state === "diverged" ? id : []));
   }
 
-  /** Returns the voter that an operator has to choose, if a majority is connected in which only diverged ones have the longest log. */
+  /**
+   * Returns the voter whose state an operator has to adopt, or null. That is needed if a majority is connected, but
+   * only diverged voters have its most up-to-date log.
+   */
   findStateToAdopt(): string | null {
     const { diverged } = this;
     const connected = diverged.length === 0 ? [] : (this.#findConnected() ?? []);
@@ -53,7 +56,7 @@ export class Availability {
   #findConnected(): readonly string[] | null {
     if (!this.#endState.canContinueWithout(null)) return null;
     const { network, timing, clockRates } = this.#context;
-    // Otherwise each new leader steps down before its first heartbeat is answered (paper, 5.6).
+    // With such slow round trips, each new leader steps down before its first heartbeat is answered (paper, 5.6).
     if (network.maxRoundTripMs * clockRates.max >= timing.electionTimeoutMinMs) return null;
     const { nodes } = this.#endState;
     const healthy = [...this.#hosts.values()].filter((host) => nodes.includes(host.id) && this.#isHealthy(host));
@@ -89,14 +92,17 @@ export class Availability {
     return process !== null && !isShuttingDown && canWrite && this.isResponsive(process);
   }
 
-  /** Leaves out the node with the most interrupted links, until none is left. */
+  /** Removes the host with the most cut links, and repeats this until the remaining hosts all reach each other. */
   #selectConnected(hosts: readonly Host[]): readonly Host[] {
     const cuts = hosts.map((a) => hosts.filter((b) => !this.canReach(a.id, b.id)).length);
     const most = Math.max(0, ...cuts);
     return most === 0 ? hosts : this.#selectConnected(hosts.toSpliced(cuts.indexOf(most), 1));
   }
 
-  /** A node that is not admitted yet, or has missed a change of the members, may need more than a majority. */
+  /**
+   * Returns true if the hosts are a quorum in every configuration that one of them uses. A plain majority may be too
+   * few if a node is not admitted yet, or has missed a change of the members.
+   */
   #isSettledQuorum(hosts: readonly Host[]): boolean {
     const { configuration } = this.#raftChecker;
     const isPresent = ({ id, url, incarnation }: Member): boolean =>

@@ -1,6 +1,7 @@
 /**
- * The first start of a cluster that is bootstrapped. The nodes start one after the other, some of them before the bootstrap. It may
- * crash, and is then repeated. By mistake, a second node may be bootstrapped, or later a member that has lost its disk.
+ * The first start of a cluster in the profile `bootstrapped`. The nodes start at different times, some of them before
+ * the command `bootstrap` runs. The command may crash, and is then repeated. The simulated operator also makes
+ * mistakes: bootstrapping a second node, or later a member that has lost its disk.
  */
 
 import { KeyValueMachine } from "../../../features/key-value/machine.ts";
@@ -31,7 +32,7 @@ const MAX_RETRY_MS = 200;
 const CRASH_CHANCE = 0.3;
 const MAX_CRASH_MS = 5;
 const MISTAKE_CHANCE = 0.5;
-/** In place of the id of a cluster that has started without a bootstrap. */
+/** Stands for the id of a cluster that its founding members have started without a bootstrap. */
 const FOUNDED = "founded";
 
 export class BootstrapScenario {
@@ -40,7 +41,7 @@ export class BootstrapScenario {
   readonly #cluster: BootstrappedCluster;
   readonly #servers: Pick<ServerDisks, "revokeAdmission">;
   readonly #prng: Prng;
-  /** The cluster of the first leader; null before that. */
+  /** The id of the first leader's cluster. Null until a leader was elected. */
   #clusterId: string | null = null;
   /** The processes of the command `bootstrap`. */
   readonly #commands = new WeakSet<Process>();
@@ -74,13 +75,13 @@ export class BootstrapScenario {
     this.#schedule(MAX_MISTAKE_MS, () => this.#correct());
   }
 
-  /** Ends the bootstraps that are in progress, and the mistakes. */
+  /** Ends the bootstraps that are in progress, and repairs the operator's mistakes. */
   stop(): void {
     this.#isStopped = true;
     for (const [id, { process }] of this.#hosts) {
       if (process === null || !this.#commands.has(process)) continue;
       this.#cluster.kill(id);
-      // Its last writes may reach the disk only after `#correct` has looked at it.
+      // The last writes of the killed command may reach the disk only after `#correct` has read the disk.
       if (this.#clusterId !== null) this.#deleteData(id);
     }
     this.#correct();
@@ -95,22 +96,22 @@ export class BootstrapScenario {
     if (clusterId !== this.#clusterId) this.#context.report("one-cluster", `${id} leads a second cluster`);
   }
 
-  /** Returns true if a node has the data of another cluster than that of the first leader. It may stop for that. */
+  /** Returns true if a node has the data of a different cluster than the first leader. Such a node may stop. */
   isInOtherCluster(id: string): boolean {
     const clusterId = this.#getClusterId(id);
     return this.#clusterId !== null && clusterId !== null && clusterId !== this.#clusterId;
   }
 
-  /** Whether no founding member can join another cluster any more. Until then, no node may lose its data. */
+  /** True once no founding member can join another cluster. Until then, no fault may destroy the data of a node. */
   get isComplete(): boolean {
     const clusterIds = [...this.#hosts.values()]
       .filter((host) => host.isFoundingMember)
       .map(({ id }) => this.#getClusterId(id));
-    // The members of a cluster that has started without a bootstrap know each other.
+    // A node without an id counts as `FOUNDED`, because without a bootstrap the members know each other.
     return this.#clusterId !== null && clusterIds.every((clusterId) => (clusterId ?? FOUNDED) === this.#clusterId);
   }
 
-  /** Deletes the data of the nodes that belong to another cluster, as their log demands, and starts them again. */
+  /** Deletes the data of the nodes that belong to another cluster, as their error advises. They restart later. */
   #correct(): void {
     const clusterIds = new Map([...this.#hosts.keys()].map((id) => [id, this.#getClusterId(id)]));
     if (this.#clusterId !== null) {
@@ -130,7 +131,9 @@ export class BootstrapScenario {
     this.#cluster.loseDisk(id);
   }
 
-  /** The id of the cluster that a node belongs to, or `FOUNDED`; null if it has made no promises in its first start. */
+  /**
+   * Returns the id of a node's cluster, or `FOUNDED`. Returns null if the node has not yet joined a cluster or voted.
+   */
   #getClusterId(id: string): string | null {
     const host = this.#hosts.get(id);
     const clusterId = host === undefined ? null : (readIdentity(host.disk, id)?.clusterId ?? null);
@@ -139,7 +142,10 @@ export class BootstrapScenario {
     return host?.raft?.role.name !== "leader" && host?.durableLog.term === 0 ? null : FOUNDED;
   }
 
-  /** Some members do not hear of the first leader before it loses its disk. They must not join it when it is bootstrapped then. */
+  /**
+   * Wipes and bootstraps the first leader, before some members have heard of it. These members must not join the new
+   * cluster that results.
+   */
   #loseFirstLeader(leader: string): void {
     for (const { id, raft } of this.#hosts.values()) if (raft?.term === 0) this.#cluster.crash(id, {});
     this.#schedule(MAX_MISTAKE_MS / 10, () => this.#bootstrapWiped(leader));
@@ -151,7 +157,7 @@ export class BootstrapScenario {
     this.#bootstrap(id);
   }
 
-  /** Runs the command until it is complete, whatever happens to the host. */
+  /** Runs the command `bootstrap` on a host. Repeats the command after a crash or a disk error. */
   #bootstrap(id: string): void {
     const host = this.#hosts.get(id);
     if (host === undefined) return;

@@ -44,11 +44,14 @@ export interface SimulatedClusterOptions
 
 const MAX_ADDED_HOSTS = 20;
 
-/** A running node waits for a file descriptor. Only one that starts or shuts down may fail without it. */
+/**
+ * Returns true for a disk error that may stop the node. `EMFILE` may stop only a node that is starting or shutting
+ * down, because a running node has to wait for a free file descriptor.
+ */
 const isDiskError = ({ node, isShuttingDown }: Host, error: unknown): boolean =>
   hasCode(error, "DISK_FAILED", "DISK_FULL") && (node === null || isShuttingDown || !error.message.includes("EMFILE"));
 
-/** The cluster uses a version of a state machine that an old program does not have. */
+/** Returns true if an old program has stopped because the cluster uses a version of a state machine that it lacks. */
 const isOutdated = ({ runsOldVersion }: Host, error: unknown): boolean =>
   runsOldVersion && hasCode(error, "MACHINE_MISSING");
 
@@ -135,7 +138,7 @@ export class SimulatedCluster {
     return [...this.ids, DIRECTORY, ...this.clients.clients.keys()];
   }
 
-  /** The cores of the running nodes. */
+  /** The Raft state of each running node. */
   get rafts(): ReadonlyMap<string, Raft> {
     const rafts = new Map<string, Raft>();
     for (const { id, raft } of this.#hosts.values()) if (raft !== null) rafts.set(id, raft);
@@ -185,7 +188,7 @@ export class SimulatedCluster {
     );
   }
 
-  /** Calls `act` at the next such moment, before the node has sent anything. */
+  /** Calls `act` once, when any node next reaches `moment`, before that node has sent anything. */
   onNextMoment(moment: CriticalMoment, act: (id: string) => void): void {
     this.#momentListeners.push({ moment, act });
   }
@@ -209,12 +212,15 @@ export class SimulatedCluster {
     }
   }
 
-  /** Ends the first start: later, all nodes belong to the same cluster. */
+  /** Ends the bootstrap scenario. Afterwards all nodes belong to the same cluster. */
   completeFirstStart(): void {
     this.#bootstrap?.stop();
   }
 
-  /** Whether the members may change. A founding member that has not joined yet knows only the first addresses of the others. */
+  /**
+   * True once the first start is complete, so that the members may change. The members must not change earlier, because
+   * a founding member that has not joined yet knows only the original addresses of the other members.
+   */
   get isFounded(): boolean {
     return this.#bootstrap?.isComplete !== false;
   }
@@ -254,7 +260,7 @@ export class SimulatedCluster {
     } else this.#context.report("no-unexpected-error", `${id} did not start: ${String(error)}`);
   }
 
-  /** A node stops for a good reason if its disk has failed, or if it was removed. */
+  /** Handles a node that has stopped by itself. Reports a violation unless a fault explains the error. */
   #failed(host: Host, error: unknown): void {
     const { id } = host;
     checkReceivedSnapshot(host);
@@ -269,7 +275,7 @@ export class SimulatedCluster {
     if (isRemoved) host.dataState = "removed";
   }
 
-  /** The node was bootstrapped by mistake, and the members have reported it. */
+  /** Returns true if the node was bootstrapped by mistake, and has stopped because it belongs to another cluster. */
   #isMisplaced(id: string, error: unknown): boolean {
     return hasCode(error, "WRONG_CLUSTER") && this.#bootstrap?.isInOtherCluster(id) === true;
   }
@@ -323,7 +329,7 @@ export class SimulatedCluster {
 
   #stopProcess(host: Host, isHostUp: boolean): boolean {
     if (host.process === null) return false;
-    // In its first start, a node also stops if it has no room to register the others.
+    // A full disk can also fail a first start later, when the node has no room to register the other members.
     const hasFailedToStart = host.node === null || (host.fillers.size > 0 && host.raft?.term === 0);
     host.process.kill(isHostUp);
     this.#stopClient(host);
@@ -366,7 +372,7 @@ export class SimulatedCluster {
     host.corruptPartByte = null;
     host.hasLostDisk = true;
     if (wasRegistered) host.hasLostRegisteredDisk = true;
-    // A node that no other node has registered has made no promises.
+    // If no other node had registered the old disk, no node relies on its data, so nothing is lost.
     host.dataState = wasRegistered ? "lost" : "intact";
   }
 
@@ -378,13 +384,13 @@ export class SimulatedCluster {
     });
   }
 
-  /** Stops a node for good that was removed from the cluster. */
+  /** Permanently stops a node that was removed from the cluster. */
   retire(id: string): void {
     this.kill(id);
     this.#getHost(id).dataState = "removed";
   }
 
-  /** Starts a node that was removed as a new one of the same name. */
+  /** Starts a removed node again, with an empty disk and the same id. */
   addAgain(id: string): void {
     this.loseDisk(id);
     const host = this.#getHost(id);
@@ -393,7 +399,10 @@ export class SimulatedCluster {
     this.start(id);
   }
 
-  /** True once all nodes know the current address of every member. If two moved at once, they could not find each other. */
+  /**
+   * True once all nodes know the current address of every member. Two nodes that moved at the same time could not find
+   * each other.
+   */
   get canChangeAddress(): boolean {
     return this.endState.nodes.every((id) =>
       this.#getHost(id).durableLog.configuration.members.every((member) => member.url === this.getUrl(member.id)),

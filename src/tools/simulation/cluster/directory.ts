@@ -89,7 +89,7 @@ export class SimulatedDirectory {
         for (const delivery of batch) {
           if (delivery.type === "message") receive(delivery.message.view);
           if (delivery.type !== "link" || !delivery.up) continue;
-          // A restarted directory may not know the newest term yet.
+          // Resets the check after a restart of the directory, which may not know the newest term yet.
           if (delivery.peer.hello.process !== directoryProcess) newestTerm = 0;
           directoryProcess = delivery.peer.hello.process;
           directory.ask({ type: "subscribe" }, { timeoutMs: 60_000 }).then(

@@ -1,4 +1,7 @@
-/** Determines which nodes have to run after recovery, in which state, and which hosts may lose their data before. */
+/**
+ * Determines which nodes have to run after the recovery, and in which state. Also determines which hosts may lose their
+ * data before the recovery.
+ */
 
 import { type Configuration, findMember, getConfiguration, type Member } from "../../../raft/index.ts";
 import { isQuorum } from "../checkers/quorums.ts";
@@ -7,7 +10,9 @@ import { type Host, measureFiles, readIdentity } from "./host.ts";
 
 /** A log exceeds its limit until the next segment can be deleted, and its last frame may be large. */
 const LOG_BYTES_TOLERANCE = 8_192;
-/** The newest one, one that is being received, and those that were offered to followers. */
+/**
+ * A node keeps its newest snapshot, a snapshot that it is receiving, and the snapshots that it offered to followers.
+ */
 const MAX_SNAPSHOTS = 5;
 
 export class ExpectedEndState {
@@ -62,7 +67,7 @@ export class ExpectedEndState {
   isRegisteredByAll(id: string): boolean {
     const { disk, raft } = this.#getHost(id);
     const incarnation = readIdentity(disk, id)?.incarnation;
-    // Nodes that this one knows to be removed do not count, nor those that have left the first start for a bootstrapped cluster.
+    // A node does not count if this node knows that it was removed, or if it has joined a bootstrapped cluster.
     const counts = (other: Host): boolean =>
       other.id !== id &&
       other.isFoundingMember &&
@@ -103,12 +108,12 @@ export class ExpectedEndState {
     return configurations.every((each) => each.members.length === 0 || isQuorum(each, isPresent));
   }
 
-  /** Returns true if the node still has everything that it has promised to others. */
+  /** Returns true if the node's disk still has every vote and entry that the node has acknowledged. */
   isDataIntact(id: string): boolean {
     return this.#updateDataState(this.#getHost(id)) === "intact";
   }
 
-  /** The node was removed, but too few of the members that it knows are still members and could tell it. */
+  /** Returns true if the node was removed, but too few of the members that it knows are left to tell it so. */
   #cannotLearnOfRemoval(id: string): boolean {
     const { raft } = this.#getHost(id);
     const { configuration } = this.#raftChecker;

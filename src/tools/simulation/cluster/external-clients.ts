@@ -10,7 +10,7 @@ import { CLUSTER, type ClusterContext } from "./settings.ts";
 
 /** A client on a host of its own, or that of a node. */
 export interface SimulatedClient {
-  /** No other client of the run has it. */
+  /** Unique within the run. */
   readonly name: string;
   readonly process: Process;
   readonly client: Client;

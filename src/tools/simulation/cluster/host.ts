@@ -23,14 +23,14 @@ export interface Host {
   /** The name of its node. */
   readonly id: string;
   readonly isFoundingMember: boolean;
-  /** The node joins a running cluster: it is started with the addresses of other nodes. */
+  /** True if the node joins a running cluster. It is then started with the addresses of other nodes. */
   isJoining: boolean;
   port: number;
   disk: MemoryDisk;
   durableLog: DurableLog;
-  /** Null while the node is down, as are the next three. */
+  /** Null while the node is down. So are `node`, `machine` and `raft`. */
   process: Process | null;
-  /** Null until it has started. */
+  /** Null until `join` has returned. */
   node: ClusterNode | null;
   machine: StateMachine | null;
   raft: Raft | null;
@@ -40,14 +40,14 @@ export interface Host {
   starts: number;
   runsOldVersion: boolean;
   isShuttingDown: boolean;
-  /** The node does not start until a long outage ends. */
+  /** True while a long outage keeps the node from starting. */
   isSwitchedOff: boolean;
   dataState: DataState;
   corruptByte: CorruptByte | null;
   /** A flipped bit in a snapshot that is being received. It matters once the snapshot is complete. */
   corruptPartByte: CorruptByte | null;
   hasLostDisk: boolean;
-  /** It has lost a disk that another node had registered. */
+  /** True if the host has lost a disk that another node had registered. */
   hasLostRegisteredDisk: boolean;
   /** The active faults that slow down flushes. */
   readonly slowdowns: Set<{ readonly minSyncMs: number; readonly maxSyncMs: number }>;
@@ -57,9 +57,9 @@ export interface Host {
   maxApplyMs: number;
   /** The snapshots that the node has reported as received, and its state machine has not restored yet. */
   readonly pendingRestores: { readonly index: number; readonly isRepair: boolean }[];
-  /** The digests of the states that were restored before the core was created. */
+  /** The digests of the states that the node restored while it started, before `raft` was set. */
   readonly initialStates: number[];
-  /** A fault: the state machine applies the next command that matters twice. */
+  /** True while the fault `double-apply` is due. Commands are applied twice until this has changed the state. */
   appliesTwice: boolean;
   onNextStart: (() => void) | null;
 }
@@ -108,7 +108,7 @@ interface StoredIdentity {
   readonly incarnation: string;
   readonly clusterId: string | null;
   readonly admitted: boolean;
-  /** The names and incarnations of the nodes that this one has registered. */
+  /** The ids and incarnations of the nodes that this node has registered. */
   readonly members: readonly (readonly [id: string, incarnation: string])[];
 }
 
@@ -122,7 +122,7 @@ export function readIdentity(disk: MemoryDisk, id: string): StoredIdentity | nul
   }
 }
 
-/** Returns all log segments except the last one, whose last frame may look like a torn write if it is corrupt. */
+/** Returns all log segments except the last. In the last segment, a corrupt frame may look like a torn write. */
 export const getClosedSegments = (disk: MemoryDisk): string[] =>
   disk
     .paths()
@@ -155,7 +155,7 @@ export function flipRandomBit(disk: MemoryDisk, files: readonly string[], prng: 
   return { path, offset, value: disk.bytesOf(path)[offset] };
 }
 
-/** Marks the data as corrupt if a snapshot is complete that had a flipped bit while it was received. */
+/** Marks the data as corrupt if a bit flipped in a snapshot during its transfer, and the transfer is now complete. */
 export function checkReceivedSnapshot(host: Host): void {
   const { corruptPartByte, disk } = host;
   if (corruptPartByte === null || host.dataState !== "intact") return;
@@ -179,7 +179,8 @@ export function measureFiles(disk: MemoryDisk): { readonly logBytes: number; rea
   const sizesOf = (paths: readonly string[]): number[] => paths.map((path) => disk.bytesOf(path).byteLength);
   const segments = disk.paths().filter((path) => path.includes("/wal-"));
   const snapshots = disk.paths().filter((path) => path.includes(".snap") || path.endsWith(".part"));
-  // One large frame can make the oldest segment as large as the rest, and it stays while one of its entries is needed.
+  // Leaves out the oldest segment. A large frame can make it as large as all other segments together, and it stays
+  // while one of its entries is needed.
   const logBytes = sizesOf(segments.slice(1)).reduce((sum, bytes) => sum + bytes, 0);
   return { logBytes, snapshotBytes: sizesOf(snapshots) };
 }

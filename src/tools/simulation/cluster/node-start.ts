@@ -19,9 +19,9 @@ import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
 /**
- * A moment at which a fault is most likely to reveal a mistake:
+ * A moment at which a fault is most likely to reveal a bug:
  *
- * - `election-started`, `leader-elected`: no other node knows it yet.
+ * - `election-started`, `leader-elected`: no other node knows of the event yet.
  * - `snapshot-written`: a snapshot file has changed or a log segment was deleted, and this is not durable yet.
  */
 export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-written";
@@ -144,7 +144,7 @@ export class NodeStarter {
       joinUrls: isJoining ? this.#options.getJoinUrls(id) : [],
       dataDir: "/",
       environment: process.environment,
-      // Without the option, the secrets of the real process would count.
+      // Without `secret: "none"`, the node would use the secrets of the real process that runs the simulator.
       ...(hasSecrets ? {} : { secret: "none", insecure: true }),
       onEvent: (event) => {
         if (process.isAlive) this.#handleEvent(host, event);
@@ -175,7 +175,7 @@ export class NodeStarter {
     });
   }
 
-  /** The core was created from the data on the disk. */
+  /** Called when the node has created its Raft state from the data on its disk. */
   #recovered(host: Host, raft: Raft): void {
     const { raftChecker } = this.#options;
     const { id, corruptByte, durableLog, initialStates } = host;
@@ -194,7 +194,10 @@ export class NodeStarter {
     }
   }
 
-  /** The state machine has restored a snapshot: its own before the core exists, and later one from another node. */
+  /**
+   * Called when the state machine has restored a snapshot. While `raft` is null, that is the node's own snapshot. Later
+   * it is a snapshot from another node.
+   */
   #stateRestored({ id, raft, initialStates, pendingRestores }: Host, digest: number): void {
     if (raft === null) {
       initialStates.push(digest);
@@ -222,8 +225,8 @@ export class NodeStarter {
       this.#options.onLeader(id);
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
-    // If the node has stopped for the error, `onFailed` decides whether it was expected.
-    // A changed program may fail in its replay before `join` has returned.
+    // If the error has stopped the node, `onFailed` decides whether the error was expected. A node with changed code
+    // may fail in its replay, before `join` has returned.
     const mayStopEarly = event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`);
     if (event.type === "handler-failed" && !(host.node === null ? mayStopEarly : host.node.status().failure)) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);

@@ -30,17 +30,17 @@ export interface ManagedCluster {
   addAgain(id: string): void;
 }
 
-/** Larger clusters are slower to simulate, and find nothing more. */
+/** Larger clusters are slower to simulate, and reveal no more bugs. */
 const MAX_MEMBERS = 7;
 const TIMEOUT_MS = 3_000;
 const REQUEST_TIMEOUT_MS = 1_000;
 const MAX_PRIORITY = 2;
-/** How often a change concerns the leader, in addition to a random choice among all voters. */
+/** The probability that a change targets the leader. Otherwise it targets a random voter, which may also lead. */
 const LEADER_SHARE = 0.3;
 
-/** The time between two looks at a diverged node, in election timeouts. */
+/** The time between two checks for a diverged node, in election timeouts. */
 const WATCH_TIMEOUTS = 2;
-/** The probability that the operator adopts the state of a leader, which would have repaired the others anyway. */
+/** The probability that the operator adopts the leader's state, although the leader would repair the nodes anyway. */
 const NEEDLESS_CHANCE = 0.2;
 
 const CHANGES = [
@@ -79,7 +79,7 @@ export class Operator {
     node.ask(message, { timeoutMs: REQUEST_TIMEOUT_MS }).then(exit, exit);
   }
 
-  /** Looks at the cluster for as long as a node has diverged, and adopts a state if no other node can lead. */
+  /** Polls the cluster while a node has diverged. Adopts the state of a diverged node if no other node can lead. */
   watchDivergence(): void {
     if (this.#isWatching) return;
     const { scheduler, timing, prng } = this.#context;
@@ -147,7 +147,10 @@ export class Operator {
     return members.length < MAX_MEMBERS && this.#cluster.canAddHost;
   }
 
-  /** Returns a voter without which `minRemaining` voters remain, and the cluster can continue; null if there is none. */
+  /**
+   * Picks a voter to remove, demote or replace. Returns null if fewer than `minRemaining` voters would remain, or if
+   * the cluster could not continue.
+   */
   #pickVoter(configuration: Configuration, leader: string, prng: Prng, minRemaining: number): string | null {
     const { members } = configuration;
     const isStable = !isJoint(configuration) && members.every(({ promotion }) => promotion === null);

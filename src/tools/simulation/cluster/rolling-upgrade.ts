@@ -1,6 +1,7 @@
 /**
  * A rolling upgrade: the founding members start with an old version of the program, and are restarted one by one. A
- * rollback takes a node back to the old version for some time, with or without a pin that has prepared it.
+ * rollback takes a node back to the old version for some time. The workload may prepare the rollback by pinning the
+ * state machine to the old version.
  */
 
 import type { StateMachine } from "../../../machine/index.ts";
@@ -19,9 +20,9 @@ export interface UpgradedCluster {
   kill(id: string): boolean;
 }
 
-/** All nodes are upgraded by then. */
+/** All nodes are upgraded within this time. */
 const MAX_UPGRADE_MS = 2_500;
-/** The share of upgrades that are quick, and after which the nodes are rolled back at these times. */
+/** The share of upgrades with a rollback. These upgrades end early, and the rollback starts within `ROLLBACK_MS`. */
 const ROLLBACK_CHANCE = 0.5;
 const ROLLBACK_MS = { min: 1_000, max: 1_600 };
 const RETRY_MS = 50;
@@ -31,11 +32,11 @@ export class RollingUpgrade {
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #cluster: UpgradedCluster;
   readonly #options: RollingUpgradeOptions;
-  /** The times at which nodes are upgraded that still run the old version. */
+  /** For each node that runs the old version, the time of its upgrade. */
   readonly #upgradesMs = new Map<string, number>();
   readonly #hasRollback: boolean;
   #isComplete = false;
-  /** By member: whether the promise of the last pin still holds. */
+  /** For each member, returns whether the last pin still promises that the old version can start there. */
   readonly #prepared = new Map<string, () => boolean>();
 
   constructor(
@@ -76,7 +77,7 @@ export class RollingUpgrade {
     }
   }
 
-  /** A node has stopped with `MACHINE_MISSING`. It uses the new version from its next start on. */
+  /** Called when a node has stopped with `MACHINE_MISSING`. The node uses the new version from its next start on. */
   handleOutdated(id: string): void {
     if (this.#prepared.get(id)?.()) this.#context.report("rollback-prepared", `the older program stops on ${id}`);
     this.#upgradesMs.delete(id);
@@ -99,7 +100,7 @@ export class RollingUpgrade {
     return createOldMachine !== null && this.isOld(id) ? createOldMachine() : createMachine();
   }
 
-  /** Returns false if there is no old version. */
+  /** Makes the host start the old version for the next `forMs`. Returns false if there is no old version. */
   #useOldVersion(host: Host, forMs: number): boolean {
     const { scheduler } = this.#context;
     if (this.#options.createOldMachine === null) return false;

@@ -24,19 +24,19 @@ export interface ClusterSettings {
   /** The factor by which the timing is slower than usual. Faults and pauses of workers last longer by it. */
   readonly timeScale: number;
   readonly limits: Limits;
-  /** The nodes get only `peers`, and so the default timing and limits. */
+  /** True if the nodes get only the option `peers`, so that they use the default timing and limits. */
   readonly hasDefaults: boolean;
-  /** The budget of the idle periods, as a multiple of the other events. */
+  /** The number of events that all idle periods together may take, as a multiple of `DEFAULT_EVENTS`. */
   readonly idleShare: number;
-  /** How much faster than another a clock may run, if leaders use leases; null if they do not. */
+  /** The option `maxClockDrift` of the nodes. Null if leaders use no leases. */
   readonly maxClockDrift: number | null;
   /** The rates of the clocks of the nodes. */
   readonly clockRates: ClockRates;
-  /** The processes prove who they are with secrets. */
+  /** True if the processes authenticate with secrets. */
   readonly hasSecrets: boolean;
   /** The URL of the directory, if there is one. */
   readonly directories: readonly string[];
-  /** Most workers use the client that `join` returns, in the process of a node. */
+  /** True if most workers use the client that `join` returns, in the process of a node. */
   readonly hasWorkersOnNodes: boolean;
 }
 
@@ -50,7 +50,9 @@ export interface ClusterContext extends ClusterSettings {
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
 const DEFAULTS_CHANCE = 0.15;
 const IDLE_SHARE = 1;
-/** An idle hour of three nodes has about 300,000 events, even with a slow timing. So few runs last for hours. */
+/**
+ * Only few runs last for hours, because an idle hour of three nodes has about 300,000 events, even with slow timing.
+ */
 const LONG_RUN_CHANCE = 0.015;
 const LONG_RUN = {
   nodes: 3,
@@ -62,10 +64,10 @@ const LONG_RUN = {
 const LEASE_CHANCE = 0.5;
 const LEASE_CLOCKS = { maxClockDrift: 0.12, clockRates: { min: 0.95, max: 1.06 } };
 const OTHER_CLOCKS = { maxClockDrift: null, clockRates: INACCURATE_CLOCKS };
-/** The probability of accurate clocks, which reveal calls that exceed their timeout by little. */
+/** The probability that the clocks are accurate. Only then can the checks see that a call is slightly late. */
 const ACCURATE_CLOCKS_CHANCE = 0.35;
 const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
-/** Secrets take time, and make no difference to Raft. */
+/** Most runs have no secrets, because authentication costs processor time and makes no difference to Raft. */
 const SECRETS_CHANCE = 0.25;
 const DIRECTORY_CHANCE = 0.5;
 const WORKERS_ON_NODES_CHANCE = 0.5;

@@ -1,7 +1,7 @@
 /**
- * Starts a member with a disk that is not its own: an empty one, an older copy, or a copy while the original runs. That
+ * Starts a member with a wrong disk: an empty disk, an older copy of its disk, or a copy while the original runs. That
  * process has to stop before it leads. Nodes promise this only if they reach each other, so these faults come after all
- * others have ended. The checkers of Raft do not see the process, and the member returns with its own disk afterwards.
+ * other faults have ended. The Raft checkers do not see the process. Afterwards the member returns with its own disk.
  */
 
 import { joinWithHooks } from "../../../join/join.ts";
@@ -42,10 +42,10 @@ export interface WrongDisksOptions {
 
 const POLL_MS = 50;
 const MAX_STOP_MS = 5_000;
-/** Within this time, a node with the slowest clock has reported how far its disk has come. */
+/** Within this time, even a node with the slowest clock has told the other members how much of its log is durable. */
 const WATERMARK_MS = 500;
 const ACCURATE_CLOCK = { min: 1, max: 1 };
-/** The snapshots on the disk are those of an observed replica, which have their own format. */
+/** The node needs `observeReplica` only to read the snapshots on the disk, which have the format of that wrapper. */
 const NO_OBSERVER: ReplicaObserver = {
   needsState: () => false,
   checkState: () => {},
@@ -56,7 +56,7 @@ const NO_OBSERVER: ReplicaObserver = {
   restored: () => {},
 };
 
-/** Whether the members do not have the present URL of this node yet. */
+/** Returns true if the node has a new URL that is not in its configuration yet. */
 function isMoving({ id, port, raft }: Host): boolean {
   const member = raft === null ? undefined : findMember(getConfiguration(raft), id);
   return member !== undefined && member.url !== getUrl(id, port);
@@ -73,7 +73,8 @@ export class WrongDisks {
 
   inject(kind: WrongDiskFault, id: string, schedule: Schedule): void {
     const host = this.#options.getHost(id);
-    // Members that still wait for an earlier attempt to connect, or dial an old URL, do not reach the new process in time.
+    // Waits while other members still have a pending attempt to connect, or dial an old URL. They would not reach the
+    // new process in time.
     if (kind === "empty-seed" && (this.#context.network.hasAttemptTo(id) || isMoving(host))) {
       schedule(POLL_MS, () => this.inject(kind, id, schedule));
       return;

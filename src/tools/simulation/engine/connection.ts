@@ -6,7 +6,7 @@ import { IN_PROCESS } from "../../../platform/security/admission.ts";
 import type { EventOwner, Scheduler } from "./scheduler.ts";
 
 export interface NetworkProcess extends EventOwner {
-  /** Calls `act` when the process exits. `isHostUp`: the operating system is still running, and closes its connections. */
+  /** Calls `act` when the process exits. If `isHostUp`, the operating system still runs, and closes the connections. */
   onExit(act: (isHostUp: boolean) => void): void;
 }
 
@@ -21,7 +21,7 @@ export const FULL_SPEED: LinkSpeed = { delayMs: 0, jitterMs: 5, bytesPerMs: 100_
 
 /** A proxy that accepts connections, and ends them early. */
 export interface BrokenProxy {
-  /** Returns the number of messages, of both directions together, that a new connection delivers. */
+  /** Returns the number of messages that a new connection delivers before it ends, counting both directions. */
   getMessageCount(): number;
   /** The code of the close frames that it sends to both ends; `ABNORMAL_CLOSURE` for a reset. */
   readonly closeCode: number;
@@ -30,13 +30,13 @@ export interface BrokenProxy {
 /** One direction between two hosts. */
 export interface Route {
   readonly latencyMs: number;
-  /** The active faults that slow it down. The slowest one counts. */
+  /** The active faults that slow the route down. The slowest fault determines the speed. */
   readonly slowdowns: Set<LinkSpeed>;
   /** The active faults that interrupt it. */
   readonly cuts: Set<object>;
   /** The active faults that end the connections that are opened in this direction. */
   readonly proxies: Set<BrokenProxy>;
-  /** The time at which it was last restored. */
+  /** The last time at which a cut of the route ended. */
   restoredMs: number;
 }
 
@@ -59,7 +59,7 @@ type Handlers = Omit<SocketHandlers, "onOpen"> & Partial<Pick<SocketHandlers, "o
 /** The close code of a connection that ended without a close frame (RFC 6455, 7.1.5). */
 export const ABNORMAL_CLOSURE = 1006;
 const CLOSE_TIMEOUT_MS = 1_000;
-/** The socket buffers of both operating systems. The sender sees only what exceeds them as buffered. */
+/** The size of the socket buffers of both operating systems. Only bytes beyond this count as `bufferedBytes`. */
 const SOCKET_BUFFER_BYTES = 64 * 1024;
 /** The size of the packet that opens a connection. */
 const SYN_BYTES = 60;
@@ -87,7 +87,7 @@ class Stream {
   /** The packets on their way, oldest first. */
   #packets: Packet[] = [];
   #bytes = 0;
-  /** The time at which the last packet has left the sender: on a slow route they leave one after the other. */
+  /** The time at which the last packet leaves the sender. On a slow route, packets leave one after the other. */
   #lastSentMs = 0;
   #delivery: Timer | null = null;
 
@@ -149,7 +149,8 @@ class Stream {
     const receiver = this.#receiver();
     const process = receiver?.isAlive === true ? receiver : null;
     const atMs = Math.max(first.arrivalMs, process?.pausedUntilMs ?? 0);
-    // The event belongs to no process: if the receiver has exited, its operating system answers.
+    // The event belongs to no process, so that it also runs after the receiver has exited. The receiver's operating
+    // system answers then.
     this.#delivery = this.#scheduler.schedule(atMs - this.#scheduler.nowMs, "message", null, () => this.#deliver());
   }
 
@@ -167,7 +168,7 @@ class Stream {
     this.scheduleDelivery();
   }
 
-  /** Returns the time at which the last of these bytes leaves, after all that are already waiting. */
+  /** Queues bytes behind the bytes that already wait. Returns the time at which the last byte leaves the sender. */
   #transmit(bytes: number): number {
     this.#lastSentMs = Math.max(this.#lastSentMs, this.#scheduler.nowMs) + transmissionMs(this.#route, bytes);
     return this.#lastSentMs;
@@ -179,7 +180,7 @@ interface ConnectionEnd {
   /** Null at the server until it has accepted the connection. */
   process: NetworkProcess | null;
   handlers: Handlers | null;
-  /** `closing`: it has sent a close frame and waits for the answer. */
+  /** `closing` means that this end has sent a close frame, and waits for the answer. */
   state: "connecting" | "open" | "closing" | "closed";
   readonly outgoing: Stream;
   readonly socket: Socket;

@@ -138,7 +138,10 @@ export class SimulatedNetwork implements Routing {
     return this.#hostsDown.has(host);
   }
 
-  /** An attempt that has started while the host was down gets no answer, and lasts until its timeout. */
+  /**
+   * Returns true if a connection to the host is still being opened. An attempt that started while the host was down
+   * gets no answer, and lasts until its timeout.
+   */
   hasAttemptTo(host: string): boolean {
     return [...this.#connections].some((connection) => connection.isConnectingTo(host));
   }
@@ -172,7 +175,7 @@ export class SimulatedNetwork implements Routing {
     accept: (socket: AcceptedSocket) => void,
   ): Promise<Listener> {
     const address = `${process.name}:${port}`;
-    // A pending promise may call this after the process has exited, which must not occupy the port.
+    // A pending promise may call this after the process has exited. A dead process must not occupy the port.
     if (!process.isAlive) return new Promise(() => {});
     if (this.#listeners.has(address)) throw new ConclaveError("ADDRESS_IN_USE", `${address} is in use`);
     const listener = { process, accept };

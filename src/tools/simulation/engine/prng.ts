@@ -29,15 +29,15 @@ export class Prng {
     return Math.floor(this.next() * end);
   }
 
-  /** Returns a number between two others, evenly distributed. */
+  /** Returns a number between `min` and `max`, evenly distributed. */
   between(min: number, max: number): number {
     return min + (max - min) * this.next();
   }
 
-  /** Returns a number between two others that is mostly near `min`. */
+  /** Returns a number between `min` and `max` that is usually near `min`. */
   skewed(min: number, max: number): number {
     const x = this.next();
-    // A power, not a logarithm: runtimes disagree about the last digit of logarithms.
+    // Uses a power and not a logarithm, because runtimes disagree about the last digit of logarithms.
     return min + (max - min) * x * x * x * x;
   }
 
@@ -46,14 +46,18 @@ export class Prng {
     return this.next() < probability;
   }
 
-  /** @throws RangeError if there are no items */
+  /**
+   * Returns a random item.
+   *
+   * @throws RangeError if there are no items
+   */
   pick<T>(items: readonly T[]): T {
     const item = items[this.below(items.length)];
     if (item === undefined) throw new RangeError("there are no items to pick from");
     return item;
   }
 
-  /** Returns a new generator. Numbers drawn from it do not affect this one. */
+  /** Returns a new generator, whose seed is drawn from this generator. After that, the two are independent. */
   fork(): Prng {
     return new Prng(this.below(2 ** 32));
   }

@@ -26,10 +26,15 @@ export interface ClockRates {
   readonly max: number;
 }
 
-/** Far less accurate than real clocks: an isolated leader may take long to step down while the next one already leads. */
+/**
+ * Far less accurate than real clocks, so that an isolated leader may still lead long after the next leader was elected.
+ */
 export const INACCURATE_CLOCKS: ClockRates = { min: 0.6, max: 1.6 };
 const NEARLY_ACCURATE_CLOCKS: ClockRates = { min: 0.98, max: 1.02 };
-/** Exceeds the rounding error of a converted delay. A timer that fires too early would be set again for 0 ms. */
+/**
+ * Added to each delay, to exceed the rounding error of its conversion to virtual time. A timer that fired too early
+ * would be set again for 0 ms.
+ */
 const ROUNDING_MS = 1e-6;
 const SYNC_MS = [0, 1] as const;
 const READ_MS = [0, 0.5] as const;
@@ -53,8 +58,9 @@ export class Process implements NetworkProcess {
   /** The end of the last pause. */
   lastPauseEndMs = Number.NEGATIVE_INFINITY;
   /**
-   * The end of the last slow event, which the clock shows at once. It does not show the end of a pause: a long promise
-   * chain may still run when that begins, and its messages would arrive before the time at which it sent them.
+   * The time until which `spendTime` has blocked the process. The clock jumps to this time at once. The clock does not
+   * jump to the end of a pause, because a long promise chain may still run when the pause begins. The messages of that
+   * chain would then arrive before the time at which they were sent.
    */
   #spentUntilMs = 0;
   /** The sum of all jumps of the wall clock. */
@@ -97,7 +103,7 @@ export class Process implements NetworkProcess {
     for (const act of this.#beforeEvent) act();
   }
 
-  /** @param isHostUp the operating system is still running, and closes the connections of the process */
+  /** @param isHostUp true if the operating system still runs, and closes the connections of the process */
   kill(isHostUp: boolean): void {
     if (!this.isAlive) return;
     this.isAlive = false;
@@ -162,14 +168,17 @@ export class Process implements NetworkProcess {
   }
 }
 
-/** Half of the clocks are nearly accurate, if that is within the range. */
+/** Picks a rate within the range. Half of the clocks are nearly accurate, if the range allows that. */
 function randomClockRate(prng: Prng, { min, max }: ClockRates): number {
   const isNearlyAccurate = prng.chance(0.5) && min <= 1 && max >= 1;
   if (!isNearlyAccurate) return prng.between(min, max);
   return prng.between(Math.max(min, NEARLY_ACCURATE_CLOCKS.min), Math.min(max, NEARLY_ACCURATE_CLOCKS.max));
 }
 
-/** Returns a clock with the virtual time, which no process of the cluster knows. */
+/**
+ * Returns a clock that shows the true virtual time. The processes of the cluster only have their own, inaccurate
+ * clocks.
+ */
 export const getVirtualClock = (scheduler: Pick<Scheduler, "nowMs">): Pick<Clock, "nowMs" | "timeMs"> => ({
   nowMs: () => scheduler.nowMs,
   timeMs: () => EPOCH_MS + Math.floor(scheduler.nowMs),

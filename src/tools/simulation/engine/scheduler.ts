@@ -32,8 +32,8 @@ interface ScheduledEvent {
 export type AfterEvent = (owner: EventOwner | null, kind: EventKind) => void;
 
 /**
- * The number of microtask turns between two events. Promise chains that need more are interleaved with the next events:
- * no real event loop does that, but the order is the same on every runtime.
+ * The number of microtask turns between two events. A promise chain that needs more turns is interleaved with the next
+ * events. No real event loop does that, but this way the order is the same on every runtime.
  */
 const MICROTASK_TURNS_PER_EVENT = 8;
 
@@ -56,7 +56,7 @@ export class Scheduler {
     return this.#owner;
   }
 
-  /** @param owner null for an event that happens whatever becomes of the processes */
+  /** @param owner null for an event that also runs if processes are paused or have exited */
   schedule(delayMs: number, kind: EventKind, owner: EventOwner | null, run: () => void): Timer {
     const event: ScheduledEvent = { atMs: this.nowMs + Math.max(0, delayMs), order: this.#order++, kind, owner, run };
     this.#push(event);

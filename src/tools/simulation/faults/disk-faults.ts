@@ -19,7 +19,7 @@ export class DiskFaults {
     return () => void slowdowns.delete(slowdown);
   }
 
-  /** Fills the disk, also for later processes. */
+  /** Fills the disk. It stays full across restarts of the node, until the returned function is called. */
   fill(id: string, freeBytes: number): Undo {
     const host = this.#getHost(id);
     const filler = {};
@@ -30,7 +30,7 @@ export class DiskFaults {
     };
   }
 
-  /** Ends with the process at the latest. Returns null unless the node has started. */
+  /** Makes the node run out of file descriptors, at most until its process exits. Returns null if it is not running. */
   useUpDescriptors(id: string): Undo | null {
     const { node, disk, isShuttingDown } = this.#getHost(id);
     if (node === null || isShuttingDown) return null;
@@ -76,7 +76,7 @@ export class DiskFaults {
   /** Flips a bit on the disk of a running node. Returns the path of the file, or null if nothing was changed. */
   corruptWhileRunning(id: string, prng: Prng): string | null {
     const host = this.#getHost(id);
-    // A node that is still starting reads everything.
+    // Skips a node that is still starting, because it is about to read all of its files.
     if (host.node === null || host.dataState !== "intact") return null;
     const { disk } = host;
     const partial = disk.paths().filter((path) => path.endsWith(".part"));
@@ -84,7 +84,7 @@ export class DiskFaults {
       host.corruptPartByte = flipRandomBit(disk, partial, prng);
       return host.corruptPartByte?.path ?? null;
     }
-    // The checkers have not read a snapshot whose name is not durable yet.
+    // Only durable snapshots are corrupted, because the checkers read a snapshot when it becomes durable.
     const durable = getNewestSnapshot(disk).filter((path) => disk.durableBytesOf(path) !== null);
     const snapshots = prng.chance(0.6) ? durable : [];
     host.corruptByte = flipRandomBit(disk, snapshots.length > 0 ? snapshots : getClosedSegments(disk), prng);

@@ -19,12 +19,12 @@ const FULL_UNTIL_RECOVERY = 0.2;
 const RESPONSE_BYTES = 50;
 /** On a slow link, a response takes as long as this number of heartbeats. */
 const HEARTBEATS_PER_RESPONSE = 4;
-/** Longer than the time to live of the locks in the workload: clients lose what they hold. */
+/** Longer than the time to live of the locks in the workload, so that clients lose their locks. */
 const MAX_CLIENT_FAULT_MS = 1_200;
 const CLIENT_DELAY_MS = { min: 30, max: 150 };
 /** Longer than most restarts. */
 const ROLLBACK_MS = { min: 500, max: 4_000 };
-/** A handshake has four messages. */
+/** The handshake has four messages, so the proxy ends a connection during the handshake or soon after it. */
 const MAX_PROXY_MESSAGES = 6;
 /** A reset, or a close frame: normal, going away, internal error, service restart. */
 const PROXY_CLOSE_CODES = [ABNORMAL_CLOSURE, ABNORMAL_CLOSURE, 1000, 1001, 1011, 1012];
@@ -47,7 +47,7 @@ export class FaultInjector {
     this.#lasting = new LastingFaults(options);
   }
 
-  /** Cancels what faults were still going to do. */
+  /** Cancels the remaining steps of all faults. */
   stop(): void {
     this.#isStopped = true;
     this.#lasting.stop();
@@ -132,7 +132,7 @@ export class FaultInjector {
       case "restarted-voters":
         return this.#restartVoters(id, durationMs);
       case "partition": {
-        // Includes clients and the directory: some clients do not learn of a new leader.
+        // The sides include the clients and the directory, so some clients do not learn of a new leader.
         const side = cluster.hosts.filter(() => prng.chance(0.5));
         const others = cluster.hosts.filter((host) => !side.includes(host));
         return this.#partition(side, others, durationMs);
@@ -304,14 +304,16 @@ export class FaultInjector {
   }
 
   /**
-   * In half of the cases, the leader's messages are lost while delayed responses still arrive: it seems to have contact with
-   * a majority for a while, and others can elect a new leader and commit entries.
+   * Isolates the leader together with some clients. In half of the cases, only the leader's outgoing messages are lost,
+   * and delayed responses still arrive. The leader then believes for a while that it reaches a majority, while the
+   * other nodes elect a new leader and commit entries.
    */
   #leaveStaleLeader(prng: Prng, durationMs: number): string | null {
     const { cluster, network, timing } = this.#options;
     const { leader, ids, hosts } = cluster;
     if (leader === null) return null;
-    // The uncommitted entries of the old leader then conflict with the first entry of the next one (paper, Figure 8).
+    // Sometimes isolates the next leader too. Its first entry then conflicts with the uncommitted entries of the old
+    // leader (paper, Figure 8).
     if (prng.chance(0.3)) this.#isolateAt("leader-elected", durationMs);
     const clients = this.#randomClients(prng);
     const others = hosts.filter((host) => host !== leader && !clients.includes(host));
@@ -346,8 +348,9 @@ export class FaultInjector {
   }
 
   /**
-   * A node that hears nothing from the leader starts an election. The others would reject it, because they have just heard
-   * from the leader, but they restart and forget it. The leader is isolated.
+   * Cuts `candidate` off from the leader, so that it starts an election. The other followers would reject the
+   * candidate, because they have just heard from the leader. The fault restarts them, so that they forget this, and
+   * isolates the leader.
    */
   #restartVoters(candidate: string, durationMs: number): string | null {
     const { cluster, scheduler, timing } = this.#options;

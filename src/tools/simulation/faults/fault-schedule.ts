@@ -9,12 +9,12 @@ import { FaultInjector } from "./fault-injector.ts";
 import type { FaultInjectorOptions } from "./options.ts";
 import { FAULT_PROFILES, FAULTS, type FaultKind, type FaultProfile } from "./profiles.ts";
 
-/** The number of the fault after recovery, however many there were before. */
+/** The number of the one fault that follows the recovery. It is fixed, so it does not depend on earlier faults. */
 const LAST_FAULT = 0;
 
 const KINDS = Object.keys(FAULTS) as FaultKind[];
 
-/** The share of runs with all faults of their profile. Some mistakes need many kinds together. */
+/** The share of runs with all kinds of faults of their profile. Some bugs show only with many kinds together. */
 const ALL_KINDS_CHANCE = 0.3;
 /** Long runs always have these kinds if their profile has them, and with this weight. */
 const IDLE_KINDS: readonly FaultKind[] = ["long-outage", "idle-period"];
@@ -27,7 +27,7 @@ export interface FaultScheduleOptions extends FaultInjectorOptions {
   readonly only: ReadonlySet<number> | null;
   /** The kinds of faults that occur; null if the seed picks them. */
   readonly kinds: readonly FaultKind[] | null;
-  /** The run is meant to last for hours. */
+  /** True if the run is meant to last for virtual hours. */
   readonly isLong: boolean;
   /** Returns true while no fault may start. */
   isPostponed(): boolean;
@@ -41,7 +41,10 @@ export class FaultSchedule {
   readonly #injector: FaultInjector;
   readonly #profile: FaultProfile;
   readonly #intervals: Prng;
-  /** Separate from the intervals, so that faults keep their times if fewer nodes have to be restarted. */
+  /**
+   * Draws the delays of restarts. It is separate from `#intervals`, so that removing a crash from a run does not change
+   * the times of the other faults.
+   */
   readonly #restarts: Prng;
   #faults = 0;
   #isStopped = false;
@@ -61,7 +64,8 @@ export class FaultSchedule {
     const { first, intervalMs } = this.#profile;
     const isFirst = this.#faults === 0 && first !== undefined;
     const { scheduler, timeScale, idle, isPostponed } = this.#options;
-    // Operations take no longer with a slow timing, and use up the events of a run. So faults slow down less.
+    // The intervals grow only with the square root of `timeScale`. Operations are as fast as ever with a slow timing,
+    // so they would use up the events of the run after few faults.
     const delayMs = isFirst ? 0 : this.#intervals.between(0, 2 * intervalMs * Math.sqrt(timeScale));
     scheduler.schedule(delayMs, "fault", null, () => {
       if (this.#isStopped) return;
@@ -85,7 +89,7 @@ export class FaultSchedule {
     const wrongDisks = this.kinds.filter(isWrongDiskFault);
     const last = wrongDisks.length > 0 ? this.#intervals.pick(wrongDisks) : this.#profile.last;
     const { cluster } = this.#options;
-    // It isolates the leader: the others need a majority to elect another one.
+    // The last fault isolates the leader, so the other nodes must be a majority that can elect a new leader.
     if (last === undefined || !cluster.endState.canContinueWithout(cluster.leader)) return false;
     this.#inject(LAST_FAULT, last);
     return true;
@@ -113,7 +117,7 @@ export class FaultSchedule {
     if (prng.chance(ALL_KINDS_CHANCE)) return all;
     const count = Math.min(all.length, PICKED_KINDS.min + prng.below(PICKED_KINDS.max - PICKED_KINDS.min + 1));
     const picked = new Set<FaultKind>();
-    // Rare kinds get more than their share.
+    // Half of the picks ignore the weights, so that rare kinds are picked more often.
     while (picked.size < count) picked.add(prng.chance(0.5) ? prng.pick(all) : this.#pickKind(prng, all));
     return [...picked, ...all.filter((kind) => this.#options.isLong && IDLE_KINDS.includes(kind))];
   }

@@ -1,6 +1,6 @@
 /**
  * Periods in which no operation and no fault starts. They have few events per second, so a run can last for virtual
- * hours. Their events have a budget of their own.
+ * hours. Their events do not count for the option `events`, but have a separate budget.
  */
 
 import type { Scheduler } from "../engine/scheduler.ts";

@@ -1,4 +1,4 @@
-/** Faults that last for much of a run. The cluster has to work during most of them, if more slowly. */
+/** Faults that last for much of a run. The cluster has to keep working during most of them, although more slowly. */
 
 import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
@@ -7,13 +7,13 @@ import { formatMs } from "./profiles.ts";
 
 export type LastingFault = "slow-disks" | "long-round-trips" | "busy-program" | "long-outage" | "idle-period";
 
-/** The start of a fault. */
+/** A fault that has started: its description, and the functions that end it. */
 interface Started {
   readonly detail: string;
   readonly undo: readonly Undo[];
 }
 
-/** The share of faults that concern all nodes. The others concern some of them. */
+/** The share of faults that affect all nodes. The other faults affect a random subset of the nodes. */
 const ALL_NODES_SHARE = 0.5;
 const UNTIL_RECOVERY_SHARE = 0.7;
 const DURATION_MS = { min: 1_000, max: 20_000 };
@@ -23,7 +23,9 @@ const FLUSH_MS = [1, 10, 30, 100, 100, 200, 300, 400, 400, 1_000];
 const MIN_FLUSH_SHARE = 0.8;
 const ROUND_TRIP_MS = { min: 20, max: 350 };
 const MAX_BLOCK_MS = [100, 400, 1_500];
-/** Unless all hosts are down, the budget ends the longer periods first. */
+/**
+ * The longest durations of idle periods. Unless all hosts are down, the budget of events ends a long period earlier.
+ */
 const MAX_IDLE_MS = [15_000, 120_000, 3_600_000, 4 * 3_600_000];
 /** Clients work for up to this time after an outage has started, and before it ends. */
 const MAX_ACTIVE_MS = 1_500;
@@ -31,7 +33,7 @@ const OUTAGES = ["nodes-down", "nodes-down", "nodes-isolated", "client-isolated"
 
 export class LastingFaults {
   readonly #options: FaultInjectorOptions;
-  /** The end of each active fault. There is at most one of a kind. */
+  /** The function that ends each active fault. At most one fault of each kind is active. */
   readonly #active = new Map<LastingFault, Undo>();
 
   constructor(options: FaultInjectorOptions) {
@@ -86,7 +88,7 @@ export class LastingFaults {
     return { detail: `${ids.join(" ")}, ${formatMs(maxSyncMs)} per flush`, undo };
   }
 
-  /** The nodes are far from each other, and from all other hosts. */
+  /** Delays the messages between each of these nodes and every other host. */
   #delayMessages(ids: readonly string[], prng: Prng): Started {
     const { network, cluster } = this.#options;
     const roundTripMs = prng.between(ROUND_TRIP_MS.min, ROUND_TRIP_MS.max);
@@ -152,7 +154,7 @@ export class LastingFaults {
       case "client-isolated":
         return isolate([workers.pickClient(prng) ?? first]);
       case "site-down": {
-        // Clients that wait for the nodes would use up the budget within minutes.
+        // Also stops the clients, because their retries would use up the budget of idle events within minutes.
         const resume = [...cluster.clients.clients.keys()].map((name) => workers.switchOff(name));
         return { detail: "all nodes and clients down", undo: [...switchOff(nodes), ...resume] };
       }

@@ -56,11 +56,12 @@ export const FAULTS = {
   pause: "A node's event loop is blocked.",
   "clock-jump": "The wall clock of a host is set forwards or backwards.",
   isolation: "A node cannot reach any other node.",
-  "one-way-partition": "The messages of a node do not reach some of the others, while it receives theirs.",
+  "one-way-partition":
+    "The messages of a node do not reach some other nodes, while the node still receives their messages.",
   "lost-heartbeats": "A follower receives nothing from the leader, while the leader receives its messages.",
   "link-down": "Two nodes cannot reach each other.",
   "election-isolation":
-    "The next leader is isolated before its first entry leaves it (Figure 8), or the next candidate in its new term.",
+    "The next leader is isolated before it has sent an entry (Figure 8), or the next candidate is isolated.",
   "needless-election":
     "The leader is isolated until another node becomes a candidate, which is then isolated in its new term.",
   "stale-leader": "The leader is partitioned away together with some clients, which continue to use it.",
@@ -110,7 +111,7 @@ export type FixedProfile = Exclude<Profile, "replicas">;
 export interface FaultProfile {
   /** The average time between two faults. */
   readonly intervalMs: number;
-  /** How long a node stays down, or a link cut or slow, at most. */
+  /** The longest time for which a node stays down, or a link stays cut or slow. */
   readonly maxDurationMs: number;
   /** `skewed`: most faults are short. `between`: all durations are equally likely. */
   readonly durations: "skewed" | "between";
@@ -122,7 +123,7 @@ export interface FaultProfile {
   readonly weights: Partial<Record<FaultKind, number>>;
 }
 
-/** `replicas/platform.ts` has the faults of the profile `replicas`. */
+/** The faults of each profile. The faults of the profile `replicas` are in `replicas/platform.ts`. */
 export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   calm: {
     intervalMs: 250,

@@ -1,4 +1,4 @@
-/** Checks that the votes are with replicas that keep the cluster available. */
+/** Checks that the voters are chosen so that the cluster of replicas stays available. */
 
 import type { Configuration } from "../../../raft/index.ts";
 import { getVoterSets, isQuorum } from "../checkers/quorums.ts";
@@ -19,11 +19,13 @@ const describeVoters = (configuration: Configuration): string =>
     .join(" and ");
 
 export class AvailabilityChecker {
-  /** Only a replica that leaves may lower the number of voters below this. */
+  /** The number of voters must not fall below this. The platform resets it to 0 before it stops a replica. */
   minVoters = 0;
-  /** While a release that is going to crash runs: the other replicas. */
+  /** While a release runs that is going to crash, the replicas of the old release. Null at other times. */
   healthy: readonly Pod[] | null = null;
-  /** Until this time, a replica may be ready because it has not noticed a fault. */
+  /**
+   * Until this time, `loss-tolerated` is not checked, because a replica may be ready without having noticed a fault.
+   */
   excusedUntilMs = 0;
   readonly #fleet: Pick<Fleet, "pods">;
   readonly #report: ReportViolation;
@@ -50,12 +52,12 @@ export class AvailabilityChecker {
     }
   }
 
-  /** Returns a replica whose loss would stop the cluster, if three of its replicas are ready. */
+  /** Returns a replica whose loss would stop the cluster, although three members are ready. That is a violation. */
   #findNeeded(configuration: Configuration): Pod | undefined {
     const { pods } = this.#fleet;
     if (pods.length < 3) return undefined;
     const needed = pods.find((_, i) => !hasQuorum(configuration, pods.toSpliced(i, 1)));
-    // A replica that sees no cluster is ready for the first start.
+    // A replica with an empty log does not count. It reports ready only so that the first deployment can complete.
     const isReadyMember = (pod: Pod): boolean => pod.raft?.log.lastIndex !== 0 && isReady(pod);
     return needed !== undefined && pods.filter(isReadyMember).length >= 3 ? needed : undefined;
   }

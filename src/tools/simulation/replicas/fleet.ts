@@ -1,4 +1,7 @@
-/** Identical replicas as a platform runs them: each with an address from a pool, a disk, and a name that lists them. */
+/**
+ * Identical replicas, as a platform such as Kubernetes runs them. Each has a disk and an address from a pool. One DNS
+ * name lists the addresses of all replicas.
+ */
 
 import type { ClusterNode, ReplicaOptions } from "../../../join/index.ts";
 import { joinWithHooks } from "../../../join/join.ts";
@@ -20,10 +23,10 @@ import type { ReportViolation } from "../invariants.ts";
 
 export const OPTIONS = { discover: `app.internal:${PORT}`, secret: "none", insecure: true } as const;
 
-/** So few that new replicas get the addresses of old ones. */
+/** The pool is small, so that new replicas often get the addresses of old replicas. */
 const ADDRESSES = Array.from({ length: 24 }, (_, i) => `10.0.0.${i + 1}`);
 const HOSTS = ["h1", "h2", "h3", "h4", "h5", "h6"];
-/** The name lists a new replica, and forgets an old one, within this time. */
+/** Within this time, the DNS name lists a new replica, and stops listing a replica that has ended. */
 export const MAX_DNS_LAG_MS = 1_500;
 /** Small, so that new replicas fetch snapshots. */
 const LIMITS = { ...DEFAULT_LIMITS, maxLogBytes: 16_384, maxSegmentBytes: 2_048 };
@@ -36,22 +39,25 @@ export interface Volume {
   readonly log: DurableLog;
 }
 
-/** One process. */
+/** One process of a replica. */
 export interface Pod {
   readonly process: Process;
   readonly host: string;
   readonly volume: Volume;
   readonly events: NodeEvent[];
-  /** The time for which the name lists it. */
+  /** The period in which the DNS name lists the address of this pod. */
   readonly listed: { readonly fromMs: number; untilMs: number };
-  /** To a `blind` replica, the name lists only those like it. A `hidden` one is not listed to the others either. */
+  /**
+   * DNS shows a `blind` pod only the other blind pods, and a `hidden` pod only the other hidden pods. Pods with the
+   * view `all` see each other and the blind pods, but not the hidden pods.
+   */
   view: "all" | "blind" | "hidden";
   syncMs: readonly [min: number, max: number];
   raft: Raft | null;
   /** Null until `join` has returned. */
   node: ClusterNode | null;
   readyPage: Page | undefined;
-  /** Its listeners for signals and for the exit. Without them, a signal ends the process at once. */
+  /** The node's listeners for signals and for the exit. Without listeners, a signal ends the process at once. */
   stopActions: StopActions | null;
 }
 
@@ -77,10 +83,10 @@ export function isReady({ readyPage, node }: Pod): boolean {
 export class Fleet {
   /** The running processes, the oldest first. */
   pods: readonly Pod[] = [];
-  /** The checker of Raft knows only one generation of a cluster. */
+  /** False after a new cluster was forced, because `RaftChecker` can follow only one generation of a cluster. */
   isChecked = true;
   readonly #options: FleetOptions;
-  /** Also those that have ended. */
+  /** All pods, including the pods that have ended. */
   readonly #all: Pod[] = [];
 
   constructor(options: FleetOptions) {
@@ -121,7 +127,11 @@ export class Fleet {
     return pod;
   }
 
-  /** Ends the process. @param isHostUp otherwise writes that are not flushed are lost, and its links stay open */
+  /**
+   * Ends the process of a pod.
+   *
+   * @param isHostUp false if the host fails too. Unflushed writes are then lost, and peers do not notice the end.
+   */
   kill(pod: Pod, isHostUp = true): void {
     const { scheduler, network, prng, raftChecker } = this.#options;
     const { process, volume } = pod;

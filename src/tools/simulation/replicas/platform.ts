@@ -1,4 +1,7 @@
-/** The steps of a platform and its operator: deployments, scaling and faults. Each step checks its own promises. */
+/**
+ * The steps of a platform and its operator: deployments, scaling and faults. Each step checks what Conclave promises
+ * for that step.
+ */
 
 import { bootstrap } from "../../../join/index.ts";
 import { hasCode } from "../../../platform/errors.ts";
@@ -27,10 +30,13 @@ const MAX_SETTLE_MS = 60_000;
 const OUTAGE_MS = 12_000;
 const TRANSFER_MS = 200;
 const DISTURBED_CHANCE = 0.4;
-/** The guide says that a replica is proven after this time, and at the first start after the shorter one. */
+/**
+ * The guide promises that a new replica counts as stable after this time. `FIRST_STABLE_MS` applies instead at the
+ * first start of the cluster.
+ */
 const STABLE_MS = 10_000;
 const FIRST_STABLE_MS = 3_000;
-/** Allows for clocks that run fast. */
+/** A crashing release lives for at most this share of the stable time, because clocks may run fast. */
 const SHORTLY_BEFORE = 0.9;
 
 const hasKeptVote = ({ events }: Pod): boolean => events.some(({ type }) => type === "vote-kept");
@@ -46,7 +52,7 @@ export interface PlatformOptions {
   readonly report: ReportViolation;
 }
 
-/** Its description, and a function that carries it out. */
+/** The description of a step, and the function that carries it out. */
 type Step = readonly [detail: string, run: () => Promise<void>];
 
 export class Platform {
@@ -57,7 +63,7 @@ export class Platform {
   readonly #availability: AvailabilityChecker;
   readonly #prng: Prng;
   readonly #report: ReportViolation;
-  /** Links, disks or processes fail at the same time as the step. */
+  /** True while `#disturb` makes links, disks or processes fail during a step. */
   #isDisturbed = false;
 
   constructor({ scheduler, network, fleet, programs, availability, prng, report }: PlatformOptions) {
@@ -70,7 +76,10 @@ export class Platform {
     this.#report = report;
   }
 
-  /** The first deployment. Without a claim, it has to become ready before the operator founds the cluster, twice. */
+  /**
+   * Makes the first deployment. Without the option `claim`, the replicas have to become ready first. The operator then
+   * bootstraps the cluster twice, and the second bootstrap has to be rejected.
+   */
   async found(size: number, hasClaim: boolean): Promise<void> {
     const pods = this.#startSome(size);
     if (!hasClaim) {
@@ -90,7 +99,9 @@ export class Platform {
     await this.settle();
   }
 
-  /** Returns null if the replicas are too few for this kind. */
+  /**
+   * Returns a step for this kind of fault. Returns null if the kind does not apply, or if there are too few replicas.
+   */
   plan(kind: FaultKind, prng: Prng): Step | null {
     const { pods, leader = prng.pick(pods) } = this.#fleet;
     const victim = prng.chance(0.5) ? leader : prng.pick(pods);
@@ -139,7 +150,9 @@ export class Platform {
     this.#programs.excusedUntilMs = Math.min(this.#programs.excusedUntilMs, this.#scheduler.nowMs);
   }
 
-  /** A majority of the voters loses its disks. Does nothing if no replica with data would be left. */
+  /**
+   * Destroys a majority of the voters, and forces a new cluster. Does nothing if no replica with data would be left.
+   */
   async loseMajority(): Promise<void> {
     const fleet = this.#fleet;
     const voters = fleet.pods.filter((pod) => findVoter(this.#configuration, idOf(pod)) !== undefined);
@@ -149,7 +162,8 @@ export class Platform {
     for (const pod of lost) this.#destroy(pod);
     this.#startSome(lost.length);
     await this.#sleep(2 * OUTAGE_MS);
-    // A replica that has missed a change of the members may believe that it reaches a majority. It refers to the others.
+    // Every replica has to name the remedy in its log. The exception is a replica that has missed a change of the
+    // members: it may believe that it reaches a majority, and refers to the other replicas.
     const changeOf = ({ raft }: Pod): number => (raft == null ? 0 : getConfigurationEntry(raft).index);
     const lastChange = Math.max(...fleet.pods.map(changeOf));
     const advice = fleet.pods.flatMap((pod) => {
@@ -211,7 +225,10 @@ export class Platform {
     return [`a ${isRolling ? "rolling" : "blue/green"} deployment of ${size} that crash soon after ${moment}`, deploy];
   }
 
-  /** Stops old replicas while a release runs. A new voter leads in between, as it may after an election. */
+  /**
+   * Stops old replicas while a release runs. After each stop, transfers leadership to a voter of the new release, which
+   * could also happen in an election.
+   */
   async #retireUnder(release: readonly Pod[], old: readonly Pod[]): Promise<void> {
     const isRunning = (): boolean => release.every(({ process }) => process.isAlive);
     while (isRunning() && !release.every(isReady)) await this.#sleep(POLL_MS);
@@ -225,7 +242,7 @@ export class Platform {
     }
   }
 
-  /** The platform may restart the process with its disk, which then crashes again. */
+  /** Crashes a pod after `lifeMs`. Sometimes the platform restarts the pod with its disk, and it crashes again. */
   async #crashAfter(pod: Pod, lifeMs: number, prng: Prng): Promise<void> {
     await this.#sleep(lifeMs);
     this.#fleet.kill(pod);
@@ -233,7 +250,7 @@ export class Platform {
     else this.#fleet.discard(pod);
   }
 
-  /** Stops each new replica during `join`, a little later, or as soon as the leader gives it a vote. */
+  /** Starts new replicas and stops them again: during `join`, a little later, or as soon as they become voters. */
   async #callOff(prng: Prng): Promise<void> {
     const stop = async (pod: Pod): Promise<void> => {
       const endMs = this.#scheduler.nowMs + prng.pick([prng.next() * 100, prng.skewed(0, 2_000), OUTAGE_MS]);
@@ -241,12 +258,15 @@ export class Platform {
         await this.#sleep(POLL_MS);
       await this.#close(pod);
     };
-    // Beside two replicas, a new one gets the third vote before `join` resolves.
+    // In a cluster of two replicas, a new replica becomes the third voter before `join` resolves.
     if (prng.chance(0.5)) await this.#scale(2, prng);
     await Promise.all(this.#startSome(prng.pick([1, 2, 3])).map(stop));
   }
 
-  /** The nodes have no threads, so they may keep their votes. The operator starts only those again that have said so. */
+  /**
+   * A blue/green deployment whose old programs exit at once. Simulated nodes have no thread that could hand over the
+   * vote at the exit, so they may stay voters. The operator restarts only the nodes that have reported `vote-kept`.
+   */
   async #exitAll(prng: Prng): Promise<void> {
     const old = this.#fleet.pods;
     await this.#untilReady(this.#startSome(3));
@@ -265,7 +285,7 @@ export class Platform {
     await Promise.all(restarted.map((pod) => this.#close(pod)));
   }
 
-  /** Replaces one replica after the other, each as soon as the last new one is ready. */
+  /** Replaces the replicas one by one. Each replacement starts when the previous new replica is ready. */
   async #roll(stopsFirst: boolean, kills: boolean): Promise<void> {
     for (const old of this.#fleet.pods) {
       const stop = async (): Promise<void> => (kills ? this.#destroy(old) : this.#close(old));
@@ -323,7 +343,7 @@ export class Platform {
     );
   }
 
-  /** Three new replicas see only each other: the name lists no others, or these do not answer. */
+  /** Starts three replicas that see only each other. Either DNS hides the old replicas, or a partition does. */
   async #hide(isUnlisted: boolean): Promise<void> {
     const old = this.#fleet.pods;
     const added = this.#startSome(old.length > 8 ? 0 : 3);
@@ -374,7 +394,7 @@ export class Platform {
     }
   }
 
-  /** Stops a replica for good. After a fault, the operator brings it back if it still has a vote. */
+  /** Stops a replica permanently. If a fault kept it from handing over its vote, the operator starts it again. */
   async #close(pod: Pod): Promise<void> {
     this.#availability.minVoters = 0;
     await this.#stop(pod);
@@ -382,10 +402,10 @@ export class Platform {
     const mayVote = this.#isDisturbed ? configurations : [this.#configuration];
     if (!hasKeptVote(pod) && mayVote.every((one) => findVoter(one, idOf(pod)) === undefined)) this.#fleet.discard(pod);
     else if (this.#isDisturbed) this.#fleet.start(pod.volume);
-    else this.#report("voters-kept", `${idOf(pod)} has stopped in order, and still votes`);
+    else this.#report("voters-kept", `${idOf(pod)} has shut down, but is still a voter`);
   }
 
-  /** Stops a program in one of the ways that give its vote away. */
+  /** Stops a program in one of the ways in which its node hands over its vote. */
   async #stop(pod: Pod): Promise<void> {
     const way = this.#prng.pick(["close", "signal", "listener and signal", "listener and exit"] as const);
     if (pod.node === null) this.#programs.cancel(pod);
@@ -395,7 +415,7 @@ export class Platform {
     }
     await this.#programs.drain(pod);
     if (way === "close" && pod.node !== null) await pod.node.close();
-    // At the exit, the thread of a node leaves as it does at a signal, and is not closed.
+    // When a program exits, the thread of its node leaves the cluster as it does at a signal. `close` is not called.
     else if (way === "listener and exit") await pod.stopActions?.onHandled();
     else await pod.stopActions?.beforeEnd();
     this.#fleet.kill(pod);

@@ -11,7 +11,7 @@ const MAX_PAUSE_MS = 1_000;
 export class Programs {
   /** The highest value that a call has returned. */
   acknowledged = 0;
-  /** Calls that have started before this time may fail, because of a fault. */
+  /** Calls that have started before this time may fail, because a fault was active. */
   excusedUntilMs = Number.POSITIVE_INFINITY;
   readonly #report: ReportViolation;
   readonly #count: Count;
@@ -45,7 +45,7 @@ export class Programs {
     await running?.done;
   }
 
-  /** A forced cluster may have lost writes. */
+  /** Forgets the results so far, because a cluster after `--force-new-cluster` may have lost writes. */
   forget(): void {
     this.acknowledged = 0;
     this.#results.clear();

@@ -1,4 +1,7 @@
-/** The members that a cluster of replicas has to reach by itself. On purpose, this shares no code with the leader. */
+/**
+ * Checks that a cluster of replicas has reached the right members by itself. On purpose, this file shares no code with
+ * the leader, so that a bug there is not also in the check.
+ */
 
 import { getConfigurationEntry } from "../../../raft/index.ts";
 import { getVoterSets } from "../checkers/quorums.ts";
@@ -6,7 +9,7 @@ import { type Fleet, idOf, isReady, type Pod } from "./fleet.ts";
 
 const countHosts = (pods: readonly Pod[]): number => new Set(pods.map(({ host }) => host)).size;
 
-/** Returns what is not yet as it should be; null if nothing. */
+/** Describes what is still wrong with the members. Returns null if they are as they should be. */
 export function whyNotSettled({ pods, leader }: Pick<Fleet, "pods" | "leader">): string | null {
   if (leader?.raft == null) return "there is no leader";
   const { index, configuration } = getConfigurationEntry(leader.raft);
@@ -23,7 +26,7 @@ export function whyNotSettled({ pods, leader }: Pick<Fleet, "pods" | "leader">):
   const voting = pods.filter((pod) => voters.some(({ id }) => id === idOf(pod)));
   const counts = `${voting.length} of ${pods.length} replicas are among ${voters.length} voters`;
   if (![1, 2, 3, 5].includes(voters.length)) return counts;
-  // An absent voter may keep its vote only as the third one, beside two replicas.
+  // An absent member may stay a voter only as the third voter of a cluster with two replicas.
   const wanted = pods.length >= 5 ? 5 : Math.min(pods.length, 3);
   if (voting.length !== wanted || voters.length > Math.max(wanted, 3)) return counts;
   const isSpread = countHosts(voting) === Math.min(voting.length, countHosts(pods));

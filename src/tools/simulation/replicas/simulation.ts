@@ -16,13 +16,13 @@ import { Fleet, type FleetOptions, idOf } from "./fleet.ts";
 import { Platform } from "./platform.ts";
 import { Programs } from "./programs.ts";
 
-/** The kinds of steps, each as often as it is picked. `Platform.plan` says what they mean for replicas. */
+/** The kinds of steps. A kind that is listed more often is picked more often. `Platform.plan` defines the steps. */
 const KINDS: readonly FaultKind[] = [
   ...Array.from({ length: 5 }, () => "membership-change" as const),
   ...(["kill", "kill", "kill", "shutdown", "shutdown", "shutdown"] as const),
   ...(["disk-loss", "disk-loss", "crash", "power-loss", "partition", "isolation"] as const),
 ];
-/** A deployment takes thousands of events, so this profile has more than the others. */
+/** This profile runs for twice the option `events`, because a single deployment takes thousands of events. */
 const EVENTS_FACTOR = 2;
 const MAX_STEPS = 1_000;
 const MAX_STEP_MS = 240_000;
@@ -49,9 +49,9 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     log.trace({ atMs: scheduler.nowMs, process: idOf(pod), type: "log", event });
     if (event.type === "handler-failed") report("no-unexpected-error", `an actor of ${idOf(pod)}: ${event.error}`);
     if (event.type !== "leader-elected" || !fleet.isChecked) return;
-    // The founder has its first term to itself.
+    // Only the founder leads in term 1, so a second leader of term 1 has founded a second cluster.
     if (hasLed && pod.raft?.log.lastIndex === 1 && event.term === 1)
-      report("one-cluster", `${idOf(pod)} founds another`);
+      report("one-cluster", `${idOf(pod)} founds a second cluster`);
     hasLed = true;
     raftChecker.checkEvent(idOf(pod), event);
   };
@@ -97,7 +97,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     await platform.loseMajority();
   }
 
-  // While no replica runs, only this event lets the promises of the platform continue.
+  // Keeps the scheduler running. While no replica runs, the platform's promises would otherwise never continue.
   const tick = (): void => void scheduler.schedule(100, "workload", null, tick);
   tick();
   let isDone = false;
@@ -112,7 +112,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
   return log.getResult([], [...new Set(kinds)]);
 }
 
-/** Inserts a row if there is none, as a database would. Its answer is sometimes lost. */
+/** Returns a `claim` that inserts a row if there is none, as a database would. Its answer is sometimes lost. */
 function createClaim(scheduler: Scheduler, prng: Prng): (id: string) => Promise<boolean> {
   let row: string | null = null;
   return (id) =>

@@ -21,9 +21,9 @@ interface Subscriber<Change extends NumberedChange> {
   readonly client: string;
   readonly process: Pick<Worker["process"], "isAlive">;
   readonly subscription: Subscription<Change>;
-  /** The newest revision when it subscribed. */
+  /** The newest revision at the time of the subscription. */
   readonly revisionBefore: number;
-  /** The next revision that it should check; null until the first change has arrived. */
+  /** The next revision that the subscriber may receive. Null until the first change has arrived. */
   nextRevision: number | null;
   /** The first revision that a subscriber to new changes has received. */
   firstReceived: number | null;
@@ -33,7 +33,10 @@ interface Subscriber<Change extends NumberedChange> {
 
 export interface ChangeCheckerOptions<Change extends NumberedChange> {
   isSame(made: Change, received: Change, subscription: Subscription<Change>): boolean;
-  /** Returns true if a subscriber may continue at this revision after older changes were discarded; always by default. */
+  /**
+   * Returns true if a subscriber may continue at this revision after older changes were discarded. By default, every
+   * revision is allowed.
+   */
   canContinueAt?(revision: number): boolean;
 }
 
@@ -49,7 +52,7 @@ export class ChangeChecker<Change extends NumberedChange> {
     this.#options = options;
   }
 
-  /** The first mistake that was found. */
+  /** The first violation that was found, or null. */
   get error(): string | null {
     return this.#error;
   }
@@ -71,8 +74,8 @@ export class ChangeChecker<Change extends NumberedChange> {
   /**
    * Subscribes until the client is killed.
    *
-   * @returns a function that takes the revision of a wanted change, made by a command that was sent after this call: the
-   *   subscriber must not miss it
+   * @returns a function that tells the checker a revision which the subscriber must not miss. Pass the revision of a
+   * wanted change whose command was sent after this call.
    */
   subscribe(
     { name, process }: { readonly name: string; readonly process: Pick<Worker["process"], "isAlive" | "onExit"> },
@@ -107,7 +110,7 @@ export class ChangeChecker<Change extends NumberedChange> {
     };
   }
 
-  /** Waits until every running subscriber has received all changes, or a mistake was found. */
+  /** Waits until every running subscriber has received all changes, or a violation was found. */
   async allReceived(): Promise<void> {
     const isDone = (): boolean =>
       this.#subscribers.every((subscriber) => !subscriber.process.isAlive || this.#hasReceivedAll(subscriber));
@@ -140,7 +143,7 @@ export class ChangeChecker<Change extends NumberedChange> {
     this.#onProgress();
   }
 
-  /** The next change was discarded, and the subscriber has to continue at a newer one. */
+  /** Handles `COMPACTED`: the next change was discarded, so the subscriber has to continue at a newer revision. */
   #skipTo(subscriber: Subscriber<Change>, revision: number): void {
     const { nextRevision, revisionBefore } = subscriber;
     const isNewer = revision > (nextRevision ?? revisionBefore) && revision <= this.revision + 1;
@@ -151,7 +154,10 @@ export class ChangeChecker<Change extends NumberedChange> {
     this.#onProgress();
   }
 
-  /** The first change that a subscriber to new changes receives must not be old, nor follow one that it has missed. */
+  /**
+   * Checks the first change of a subscriber to new changes. It must be newer than the subscription, and no expected
+   * change may be skipped.
+   */
   #checkFirst(subscriber: Subscriber<Change>): void {
     const { firstReceived, firstExpected, revisionBefore } = subscriber;
     if (firstReceived === null) return;

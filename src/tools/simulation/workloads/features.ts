@@ -46,9 +46,12 @@ import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
 
 const KEY_VALUE = "key-value";
-/** The only feature that has an old version. */
+/** The only feature whose state machine has an old version, for rolling upgrades. */
 const UPGRADED = "machines";
-/** Features that are not combined with others, whose state would not fit into simulated messages or into the quota, or which stop nodes. */
+/**
+ * Features that run alone. Either they stop nodes, or the state of further features would not fit into the simulated
+ * messages or the quota.
+ */
 export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "changed-code", "quota"];
 
 /** The workloads of all features but the key-value store, by name. */
@@ -90,8 +93,8 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
 export const FEATURES: readonly string[] = [KEY_VALUE, ...Object.keys(WORKLOADS)];
 
 /**
- * The probability that a run uses only the key-value store. The clients of other features write all the time, and some
- * mistakes show only if the logs of two nodes are equally long.
+ * The probability that a run uses only the key-value store. The clients of other features write all the time, but some
+ * bugs show only if the logs of two nodes are equally long.
  */
 const ONLY_KEY_VALUE_CHANCE: Readonly<Record<FixedProfile, number>> = {
   calm: 0.25,
@@ -108,7 +111,10 @@ const MAX_FEATURES = 3;
 const FEW_CHANGES = { maxCount: 4, maxBytes: 64 * 1024 };
 const CLIENTS = 2;
 const WORKERS_PER_CLIENT = 2;
-/** The time after recovery in which everything has to be released. Some locks last for 10 s, by a slow clock. */
+/**
+ * The time after the recovery in which everything has to be released. Some locks last for 10 s, measured by a slow
+ * clock.
+ */
 const MAX_RELEASE_MS = 20_000;
 const RELEASE_CHECK_INTERVAL_MS = 100;
 
@@ -162,7 +168,10 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   };
 }
 
-/** Picks features even if some are given, so that a run stays the same if it is repeated with those that it picked. */
+/**
+ * Returns the features of a run. Draws random numbers even if the features are given, so that a run stays the same when
+ * it is repeated with the features that its seed has picked.
+ */
 function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext): string[] {
   const picked = new Set<string>();
   if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
@@ -194,7 +203,8 @@ async function waitForRelease(
     }
     return log.timers.findPending();
   };
-  // Only the time between the checks counts: one closes the hosts of actors, which wait for their methods.
+  // Only the time between the checks counts. A check itself can take long: for actors, it closes the hosts, which wait
+  // for their running methods.
   for (let waitedMs = 0; ; waitedMs += RELEASE_CHECK_INTERVAL_MS) {
     const found = await findUnreleased();
     if (found === null) return;

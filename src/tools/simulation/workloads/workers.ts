@@ -25,10 +25,10 @@ export interface WorkersOptions {
   readonly idle: IdlePeriods;
 }
 
-/** One of the clients of a group. Another client takes the place of one that has ended. */
+/** A place for one client of a group. When its client ends, a new client takes the seat. */
 interface Seat {
   readonly group: WorkerGroup;
-  /** The next node that starts provides the client. */
+  /** True if the seat is for the `node.client` of a node. The next node that starts fills an empty seat. */
   readonly isOnNode: boolean;
   client: SimulatedClient | null;
 }
@@ -38,7 +38,7 @@ const WORKERS_PER_CLIENT = 2;
 /** The longest time between two operations of a worker. */
 const MAX_IDLE_MS = 150;
 const TIMEOUT_MS = 3_000;
-/** Shorter than the time for recovery, so that a late answer differs from a missing one. */
+/** Shorter than the time limit of a step of the recovery, so that a slow call fails with its own error first. */
 const FINISH_TIMEOUT_MS = 20_000;
 const LAST_CLIENT = "last";
 /** The share of clients that run on nodes, in the runs that have such clients. */
@@ -68,7 +68,7 @@ export class Workers {
     };
     this.#seats = [main, ...(workload.groups ?? [])].flatMap((group) =>
       Array.from({ length: group.clients }, (_, i) => {
-        // One client always has its own host, for the faults of clients.
+        // One client always has its own host, because faults of clients need such a client.
         const isOnNode = settings.hasWorkersOnNodes && (group !== main || i > 0) && prng.chance(ON_NODE_SHARE);
         return { group, isOnNode, client: null };
       }),
@@ -124,7 +124,7 @@ export class Workers {
     );
   }
 
-  /** Kills a random client, and starts another one in its place. Returns the name of the first. */
+  /** Kills a random client, and starts a new client in its place. Returns the name of the killed client. */
   replaceClient(prng: Prng): string | null {
     const names = [...this.#options.cluster.clients.clients.keys()];
     if (names.length === 0) return null;
@@ -144,8 +144,8 @@ export class Workers {
   }
 
   /**
-   * Does what an operator has to do after changes of the members: restarts the clients that were given no address that
-   * is still in use, and stops removed nodes that cannot learn of their removal.
+   * Does what an operator has to do after changes of the members. Restarts the clients that know no address that is
+   * still in use. Stops the removed nodes that can't learn of their removal.
    */
   replaceLostClients(): void {
     const { cluster, settings } = this.#options;

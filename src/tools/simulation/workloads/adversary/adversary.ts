@@ -1,4 +1,7 @@
-/** A process with a narrow secret that sends messages without a client. Reports what is confidential in the bytes that it receives. */
+/**
+ * An attacker: a process with a limited secret that sends raw messages, without the checks of the real client. Reports
+ * a violation if the bytes that it receives contain confidential data.
+ */
 
 import { ByteWriter } from "../../../../platform/codec/bytes.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
@@ -36,22 +39,22 @@ export interface AdversaryOptions {
   readonly worker: Worker;
   readonly checker: ScopeChecker;
   readonly report: ReportViolation;
-  /** The token that it was given. */
+  /** The limited access token that the adversary was given. */
   readonly token: string;
-  /** It adds this grant to the token, which nothing checks on its side. */
+  /** A further grant that the adversary appends to its token. It may ask for more than the token allows. */
   readonly grant: Grant;
 }
 
 const TIMEOUT_MS = 1_000;
 const QUOTED_BYTES = 100;
 
-/** Its methods return null if there is no answer, or an error. */
+/** The methods return null if a message gets no answer, or an error. */
 export class Adversary {
   /** The last message of each type from the leader. */
   readonly received = new Map<string, unknown>();
   /** Changes each message before it is sent. */
   mutate = (bytes: Uint8Array): Uint8Array => bytes;
-  /** The id of its session; null if it has to open one. */
+  /** The id of the adversary's session. Null if it has to open a new session. */
   session: number | null = null;
   #lastCommand = 0;
   readonly #options: AdversaryOptions;
@@ -80,7 +83,7 @@ export class Adversary {
     });
   }
 
-  /** @param url by default, that of the leader */
+  /** @param url the node to ask; the leader by default */
   ask(message: NodeMessage, url?: string): Promise<NodeAnswer | null> {
     return this.#send(NODE_ACTOR, nodeProtocol, message, url);
   }
@@ -100,7 +103,7 @@ export class Adversary {
     return answer?.type === "session" ? answer.session : null;
   }
 
-  /** @param principal appended as if the leader had done so */
+  /** @param principal a forged identity. The adversary appends it to the batch, which only the leader may do. */
   async submit(commands: readonly Uint8Array[], principal?: Principal): Promise<readonly Outcome[] | null> {
     this.session ??= await this.openSession();
     if (this.session === null) return null;

@@ -1,6 +1,7 @@
 /**
- * Creates the messages of the adversary from the declarations, so that it also sends those that are added later. Each
- * starts as a valid message with any name. Then some of its parts are replaced, or get extreme values.
+ * Creates the messages of the adversary. They are generated from the declarations of all messages, commands and
+ * queries, so new ones are attacked too. Each message starts as a valid message for a random name. Then some of its
+ * parts are replaced, or get extreme values.
  */
 
 import type { CallMessage } from "../../../../features/actors/messages.ts";
@@ -36,7 +37,7 @@ import type { Prng } from "../../engine/prng.ts";
 import { COUNTS, extremesOf } from "./extremes.ts";
 import { ADVERSARY, INBOX, idOf, MACHINES, NEWS, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
 
-/** The facts with which the adversary aims its messages. Its secret does not allow it to read all of them. */
+/** Facts that help the adversary to aim its messages. It is given more than its secret would allow it to read. */
 export interface Knowledge {
   readonly term: number;
   readonly sinceMs: number;
@@ -51,13 +52,15 @@ const TTL_MS = 500;
 const MUTATION_CHANCE = 0.15;
 const EXTREME_CHANCE = 0.5;
 const PAGE_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
-/** Of leases, and of the members of topics. */
+/** The longest valid id of a lease, or of a member of a topic. */
 const LONGEST_ID = "a".repeat(64);
 
-/** Has the fields of all members of a union, so that the compiler reports a new field. */
+/**
+ * An object with the fields of all members of a union. When a member gets a new field, the compiler demands it here.
+ */
 type AllFields<Union> = Record<Union extends unknown ? keyof Union : never, unknown>;
 
-/** Returns the usual value of a field that has no schema, or an extreme one. */
+/** Returns either the usual value or one of the extremes. For fields that have no schema. */
 export const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
   prng.chance(EXTREME_CHANCE) ? prng.pick(extremes) : usual;
 
@@ -116,7 +119,11 @@ const ARGS: Readonly<Record<string, object>> = {
   vault: { value: VALUE },
 };
 
-/** Returns those of `ARGS` that the schema of a command or query has. @throws RangeError if it needs others */
+/**
+ * Returns the fields of `ARGS` that the schema of a command or query accepts.
+ *
+ * @throws RangeError if the schema needs a field that `ARGS` lacks
+ */
 function argsOf({ name: machine, key = "", args: schemas }: AnyMachine, name: string): object | undefined {
   const findIssue = (value: unknown) => {
     const result = schemas?.[name]?.["~standard"].validate(value) as { readonly issues?: readonly Issue[] } | undefined;
@@ -140,7 +147,11 @@ interface Issue {
   readonly path?: readonly { readonly key: string }[];
 }
 
-/** Returns extreme arguments for a command or query. @throws RangeError if it has none for a part of the schema */
+/**
+ * Returns extreme arguments for a command or query.
+ *
+ * @throws RangeError if there is no value for a part of the schema
+ */
 export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string): object | undefined {
   const usual = argsOf(machine, name);
   const schema = machine.args?.[name] as DeclaredSchema | undefined;
@@ -179,7 +190,7 @@ export function createFlow(prng: Prng): Uint8Array {
     : encodeCall(queues, { type: "command", name, args });
 }
 
-/** Returns a call whose target may have other keys than its arguments. */
+/** Encodes a call with a given target. The keys in the target need not match the keys in the arguments. */
 const withTarget = (target: Target, args: unknown): Uint8Array =>
   writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
 
@@ -263,7 +274,7 @@ function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
   const given = machine.timerCommands?.includes(name) ? { ...ARGS[machine.name], [field]: key } : createArgs();
   const args = given !== undefined && field in given ? { ...given, [field]: key } : given;
   if (!prng.chance(MUTATION_CHANCE)) return encodeCall(machine, { type, name, args });
-  // The target has a key that is allowed, and the arguments have another one.
+  // The target names a key that the token allows, while the arguments may name a different key.
   return withTarget({ type, machine: machine.name, name, keys: [ADVERSARY] }, args);
 }
 
@@ -283,7 +294,7 @@ function mutateCall(prng: Prng, call: Uint8Array): Uint8Array {
     .finish();
 }
 
-/** Returns the bytes with one of them changed, or without their end. */
+/** Flips one random bit of the bytes, or cuts off their end. */
 export function mutateBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
   const at = prng.below(bytes.byteLength);
   return prng.chance(0.2) ? bytes.slice(0, at) : bytes.with(at, (bytes[at] ?? 0) ^ (1 << prng.below(8)));
@@ -300,7 +311,7 @@ export function createNodeMessage(prng: Prng): NodeMessage {
   } as NodeMessage;
 }
 
-/** Returns a request to the leader, such as one for the calls of a host, or an answer to another caller. */
+/** Returns a request to the leader's topics. It may subscribe to the calls of a host, or answer another user's call. */
 export function createTopicRequest(prng: Prng, { term, find }: Knowledge): TopicRequest {
   const type = prng.pick(keysOf(TOPIC_REQUESTS));
   const host = find(prng.pick(VICTIMS))?.owner ?? "";
@@ -314,7 +325,11 @@ export function createTopicRequest(prng: Prng, { term, find }: Knowledge): Topic
   };
 }
 
-/** Returns a call of an actor. @param changes replace the fields of a valid call */
+/**
+ * Returns a call of an actor.
+ *
+ * @param changes fields that replace those of a valid call
+ */
 export function callOf(name: string, { sinceMs, find }: Knowledge, changes: object): TopicRequest {
   const { owner, token } = find(name) ?? { owner: null, token: 0 };
   const call: CallMessage = {
@@ -345,7 +360,10 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
   return prng.chance(0.3) ? { ...request, value: varyCall(prng, decodeValue(request.value) as CallMessage) } : request;
 }
 
-/** Returns a call with a few extreme fields, or a request for its stream. With more, the host would run no call. */
+/**
+ * Returns a call with a few extreme fields, or a request for its stream. With many extreme fields, the host would
+ * reject every call.
+ */
 function varyCall(prng: Prng, call: CallMessage): Uint8Array {
   if (prng.chance(0.2)) return encodeValue(extremesOf(requestSchema, "stream")(prng));
   const changes = Object.entries(extremesOf(callSchema, "call")(prng) as object).filter(() => prng.chance(0.2));

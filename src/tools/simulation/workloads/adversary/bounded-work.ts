@@ -5,11 +5,13 @@ import type { FeatureContext } from "../features/feature.ts";
 
 const MAX_ATTEMPTS = 2;
 const BACKOFF_MS = 10;
-/** Longer than the interval of a schedule of a limited secret. */
+/**
+ * The log has to stay quiet for this time. It is longer than the interval of a schedule that a limited secret creates.
+ */
 const QUIET_MS = 1_000;
 const MAX_BUSY_MS = 20_000;
 
-/** The program fails every job in the queues. Then the log has to stay without commands and timers for a while. */
+/** Runs workers that fail every job in the queues. Then checks that the log gets no more commands or timers. */
 export async function checkWorkEnds(
   { log, report, nowMs }: FeatureContext,
   worker: Worker,

@@ -7,18 +7,20 @@ import * as v from "valibot";
 import { encodeValue } from "../../../../platform/codec/value-codec.ts";
 import type { Prng } from "../../engine/prng.ts";
 
-/** Returns a value for a schema. Some parts of `usual` stay, so that calls still refer to the same jobs and locks. */
+/**
+ * Returns a value for a schema. It keeps some parts of `usual`, so that calls still refer to the same jobs and locks.
+ */
 export type CreateExtreme = (prng: Prng, usual?: unknown) => unknown;
 
 const MAX = Number.MAX_SAFE_INTEGER;
 /** For fields that are encoded as unsigned integers. Timers of the runtime overflow at 2 ** 31. */
 export const COUNTS = [0, 1, 2, 2 ** 31, 2 ** 32, Math.floor(MAX / 2), MAX - 1, MAX];
 const NUMBERS = [...COUNTS, -0, -1, -MAX, 0.5, Number.MIN_VALUE, 2 ** 53, Number.POSITIVE_INFINITY, Number.NaN];
-/** Some look like the ids that features derive from others. */
+/** Some of these texts look like the ids that features build internally. */
 const TEXTS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
-/** The last two are jobs of `pushBulk` that have the options of another. */
+/** The last two values have the form of a job in `pushBulk` that shares the options of another job. */
 const OTHERS = [null, true, false, {}, [], ["a", "null", 0], ["0", new Uint8Array(), MAX]];
 
 /** Longer texts and lists do not fit into a simulated message. */
@@ -41,7 +43,11 @@ interface Schema extends v.GenericSchema {
 
 const cache = new WeakMap<v.GenericSchema, CreateExtreme>();
 
-/** @throws RangeError if it has no valid value for a part of the schema */
+/**
+ * Returns a function that creates extreme values for a schema.
+ *
+ * @throws RangeError if there is no valid value for a part of the schema
+ */
 export function extremesOf(schema: v.GenericSchema, path: string): CreateExtreme {
   const create = cache.get(schema) ?? deriveExtremes(schema as Schema, path);
   cache.set(schema, create);
@@ -99,7 +105,7 @@ function extremesOfFields(entries: Schema["entries"], path: string): CreateExtre
   };
 }
 
-/** A list repeats two items, and so their ids. */
+/** Builds lists from only two different items, so that ids occur several times in a list. */
 function extremesOfList(createItem: CreateExtreme): CreateExtreme {
   return (prng, usual) => {
     const first = (usual as readonly unknown[] | undefined)?.[0];
@@ -108,7 +114,10 @@ function extremesOfList(createItem: CreateExtreme): CreateExtreme {
   };
 }
 
-/** The test of such a schema is a function, but its message names the bounds: "must be an integer from 1 to 100". */
+/**
+ * Creates values near the bounds of a simple schema. The schema's check is an opaque function, so the bounds are read
+ * from its message, such as "must be an integer from 1 to 100".
+ */
 function extremesOfLeaf(schema: Schema, path: string): CreateExtreme {
   const bounds = (String(schema.message).match(/-?\d+/g) ?? []).map(Number);
   const near = bounds.flatMap((bound) => [bound - 1, bound, bound + 0.5, bound + 1]);

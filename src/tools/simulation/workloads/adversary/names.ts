@@ -7,9 +7,12 @@ import { invalidArgument } from "../../../../platform/errors.ts";
 import { KEY_VALUE_STORE, TOPICS } from "../../../../platform/security/rights.ts";
 import type { ReportViolation } from "../../invariants.ts";
 
-/** Marks the values and names that the adversary must not see. It never sends this text, and no random id has it. */
+/**
+ * Marks the values and names that the adversary must not see. The adversary never sends this text, and no random id
+ * contains it.
+ */
 export const SECRET = "SECRET!";
-/** Each subject is also the name that its tokens allow, and that of an actor. */
+/** The subjects of the tokens. Each subject is also the name that its token allows, and the name of its actor. */
 export const ADVERSARY = "user/1";
 export const VICTIMS = ["user/10", "user/2"];
 /** A key that the adversary may only read. */
@@ -17,7 +20,10 @@ export const NEWS = "news";
 /** A queue and a topic to which the adversary may only write, without a group. */
 export const INBOX = "inbox";
 
-/** Whether the adversary owns a name, a key within it, or one of its locks. Does not use the code that checks rights. */
+/**
+ * Returns true if the name is the adversary's own, or a key or lock within it. On purpose, this does not use the code
+ * that checks rights.
+ */
 export const isOwn = (name: string): boolean => /^user\/1(\/|(:(lock|semaphore|election))?(\0|$))/.test(name);
 
 export const isSecret = (value: unknown): boolean => typeof value === "string" && value.includes(SECRET);
@@ -26,7 +32,10 @@ interface Named {
   readonly name: string;
 }
 
-/** `clear` and `all` have a key, but ignore it, and declare no access. */
+/**
+ * A user's machine with access rules. `clear` and `all` take the caller's key, but touch the data of all users. They
+ * declare no `access`, so a limited secret must not be able to call them.
+ */
 export const vault = defineMachine({
   name: "vault",
   version: 1,
@@ -65,7 +74,10 @@ export function allowFor(subject: string) {
 export const USER_TYPE = "user";
 export const idOf = (name: string): string => name.slice(`${USER_TYPE}/`.length);
 
-/** Returns the type of actors of which each user has one. Honest callers pass a secret that ends with their subject. */
+/**
+ * Returns the actor type `user`. Its methods check their `caller`: an honest caller passes `SECRET` and its own
+ * subject.
+ */
 export function createUser(report: ReportViolation) {
   const check = ({ id, caller }: ActorContext, text: unknown): void => {
     const name = `${USER_TYPE}/${id}`;

@@ -1,4 +1,4 @@
-/** Checks that the commands of the adversary have its `caller`, and change nothing outside its scope. */
+/** Checks that the adversary's commands run with the adversary as `caller`, and change nothing outside its scope. */
 
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
 import { decodePage } from "../../../../features/key-value/answers.ts";
@@ -16,7 +16,9 @@ export class ScopeChecker {
   /** The last saved call of a victim, which the adversary may know. */
   victimCall = { lane: "", number: 1 };
   readonly #context: FeatureContext;
-  /** The adversary may forge its principal, so its commands are recognized by their bytes. */
+  /**
+   * The commands that the adversary has sent. They are recognized by their bytes, because it may forge its identity.
+   */
   readonly #sent = new Set<string>();
 
   constructor(context: FeatureContext) {
@@ -28,7 +30,7 @@ export class ScopeChecker {
     });
   }
 
-  /** The adversary sends this command. No victim sends the same bytes. */
+  /** Records that the adversary sends this command. No victim sends the same bytes. */
   add(command: Uint8Array): void {
     this.#sent.add(textOf(command));
   }

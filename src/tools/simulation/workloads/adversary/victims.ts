@@ -1,4 +1,7 @@
-/** The operations of honest users, which store and send secrets, and check that they get nothing else. */
+/**
+ * The operations of honest users. They store and send values that are marked with `SECRET`, and check that the
+ * adversary has not replaced these values.
+ */
 
 import type { Client } from "../../../../client.ts";
 import type { ReportViolation } from "../../invariants.ts";
@@ -8,14 +11,14 @@ import { INBOX, idOf, isSecret, NEWS, SECRET, SPACES, type User, vault } from ".
 
 export interface Victim {
   readonly worker: Worker;
-  /** Has a token for `name`, or is that of the program. */
+  /** A client with a token for `name`, or the program's own client. */
   readonly client: Client;
   readonly name: string;
-  /** The subject of its token; null for the program. */
+  /** The subject of the client's token. Null for the program's own client. */
   readonly caller: string | null;
   readonly user: User;
   readonly report: ReportViolation;
-  /** The longest time for which it waits for a lock or a job. */
+  /** The longest time for which the victim waits for a lock or a job. */
   readonly waitMs: number;
 }
 
@@ -70,7 +73,7 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
       client.publish(name, secretOf(victim)),
       victim.worker.client.put(NEWS, "public"),
     ]);
-    const job = await client.queue(INBOX).getJob(SECRET); // That of the first victim that has used the id.
+    const job = await client.queue(INBOX).getJob(SECRET); // The job of the first victim that has used this id.
     if (victim.caller !== null && job !== null && job.data !== secretOf(victim))
       victim.report("access-limited", `${name} reads ${job.data}`);
   },

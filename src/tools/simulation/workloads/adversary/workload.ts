@@ -1,4 +1,7 @@
-/** Every second worker is an adversary with a narrow token. The others are its victims: users with tokens, and the program. */
+/**
+ * Every second worker is an adversary with a limited token. The other workers are its victims: users with tokens, and
+ * the program itself.
+ */
 
 import { Actors } from "../../../../features/actors/client.ts";
 import { actors } from "../../../../features/actors/machine.ts";
@@ -51,15 +54,15 @@ const MAX_OWN_KEYS = Math.ceil((0.05 * QUOTA_BYTES) / 256);
 const FLOOD_PREFIX = `${ADVERSARY}/flood/`;
 /** The results of more commands would exceed the share of its session. */
 const FLOOD_BATCH = 20;
-/** Without shares, they would take all leases that the quota allows. */
+/** Enough floods to take all leases that the quota allows, if the adversary were not limited to its share. */
 const MAX_LAST_FLOODS = 15;
 const FLOOD_TTL_MS = 1_000;
 /** Longer than any run. */
 const HELD_TTL_MS = 24 * 60 * 60 * 1_000;
 const MAX_MESSAGES = 16;
-/** Queries cost few events, so it sends more of them. */
+/** The number of queries in one attack. There are several, because a query costs few events. */
 const QUERIES = 8;
-/** The last adversary adds jobs to the inbox, and sends each command for each of these names. */
+/** In `finish`, the adversary sends every command for each of these names, and adds `LAST_JOBS` jobs to the inbox. */
 const LAST_NAMES = [`${ADVERSARY}/x`, `${ADVERSARY}/y`];
 const LAST_JOBS = 8;
 const WAIT_MS = 1_000;
@@ -81,7 +84,7 @@ class AdversaryWorkload implements FeatureWorkload {
   readonly #checker: ScopeChecker;
   readonly #user: User;
   readonly #roles = new Map<Worker, Adversary | Victim>();
-  /** The process that runs the actors. With several, their moves would take most events of the run. */
+  /** The one process that runs the actors. With several hosts, moving actors would take most events of the run. */
   #host: Worker["process"] | null = null;
   /** The token from which the adversary derives its secrets. Without a subject, its id is the caller. */
   #grant: Pick<Grant, "subject"> & { readonly id: string };
@@ -116,8 +119,8 @@ class AdversaryWorkload implements FeatureWorkload {
   }
 
   /**
-   * A new adversary does what its secret allows, and takes all that it can. Then every call of the others has to
-   * succeed, and its work has to end with its secret.
+   * A new adversary does what its secret allows, and takes all resources that it can. Every call of the victims has to
+   * succeed anyway. After the adversary's secret is revoked, the work that it has caused has to end.
    */
   async finish(worker: Worker): Promise<void> {
     await worker.client.cluster.revokeSecret(this.#grant.id);
@@ -166,7 +169,7 @@ class AdversaryWorkload implements FeatureWorkload {
     return { worker, client, name, caller, user: this.#user, report: this.#context.report, waitMs: WAIT_MS };
   }
 
-  /** Its own grant asks for everything. */
+  /** Creates an adversary that appends a grant with all rights to its limited token. That must gain it nothing. */
   #createAdversary(worker: Worker, changes: Partial<Grant> = {}): Adversary {
     const token = createToken(worker, { ...this.#grant, allow: allowFor(ADVERSARY) });
     const grant = { id: `adversary ${++this.#created}`, right: "admin", allow: "all", ...changes } as const;
@@ -252,7 +255,10 @@ class AdversaryWorkload implements FeatureWorkload {
     return leases?.some((one) => one.type === "applied" && decodeLeaseResult(one.result).status === "full") === true;
   }
 
-  /** A secret takes a lock, and another one while it is revoked. It may use the session of a secret that stays valid. */
+  /**
+   * Checks that a revoked secret holds no lock. The secret acquires a lock once before its revocation, and once during
+   * it. Sometimes it uses the session of another secret, which stays valid.
+   */
   async #checkRevocation(worker: Worker, other: Adversary): Promise<void> {
     const { client, prng, process } = worker;
     const id = `revoked ${++this.#created}`;
@@ -283,8 +289,9 @@ class AdversaryWorkload implements FeatureWorkload {
   }
 
   /**
-   * An adversary whose messages are all denied would prove nothing. A write that exceeds its share was not denied, and
-   * its saved calls can fill that share for minutes.
+   * Checks that the messages which the token allows do succeed. If everything were denied, the attacks would prove
+   * nothing. A write that fails for the quota counts as allowed, because the adversary's saved calls can fill its share
+   * for minutes.
    */
   async #checkControls(worker: Worker, adversary: Adversary): Promise<void> {
     const request = (type: "subscribe" | "publish") =>

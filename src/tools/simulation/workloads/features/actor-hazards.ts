@@ -1,4 +1,7 @@
-/** Actors whose methods end their hosts, outlast the move of their slots, are stuck, or are called again by a user. */
+/**
+ * Actors that behave badly. Their methods crash their host, still run after their slot has moved, or never return. A
+ * user also sends the same call twice.
+ */
 
 import type { LeaseHandle } from "../../../../client/lease.ts";
 import { Actors } from "../../../../features/actors/client.ts";
@@ -20,12 +23,15 @@ export interface HazardHost {
 }
 
 const TYPE = "hazard";
-/** The actor whose scheduled call ends its host, those with other scheduled calls, and those that never save. */
+/**
+ * The scheduled call of `POISON_ID` crashes its host. `INNOCENT_IDS` have harmless scheduled calls. `SLOW_IDS` have
+ * slow methods and never save.
+ */
 const POISON_ID = "poison";
 const INNOCENT_IDS = [..."abcd"];
 const SLOW_IDS = [..."wxyz"];
 const STUCK_ID = "stuck";
-/** The only actor that a user may call, and the one that its method calls. */
+/** A user's token allows only the actor `USER_ID`. A method of that actor calls `SHARED_ID`. */
 const USER_ID = "user";
 const SHARED_ID = "shared";
 const ITEMS = 3;
@@ -43,7 +49,7 @@ export class Hazards {
   readonly #takes = new Map<string, number>();
   /** The ids of the calls that are set aside. */
   #setAside = new Set<string>();
-  /** The host that has taken the poison last, and the hosts that it has ended. */
+  /** The host that has last taken the call `crash`, and all hosts that this call has crashed. */
   #poisonedHost = "";
   readonly #crashedHosts = new Set<string>();
   /** The highest fencing token with which each slow actor has run, by its id. */
@@ -69,7 +75,7 @@ export class Hazards {
           state.hasPoison = true;
         },
         crash: (): void => {
-          // A host that has begun to close is not expected to stay.
+          // A host that was already closing does not count as crashed.
           if (!host.isClosing) this.#crashedHosts.add(this.#poisonedHost);
           if (this.#crashedHosts.size > MAX_CRASHES) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
           void host.lease?.release();
@@ -114,7 +120,8 @@ export class Hazards {
     if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
     if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
     const durationMs = prng.between(0, MAX_DURATION_MS);
-    // The slots move when the poison has ended a host, and when that has joined again.
+    // Starts slow methods that may outlast a move of their slots. Slots move when `crash` has ended a host, and when
+    // that host has joined again.
     for (const id of SLOW_IDS) {
       get(id)
         .think(durationMs)
@@ -124,7 +131,10 @@ export class Hazards {
     await Promise.all([...calls, get(POISON_ID).poison()]);
   }
 
-  /** A user sends a call again after its answer. The call was not saved, but the call that its method made was. */
+  /**
+   * A user sends a call again after it was answered. The call itself saved nothing, so it may run again. The nested
+   * call that its method made was saved, and must not run again.
+   */
   async #repeatVisit(worker: Worker): Promise<void> {
     const client = connectWith(worker, { id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
     const sent: Parameters<Messenger["send"]>[] = [];
@@ -155,7 +165,7 @@ export class Hazards {
     }
   }
 
-  /** A stream that interleaves passes the stuck method, which an operator then aborts. */
+  /** Starts a method that never returns. Checks that an interleaving stream still runs, and then aborts the method. */
   async #abortStuck(worker: Worker, actors: Actors): Promise<void> {
     const definition = this.define(worker);
     const stuck = actors.get(definition, STUCK_ID, { timeoutMs: TIMEOUT_MS });
@@ -175,7 +185,7 @@ export class Hazards {
       return;
     }
     const { calls } = machine.query("setAside", { skip: 0 }) as { calls: { id: string; method: string }[] };
-    // The id of the event is that of a host whose lease has ended.
+    // Calls are set aside by a timer, when the lease of a host has ended. `event.id` is then the id of that host.
     for (const { id, method } of event.type === "timer" ? calls : []) {
       if (this.#setAside.has(id)) continue;
       const takes = this.#takes.get(id) ?? 0;

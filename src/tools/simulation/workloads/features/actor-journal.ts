@@ -1,4 +1,4 @@
-/** The type of the simulated actors: a journal of the calls that have taken effect. Each call has a name of its own. */
+/** The actor type `journal`. Its state lists the calls that have taken effect. Each call has a unique name. */
 
 import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
@@ -7,7 +7,7 @@ import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 export interface JournalState {
   /** The number of calls before `calls`. Saved calls are dropped, so that the state stays small. */
   dropped: number;
-  /** Never changes. It lies between the parts that do, so that saves are patches with several changes. */
+  /** A constant text between the fields that change, so that a save is a patch with several separate changes. */
   readonly filler: string;
   readonly calls: string[];
 }
@@ -15,7 +15,7 @@ export interface JournalState {
 /** The result of a call that changes a journal. */
 export interface Entry {
   readonly call: string;
-  /** From 1 on; 0 if the call has destroyed the actor. */
+  /** The position of the call in the journal, from 1 on. It is 0 if the call has destroyed the actor. */
   readonly position: number;
 }
 
@@ -35,7 +35,7 @@ export interface JournalHost {
 }
 
 const TYPE = "journal";
-/** The actor that others call. It calls none, so that no two actors wait for each other. */
+/** The actor that other actors call. It calls no actor itself, so that no two actors wait for each other. */
 export const LAST_ID = "c";
 /** The only actor that is destroyed. It has no scheduled calls. */
 export const DESTROYED_ID = "d";
@@ -51,7 +51,9 @@ const FILLER = Array.from({ length: 100 }, (_, i) => i).join();
 
 const createState = (): JournalState => ({ dropped: 0, filler: FILLER, calls: [] });
 
-/** Returns the state with its keys in the order of a version, so that each has another encoding. */
+/**
+ * Returns the state with its keys in a different order for each version, so that the versions are encoded differently.
+ */
 const convert = ({ dropped, filler, calls }: JournalState, version: number): JournalState =>
   version === 1 ? { dropped, filler, calls } : { calls, filler, dropped };
 
@@ -65,7 +67,7 @@ export function readJournal(bytes: Uint8Array): JournalState | null {
   }
 }
 
-/** The type as its own methods call it. */
+/** A stub of the type, through which its methods call other journals. The real definition can't refer to itself. */
 const OTHER = defineActor({
   name: TYPE,
   state: createState,
@@ -96,7 +98,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
         refuseSometimes();
         return entry;
       },
-      /** Streams an entry for each of some calls. */
+      /** Adds the calls one by one, and streams an entry for each. */
       async *addAll(context, calls: readonly string[], durationMs: number) {
         for (const call of calls) {
           onRun(context, call);
@@ -118,19 +120,22 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
         context.destroy();
         return { call, position: 0 };
       },
-      /** Adds a call to the last actor. If this method runs again, that still happens once. */
+      /** Calls `add` on the actor `LAST_ID`. Even if this method runs again, `add` must take effect only once. */
       forward(context, call: string) {
         onRun(context, `forward ${call}`);
         return context.actor(OTHER, LAST_ID).add(call, 0);
       },
-      /** Would wait for itself. */
+      /** Fails with `CALL_CYCLE`, because the actor would wait for itself. */
       loop: (context, call: string) => context.actor(OTHER, context.id).add(call, 0),
       schedule(context, method: "addScheduled" | "forwardScheduled", call: string, isCancelled: boolean) {
         onRun(context, `schedule ${call}`);
         const timer = context.schedule(0, method, call);
         if (isCancelled) context.cancel(timer);
       },
-      /** Never fails: the clocks of the processes differ by minutes, and with them the time of a repetition. */
+      /**
+       * Never fails, because a failed call would be repeated at an unpredictable time: the wall clocks of the processes
+       * differ by minutes.
+       */
       addScheduled(context, call: string) {
         onRun(context, call);
         append(context, call);
@@ -142,7 +147,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
       },
       read: ({ state }) => state,
       peek: ({ state }) => state,
-      /** Fails, because it interleaves. */
+      /** Fails, because an interleaving method must not change the actor. */
       cheat: ({ destroy }) => destroy(),
       /** Fails, because the message is too large. */
       flood(context, call: string) {

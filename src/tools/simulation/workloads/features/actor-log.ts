@@ -16,7 +16,7 @@ import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 
-/** Returns an actor as the machine has it. A save has only its changes. */
+/** Reads a saved actor from the state machine. A `save` command contains only the changes. */
 export const loadActor = (machine: MachineReader, name: string): SavedActor | null =>
   (machine.query("load", { name }) as { actor: SavedActor | null }).actor;
 
@@ -33,9 +33,9 @@ export class ActorLog implements GrantLog {
   readonly #journals = new Map<string, string[]>();
   /** The position at which each call has taken effect. */
   readonly #positions = new Map<string, number>();
-  /** The id of the last save of each actor. A save that is sent again changes nothing. */
+  /** The id of the last save of each actor, to recognize a save that is sent again. */
   readonly #saveIds = new Map<string, number>();
-  /** An actor was saved that version 1 can't read. */
+  /** True once an actor was saved in a form that version 1 can't read. */
   #isConverted = false;
 
   constructor(context: FeatureContext) {
@@ -66,7 +66,7 @@ export class ActorLog implements GrantLog {
     return this.#positions.get(call) ?? null;
   }
 
-  /** Returns true if a state agrees with the saved calls, as far as both go. */
+  /** Returns true if a state agrees with the saved calls at every position that both have. */
   agrees(name: string, { dropped, calls }: Omit<JournalState, "filler">): boolean {
     const saved = this.getCalls(name);
     return dropped <= saved.length && calls.every((call, i) => (saved[dropped + i] ?? call) === call);
@@ -93,9 +93,12 @@ export class ActorLog implements GrantLog {
     }
   }
 
-  /** A new owner can read the actor if any host can, and it converts none that an older host could still run. */
+  /**
+   * Checks the version of a new owner while hosts of both versions run. Once an actor was converted, it must not move
+   * to version 1. Before that, it must not move to a version 2 without `downgrade`.
+   */
   #checkVersion(name: string, { slot, owner }: SlotOwner, machine: MachineReader): void {
-    if (this.#owners.get(name)?.slot !== slot) return; // It was kept, and its slot has got that owner earlier.
+    if (this.#owners.get(name)?.slot !== slot) return; // Checked only if the actor stays in the same slot.
     const hosts = (machine.query("hosts") as HostRequest[]).flatMap(({ host, types }) =>
       types.filter((type) => type.name === splitName(name)[0]).map((type) => ({ ...type, host })),
     );
@@ -118,7 +121,9 @@ export class ActorLog implements GrantLog {
     this.onEnd(name);
   }
 
-  /** A save comes from the owner, keeps all earlier calls, and adds none that has taken effect before. */
+  /**
+   * Checks that a save comes from the owner, keeps all earlier calls, and adds no call that has taken effect before.
+   */
   #checkSave({ name, token, saveId, results }: SaveRequest, machine: MachineReader): void {
     if (!NAMES.includes(name)) return;
     const actor = loadActor(machine, name);
@@ -127,7 +132,8 @@ export class ActorLog implements GrantLog {
     this.#isConverted ||= actor !== null && actor.version > 1 && actor.previous === undefined;
     if (this.#saveIds.get(name) === saveId) return;
     this.#saveIds.set(name, saveId);
-    // The state does not show the calls before a `destroy`.
+    // For the actor that is destroyed, the calls are read from the results, because `destroy` erases them from the
+    // state.
     for (const [, result] of splitName(name)[1] === DESTROYED_ID ? results : []) {
       const { call, position } = decodeValue(result) as Entry;
       if (position === 0) this.#journals.delete(name);

@@ -4,7 +4,7 @@ import type { FeatureContext } from "./feature.ts";
 
 export class OrderChecker {
   readonly #context: FeatureContext;
-  /** The last call of each caller that has taken effect, by the name of the actor. */
+  /** For each caller and actor, the last call that has taken effect. */
   readonly #lastCalls = new WeakMap<object, Map<string, number>>();
   readonly #callers = new Map<string, object>();
 
@@ -12,7 +12,11 @@ export class OrderChecker {
     this.#context = context;
   }
 
-  /** @param call a number that is larger than that of every earlier call */
+  /**
+   * Records that a caller has made a call.
+   *
+   * @param call a number as text, which is larger than the number of every earlier call
+   */
   made(caller: object, call: string): void {
     this.#callers.set(call, caller);
   }

@@ -13,15 +13,18 @@ import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
 
 interface WalletState {
   cents: number;
-  /** The number of transfers to each wallet, and from each. */
+  /** The number of transfers that this wallet has sent to each wallet, and has received from each wallet. */
   readonly sent: Map<string, number>;
   readonly received: Map<string, number>;
-  /** For each sender, the number of the last transfer that has not failed before. */
+  /** For each sender, the number of the last transfer that was received at its first attempt. */
   readonly last: Map<string, number>;
   isInOrder: boolean;
   /** The call of the last `transfer`. */
   lastCall: string;
-  /** Two references to one object. Only the first is changed, so the second never is. */
+  /**
+   * `transfer` puts the same object into both places, and other methods change only `pair[0]`. `pair[1]` must stay 0,
+   * because a saved state has no shared references.
+   */
   pair: readonly [{ count: number }, { count: number }];
 }
 
@@ -36,7 +39,7 @@ const MAX_DURATION_MS = 100;
 const MAX_TRANSFERS = 5;
 const FAILURE_SHARE = 0.1;
 const REJECTED_SHARE = 0.05;
-/** The share of runs in which a wallet calls only those after it, so that there is no cycle. */
+/** The share of runs in which a wallet calls only wallets with a later id, so that no cycle can occur. */
 const ACYCLIC_CHANCE = 0.3;
 
 const createState = (): WalletState => ({
@@ -49,7 +52,7 @@ const createState = (): WalletState => ({
   pair: [{ count: 0 }, { count: 0 }],
 });
 
-/** The type as its own methods call it. */
+/** A stub of the type, through which its methods call other wallets. The real definition can't refer to itself. */
 const OTHER = defineActor({
   name: TYPE,
   state: createState,
@@ -65,7 +68,10 @@ const increment = (counts: Map<string, number>, id: string): number => {
   return count;
 };
 
-/** A caller with a limited secret does not learn the reason. */
+/**
+ * Returns true if a call has failed because its save was rejected. A caller with a limited secret gets another message,
+ * which hides the reason.
+ */
 const isRejectedSave = (error: unknown): boolean =>
   hasCode(error, "ACTOR_FAILED") && /downgrade|has the reason/.test(error.message);
 
@@ -76,14 +82,17 @@ export class Wallets {
   readonly #saved = new Map<string, WalletState>();
   /** The transfers whose receivers have failed once. */
   readonly #failed = new Set<string>();
-  /** How often `visit` or `transfer` has started, by its call. */
+  /** How often `visit` or `transfer` has started for each call. */
   readonly #starts = new Map<string, number>();
-  /** The calls of `note` and `transfer` that have taken effect, and those rejected for a cycle or with their save. */
+  /**
+   * The calls of `note` and `transfer` that have taken effect. `#rejected` has the calls that were rejected, because of
+   * a cycle or a failed save.
+   */
   readonly #effective = new Set<string>();
   readonly #rejected = new Set<string>();
   #created = 0;
   #hasResolvedCycle: boolean;
-  /** A transfer was set aside after crashes, so later ones have overtaken it. */
+  /** True once a transfer that was set aside has been retried. Later transfers may have overtaken it. */
   #hasRetried = false;
 
   constructor(context: FeatureContext) {
@@ -140,7 +149,7 @@ export class Wallets {
           try {
             await context.actor(OTHER, to).note(call);
           } catch (error) {
-            // No caller cancels a visit.
+            // No caller cancels a visit, so `ABORTED` can only come from a timeout.
             if (hasCode(context.signal.reason, "ABORTED")) this.#report(`a timeout stops visit ${call} in its call`);
             if (!hasCode(error, "CALL_CYCLE")) throw error;
             this.#rejected.add(call);
@@ -149,7 +158,7 @@ export class Wallets {
           return null;
         },
         note: ({ state, signal }: Context, call: string): string => {
-          // A former owner may still have an earlier attempt.
+          // A former owner, whose signal has fired, may still run an earlier attempt of the call.
           if (this.#isRejected(call) && !signal.aborted && hasAllowedClock(this.#context, worker)) {
             this.#report(`the call ${call} of a wallet was rejected for a cycle, and runs`);
           }
@@ -187,7 +196,10 @@ export class Wallets {
     }
   }
 
-  /** Describes a transfer that has not arrived. Otherwise lets two wallets call each other, until that has ended once. */
+  /**
+   * Describes what is unfinished, or returns null. All transfers have to arrive. Then two wallets call each other at
+   * the same time, and both calls have to end.
+   */
   async findUnfinished(worker: Worker): Promise<string | null> {
     for await (const { id, actor } of worker.client.actors.listSetAside()) {
       if (!WALLET_NAMES.includes(actor)) continue;
@@ -213,7 +225,7 @@ export class Wallets {
     if (wrong !== undefined) this.#report(`the call ${wrong} of a wallet was rejected, and has taken effect`);
   }
 
-  /** A method that runs again may repeat the call. */
+  /** A rejection counts only if the calling method has run once. If it runs again, its second call may succeed. */
   #isRejected(call: string): boolean {
     return this.#rejected.has(call) && this.#starts.get(call) === 1;
   }

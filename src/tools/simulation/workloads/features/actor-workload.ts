@@ -33,7 +33,7 @@ const SLOW_SHARE = 0.05;
 const CANCEL_SHARE = 0.05;
 const ITEM_DELAYS_MS = [0, 5, 20];
 const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
-/** Each run picks one of these values, and of the following ones. */
+/** Each run picks one value from this list, and one from each of the next four lists. */
 const REFUSED_SHARES = [0.05, 0.1, 0.5];
 const ACTOR_COUNTS = [2, 3, KEPT_IDS.length];
 const HOST_COUNTS = [2, 2, 3, 5];
@@ -41,19 +41,22 @@ const HOST_COUNTS = [2, 2, 3, 5];
 const TTLS_MS = [600, 600, 1_200, 5_000];
 /** The share of messages that are late without a fault, as if they had waited at a former leader. */
 const LATE_SHARES = [0, 0, 0.03, 0.2];
-/** The most calls of one operation. */
+/** The largest number of calls in one operation. */
 const MAX_CALLS = 12;
 /**
- * The share of operations after which a client leaves. Until a caller leaves, its next calls supersede late attempts.
+ * The share of operations after which a host or a caller leaves. Callers leave often, because the next calls of a
+ * caller supersede its late attempts, which then test nothing.
  */
 const HOST_LEAVE_SHARE = 0.03;
 const CALLER_LEAVE_SHARE = 0.3;
 /** The share of runs in which some processes have a second version of the type. */
 const VERSIONS_CHANCE = 0.2;
-/** The share of these runs in which it has a `downgrade`. */
+/** The share of the runs with two versions in which version 2 has a `downgrade`. */
 const DOWNGRADE_CHANCE = 0.5;
 const MAX_LATE_MS = 2_500;
-/** Some are so late that the cluster has forgotten their calls, if the run lasts that long. */
+/**
+ * The share of late messages that are so late that the cluster has forgotten their calls, if the run lasts that long.
+ */
 const VERY_LATE_SHARE = 0.1;
 const MAX_VERY_LATE_MS = 600_000;
 /** Some of the late broadcasts never arrive, as if their leader had failed. */
@@ -63,7 +66,9 @@ const LIST_CHANCE = 0.3;
 /** A client follows each of the first actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
-/** In runs with secrets, the share of callers whose secret is limited. They have few subjects, so that some share one. */
+/**
+ * In runs with secrets, the share of callers with a limited secret. There are few subjects, so some callers share one.
+ */
 const LIMITED_SHARE = 0.6;
 /** The share of runs with wallets, and of their operations that use them. */
 const WALLETS_SHARE = 0.4;
@@ -75,7 +80,8 @@ const SUBJECTS = ["ann", "bob"];
 type JournalClient = ActorClient<Journal["methods"]>;
 
 /**
- * The actors of a client. They are apart from those of `Client`, so that a host can leave while its client continues.
+ * An `Actors` instance of a client. It is separate from the instance in `Client`, so that a host can leave while its
+ * client continues.
  */
 interface Member {
   readonly worker: Worker;
@@ -83,7 +89,7 @@ interface Member {
   readonly actors: Actors;
   readonly isHost: boolean;
   readonly host: HazardHost;
-  /** The client through which `actors` calls: that of the worker, or one with a limited secret. */
+  /** The client through which `actors` calls. It is the worker's client, or a client with a limited secret. */
   readonly client: Worker["client"];
 }
 
@@ -92,7 +98,7 @@ interface Follower {
   readonly worker: Worker;
   readonly id: string;
   readonly heard: ReadonlySet<string>;
-  /** The number of calls in the last state that it has read. */
+  /** The number of calls in the last state that the follower has read. */
   length: number;
 }
 
@@ -112,12 +118,12 @@ class ActorWorkload implements FeatureWorkload {
   readonly #hostCount: number;
   readonly #ttlMs: number;
   readonly #ids: readonly string[];
-  /** The signal of one run, for each owner of each actor. */
+  /** For each owner of each actor, the signal of the method that `GrantChecker` observes. */
   readonly #observedSignals = new Map<string, AbortSignal>();
   readonly #members = new Map<Worker["client"], Member>();
   readonly #followers: Follower[] = [];
   #created = 0;
-  /** How often each method has started, by its call. */
+  /** How often a method has started for each call. */
   readonly #runs = new Map<string, number>();
   /** Calls that must never take effect. */
   readonly #failed = new Set<string>();
@@ -174,14 +180,17 @@ class ActorWorkload implements FeatureWorkload {
     return this.#grants.holders;
   }
 
-  /** A host that closes waits for its methods. One that calls an actor without a host runs until its time is up. */
+  /**
+   * Closing the hosts may be slow, because a host waits for its methods. A method that calls an actor which has no host
+   * left runs until its timeout.
+   */
   getExcusedMs(): number {
     const nowMs = this.#context.nowMs();
     return Math.min(this.#closedMs + (nowMs - (this.#closingSinceMs ?? nowMs)), DEFAULT_TIMEOUT_MS);
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
-    // Faults may have ended three hosts of a call.
+    // Faults may have crashed three hosts of a harmless call, which is then set aside. Retry it, as an operator would.
     for await (const { id, actor } of worker.client.actors.listSetAside()) {
       if (NAMES.includes(actor)) await worker.client.actors.retry(id);
       else if (HAZARD_NAMES.includes(actor)) await worker.client.actors.remove(id);
@@ -264,7 +273,8 @@ class ActorWorkload implements FeatureWorkload {
           this.#grants.write(worker, grant);
         }
         this.#runs.set(call, (this.#runs.get(call) ?? 0) + 1);
-        // A former owner can't know of a save, nor can an actor that a former owner calls.
+        // A saved call may run again on a former owner, which can't know of the save. It may also run again in an actor
+        // that a former owner calls.
         const mayBeSaved = !this.#log.isHolder(grant.name, token) || this.#forwarded.has(call);
         if (!mayBeSaved && this.#log.findCall(call) !== null) this.#report(`the call ${call} is saved, and runs again`);
       },
@@ -280,7 +290,11 @@ class ActorWorkload implements FeatureWorkload {
     await Promise.all(Array.from({ length: count }, () => this.#call(worker, member, id)));
   }
 
-  /** Makes a random call. Returns false if it has no answer. @param addTo the actor whose `add` it calls */
+  /**
+   * Makes a random call. Returns false if the call gets no answer.
+   *
+   * @param addTo if given, the call is an `add` on the actor with this id
+   */
   async #call(worker: Worker, member: Member, addTo?: string): Promise<boolean> {
     const { client, prng } = worker;
     const cancelling = prng.chance(CANCEL_SHARE) ? new AbortController() : null;
@@ -299,13 +313,14 @@ class ActorWorkload implements FeatureWorkload {
       this.#context.count("actorCalls");
       return true;
     } catch (error) {
-      // A call from an earlier run of a method may take effect although a later attempt has failed. With
-      // `MACHINE_MISSING`, that attempt may not have run the method.
+      // A failed call must have no effect, unless `forward` has run before: the nested call of that earlier run may
+      // take effect. With `MACHINE_MISSING`, the failed attempt may not have run the method, so every run counts as
+      // earlier.
       const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
       if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
       if (error instanceof Rejection && error.code === "REFUSED") return true;
       if (isUnavailable(error) || hasCode(error, "CLOSED", "ABORTED")) return false;
-      // All hosts of the new version have left.
+      // `MACHINE_MISSING` is expected if all hosts of version 2 have left, and version 1 can't read the actor.
       if (!this.#hasVersions || !hasCode(error, "MACHINE_MISSING")) throw error;
       if (this.#hasDowngrade) this.#report(`version 2 has a downgrade, but ${error.message}`);
       return false;
@@ -337,7 +352,7 @@ class ActorWorkload implements FeatureWorkload {
     else await this.#callWrongly(get(id), call, prng.below(3));
   }
 
-  /** A stream has no gaps, and each item is saved before it arrives. The caller may leave early. */
+  /** Checks that a stream has no gaps, and that each item is saved before it arrives. Sometimes stops reading early. */
   async #readStream(prng: Worker["prng"], journal: JournalClient, first: string): Promise<void> {
     const calls = [first, ...Array.from({ length: prng.below(MAX_CALLS) }, (_, i) => `${first}.${i}`)];
     const wanted = 1 + prng.below(2 * calls.length);
@@ -348,7 +363,7 @@ class ActorWorkload implements FeatureWorkload {
         if (++count === wanted) return;
       }
     } catch (error) {
-      // It keeps what it has saved so far.
+      // A stream that breaks off keeps the items that it has saved, so its outcome counts as unknown.
       if (isUnavailable(error) || hasCode(error, "LOST", "ABORTED", "CLOSED"))
         throw unknownOutcome("it streams", error);
       if (!(error instanceof Rejection)) throw error;
@@ -356,7 +371,7 @@ class ActorWorkload implements FeatureWorkload {
     if (count !== calls.length) this.#report(`the stream ${first} ends after ${count} of ${calls.length} items`);
   }
 
-  /** A method that is aborted, by its caller or by an operator, never takes effect. */
+  /** Checks that a method never takes effect if its caller or an operator has aborted it. */
   async #hang({ prng, client, sleep }: Worker, member: Member): Promise<void> {
     const [id, call] = [prng.pick(this.#ids), `${++this.#created}`];
     const options = { timeoutMs: HANG_MS / 5 };
@@ -366,7 +381,7 @@ class ActorWorkload implements FeatureWorkload {
     await Promise.allSettled([hanging, aborting]);
   }
 
-  /** A token is revoked while its calls wait. None of them is saved afterwards. */
+  /** Revokes a token while its calls wait. None of these calls may be saved afterwards. */
   async #revoke(worker: Worker, { journal }: Member, count: number): Promise<void> {
     const { prng, client } = worker;
     const id = `revoked caller ${++this.#created}`;
@@ -387,7 +402,7 @@ class ActorWorkload implements FeatureWorkload {
     this.#report(`the call ${call} returns ${JSON.stringify(entry)}, but is saved at ${this.#log.findCall(call)}`);
   }
 
-  /** A read sees only saved calls. Unless it interleaves, it sees all that were saved before it. */
+  /** Checks that a read sees only saved calls. Unless the read interleaves, it must see all calls saved before it. */
   async #read(journal: JournalClient, name: string, interleaves: boolean): Promise<void> {
     const minLength = interleaves ? 0 : this.#log.getLength(name);
     const state = await (interleaves ? journal.peek() : journal.read());
@@ -414,7 +429,7 @@ class ActorWorkload implements FeatureWorkload {
     await subscription.close();
   }
 
-  /** A subscriber gets only saved calls, and each at most once. */
+  /** Returns a listener that checks that a subscriber gets only saved calls, and each call at most once. */
   #createListener(id: string, heard: Set<string>): (call: string) => void {
     return (call) => {
       if (heard.has(call)) this.#report(`a subscriber of ${id} gets the call ${call} twice`);
@@ -480,7 +495,7 @@ function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number)
     send: async (route, message) => {
       if (prng.chance(lateShare)) {
         if (route.type === "broadcast" && prng.chance(LOST_BROADCAST_SHARE)) throw unknownOutcome("it is lost", null);
-        // Followers have to receive each broadcast before the run ends.
+        // Broadcasts are never very late, because followers have to receive each broadcast before the run ends.
         const isVeryLate = route.type !== "broadcast" && prng.chance(VERY_LATE_SHARE);
         await sleep(prng.between(0, isVeryLate ? MAX_VERY_LATE_MS : MAX_LATE_MS));
       }

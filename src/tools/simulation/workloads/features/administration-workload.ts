@@ -1,4 +1,7 @@
-/** Clients that ask for the status and the members, as tools do. The operator changes the members, as a fault. */
+/**
+ * Clients that ask for the status and the members, as tools do. Changes of the members are not made here, but by the
+ * fault `membership-change`.
+ */
 
 import type { NodeReport } from "../../../../client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
@@ -46,7 +49,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
     try {
       await client.cluster.transferLeadership();
     } catch (error) {
-      // It is invalid if there is no other voter.
+      // The transfer fails with `INVALID_ARGUMENT` if there is no other voter.
       if (!hasCode(error, "TRANSFER_FAILED", "INVALID_ARGUMENT")) throw error;
     }
   };

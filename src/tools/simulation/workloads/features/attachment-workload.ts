@@ -1,6 +1,7 @@
 /**
- * Clients that attach members of a user's machine to their leases. A member stays until its client's signal has fired,
- * leaves soon after the last renewal, and leaves after a release or a failed call although the lease lives on.
+ * Clients that add members to a user's machine, and attach each member to a lease. Checks that a member stays until its
+ * client's signal has fired, and leaves soon after the last renewal. A member also has to leave after a release or a
+ * failed call, even if the lease is still renewed.
  */
 
 import type { Lease } from "../../../../client.ts";
@@ -24,13 +25,16 @@ const club = defineMachine({
   queries: { members: (state) => [...state.members] },
 });
 
-/** Each client keeps its lease with this time to live, so that only releases remove its other members. */
+/**
+ * Each client keeps one lease with this time to live for the whole run. Its other members with this time to live share
+ * that lease, so only a release can remove them.
+ */
 const KEPT_TTL_MS = 3_000;
 const TTLS_MS = [200, 800, KEPT_TTL_MS, KEPT_TTL_MS];
 const ABORTED_SHARE = 0.3;
 const MAX_ABORT_MS = 20;
 const MAX_HOLD_MS = 1_500;
-/** Each member joins once. */
+/** All grants have the same token, because each member joins only once. */
 const TOKEN = 1;
 
 interface Member {

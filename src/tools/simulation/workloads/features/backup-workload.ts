@@ -1,4 +1,7 @@
-/** Clients that write to three state machines, and save backups. Each backup has to read all of them at one moment. */
+/**
+ * Clients that write to three state machines, and save backups. Each backup has to contain the state of all three at
+ * one moment.
+ */
 
 import { saveBackup } from "../../../../backup.ts";
 import { decodePage } from "../../../../features/key-value/answers.ts";
@@ -20,7 +23,10 @@ import { createProgram } from "./programs.ts";
 const KEY = "backed-up";
 const FOLDER = "/backups";
 const PATH = `${FOLDER}/1`;
-/** A backup has to be sent in several parts, but the results in all sessions have to fit into one simulated message. */
+/**
+ * Large enough that a backup is sent in several parts. Small enough that the results in all sessions fit into one
+ * simulated message.
+ */
 const PADDING = " ".repeat(500);
 const TIMEOUT_MS = 2_000;
 const BACKUP_SHARE = 0.06;
@@ -43,10 +49,10 @@ const CELLS = [
     },
   }),
 ];
-/** The cells, and then the key. */
+/** Registers 0 and 1 are the machines in `CELLS`. Register 2 is `KEY` in the key-value store. */
 const REGISTERS = [0, 1, 2];
 
-/** Reads or writes the registers whose value is not null. */
+/** A write sets the registers whose entry in `values` is not null. Reads and backups have no `values`. */
 interface Operation {
   readonly type: "read" | "write" | "backup";
   readonly values: readonly (number | null)[];
@@ -123,7 +129,8 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const options = { disk: new MemoryDisk([FOLDER]), timeoutMs: TIMEOUT_MS };
     const save = async () => readContent(options.disk, (await saveBackup(worker.client, PATH, options)).index);
     await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
-      // Simulated nodes have smaller messages than a configuration allows, so a chunk of a snapshot may not fit.
+      // Simulated nodes have a smaller message limit than a real configuration allows, so a chunk of a snapshot may not
+      // fit.
       if (!hasCode(error, "ANSWER_TOO_LARGE")) throw error;
     });
   };
@@ -139,7 +146,7 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     check: () => {
       const { calls } = history;
       const seen = new Set(calls.flatMap(({ outcome }) => outcome?.result ?? []));
-      // Calls with an unknown outcome that no result depends on would only prolong the search.
+      // Leaves out calls with an unknown outcome whose value no read has returned. They would only prolong the search.
       const relevant = calls.filter(
         ({ operation, outcome }) =>
           outcome !== null || operation.values.some((value) => value !== null && seen.has(value)),

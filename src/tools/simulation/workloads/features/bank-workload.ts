@@ -21,13 +21,13 @@ import { createMachineOperator, tickets } from "./machine-operator.ts";
 
 type MoveArgs = Parameters<typeof bank.commands.move>[1];
 
-/** More than the initial balance: some transfers are rejected. */
+/** More than the initial balance, so that some transfers are rejected. */
 const MAX_AMOUNT = 120;
 const MAX_PLEDGE_MS = 600;
 const SUBSCRIBER_SHARE = 0.4;
 /** The share of operations for which the client uses the old version of the state machine. */
 const OLD_CLIENT_SHARE = 0.5;
-/** When a pledge is prolonged shortly before it ends, as a share of its duration. */
+/** The moment at which a pledge is prolonged, as a share of its duration. That is shortly before the pledge ends. */
 const PROLONG_AT = { min: 0.7, max: 1 };
 const OPERATOR_SHARE = 0.03;
 
@@ -42,7 +42,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   /** The last pledge of each client. */
   const pledges = new WeakMap<Worker["client"], string>();
   let newestToken = 0;
-  /** The cluster has activated a version of the state machine. */
+  /** True once the cluster has activated a version of the state machine. */
   let isActive = false;
   const hasDowngrade = context.prng.chance(0.75);
   const operate = createMachineOperator(context, hasDowngrade);
@@ -79,7 +79,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     newestToken = token;
   });
 
-  /** Subscribes to the changes of one account, or of all, and makes one that it must not miss. */
+  /** Subscribes to the changes of one account or of all. Then makes a change that the subscription must not miss. */
   const subscribe = async (worker: Worker, timeoutMs: number): Promise<void> => {
     const { client, prng } = worker;
     const topic = prng.chance(0.5) ? prng.pick(ACCOUNTS) : null;

@@ -1,6 +1,7 @@
 /**
- * A state machine whose mistakes are easy to detect: money is moved but never created or lost, the emitted changes are
- * numbered, and the results contain everything that must be equal on all replicas, such as ids and random numbers.
+ * A bank: a state machine in which bugs are easy to detect. Money is moved, but never created or lost. The emitted
+ * changes are numbered. The results contain everything that must be equal on all replicas, such as ids and random
+ * numbers.
  */
 
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../../machine/typed/definition.ts";
@@ -35,7 +36,7 @@ interface BankState {
 
 type Context = CommandContext<BankChange>;
 
-/** Must be equal on all replicas. */
+/** The result of a command. It must be equal on all replicas. */
 export interface Receipt {
   /** The number of the change. */
   readonly number: number;
@@ -73,7 +74,10 @@ function emit(state: BankState, account: string, type: BankChange["type"], conte
   return number;
 }
 
-/** Returns a function that rejects the command if the balance was too low. Commands call it last, to test the rollback. */
+/**
+ * Withdraws the amount, even if the balance is too low. The returned function rejects the command in that case.
+ * Commands call it last, to test that a rejection undoes their changes.
+ */
 function withdraw({ accounts }: BankState, account: string, amount: number): () => void {
   const left = (accounts.get(account) ?? 0) - amount;
   accounts.set(account, left);
@@ -158,7 +162,7 @@ const changes = defineChanges<BankChange>({ maxCount: MAX_CHANGES });
 
 export const oldBank = defineMachine({ name: "bank", version: 1, state: createState, commands, queries, changes });
 
-/** Has one more field in its state, and one more command. */
+/** Version 2 of the bank. It has one more field in its state, and one more command. */
 export const bank = defineMachine({
   name: "bank",
   version: 2,
@@ -179,5 +183,5 @@ export const bank = defineMachine({
   },
 });
 
-/** Lets the cluster go back to version 1. */
+/** Version 2 with a `downgrade`, which lets the cluster go back to version 1. */
 export const reversibleBank = defineMachine({ ...bank, downgrade: ({ since: _, ...old }) => old });

@@ -1,6 +1,7 @@
 /**
- * Clients of a machine whose code some starts of a node change, under the same version. The change is part of an outcome,
- * but leaves no trace in the state, so that all other checks still apply. See `checkers/outcome-checker.ts`.
+ * Clients of a machine whose code is sometimes changed when a node restarts, without a new version number. The changed
+ * code gives a command another outcome, but leaves the state as it is, so that all other checks still apply. See
+ * `checkers/outcome-checker.ts`.
  */
 
 import { defineMachine, Rejection } from "../../../../machine/typed/definition.ts";
@@ -8,10 +9,16 @@ import { hasCode } from "../../../../platform/errors.ts";
 import { EDITED_MACHINE } from "../../checkers/outcome-checker.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
-/** The shares of the starts that change the last commands before them, and that change some of all commands. */
+/**
+ * The probabilities of the two changes at a start. `last` changes the outcomes of the last commands before the start.
+ * `some` changes the outcomes of all marked commands.
+ */
 const EDITED_CHANCES = { last: 0.4, some: 0.3 };
 const MAX_LAST_ENTRIES = 8;
-/** The share of commands that reach the second change, by seed. Each of them causes a repair or a refusal. */
+/**
+ * The share of commands that are marked; each run picks one value. On a node with the change `some`, each marked
+ * command causes a repair, or makes the node refuse to continue.
+ */
 const MARKED_SHARES = [0.03, 0.03, 1];
 
 const define = (isChanged: (index: number, isMarked: boolean) => boolean) =>

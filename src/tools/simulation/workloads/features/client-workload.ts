@@ -1,4 +1,7 @@
-/** Programs that connect, hold a lock and close their client. Their secret, if any, is limited, and then revoked. */
+/**
+ * Programs that connect, hold a lock and close their client. In runs with secrets, each has a limited secret, which is
+ * sometimes revoked.
+ */
 
 import type { Client } from "../../../../client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
@@ -8,7 +11,7 @@ import { connectWith, hasSecrets } from "./tokens.ts";
 
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
-/** A client that was closed sooner has not given up waiting for its releases. */
+/** If `close` took less than this, it has not given up waiting for its releases, so the lock must be free. */
 const MAX_CLOSE_MS = 200;
 
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
@@ -41,7 +44,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     await client.delete(id);
   };
 
-  /** Closing ends the calls that wait, and releases what the client holds. */
+  /** Checks that `close` ends the calls that wait, and releases what the client holds. */
   const checkClose = async (worker: Worker, own: Client, id: string): Promise<void> => {
     const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
     const held = await own.lock(id, options);
@@ -57,7 +60,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     // The history of changes is so short that a slow client can fall behind it while its watch starts.
     const isExpected = hasCode(ended, "CLOSED") || (isWatch && hasCode(ended, "COMPACTED"));
     if (wasHeld && !isExpected) report("calls-answered", `closing ends a call with ${ended}`);
-    if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes to hold its lock");
+    if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes that it holds its lock");
     const next = isReleased ? await worker.client.tryLock(id, { ttlMs: TTL_MS }) : undefined;
     if (next === null) report("resources-released", `the lock ${id} is held after its client was closed`);
     await next?.release();
@@ -65,7 +68,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
 
   return {
     work: async (worker) => {
-      // It ends with a slash, because a watch needs a prefix.
+      // The id ends with a slash, because a watch needs a token for a prefix.
       const id = `program ${++created}/`;
       const own = connectWith(worker, { id, allow: { keys: [id], locks: [id], topics: [id] } }, TIMEOUT_MS);
       try {

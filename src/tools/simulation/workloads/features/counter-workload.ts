@@ -10,7 +10,7 @@ const MAX_AMOUNT = 5;
 export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
   /** The highest value that a call has returned. */
   let returned = 0;
-  /** The sum of all additions that have succeeded, and of all that have not failed for certain. */
+  /** The sum of the additions that have succeeded, and the sum of those that may have taken effect. */
   let [acknowledged, possible] = [0, 0];
   let created = 0;
 

@@ -1,4 +1,7 @@
-/** Processes that have scheduled the same jobs, as the adapters for cron packages do. One of them makes each run. */
+/**
+ * Processes that have scheduled the same jobs, as the adapters for cron packages do. Each run must happen in only one
+ * of the processes.
+ */
 
 import { findLatest, ScheduledJob, type ScheduledRun } from "../../../../features/schedule/client.ts";
 import type { ConclaveError } from "../../../../platform/errors.ts";
@@ -11,14 +14,15 @@ const JOBS = [
   { name: "all", missed: "all" },
   { name: "repeated", missed: "all", repeat: true },
   { name: "exclusive", mayOverlap: false },
-  // Its times are ahead of the leader's clock. Those of the others are in 1970, so that every leader finds them due.
+  // The times of this job are ahead of the leader's clock. The times of the other jobs are in 1970, so that they are
+  // due for every leader.
   { name: "early" },
 ] as const;
 const INTERVAL_MS = 100;
 const TICK_MS = 500;
 const MAX_STEPS = 3;
 const MAX_STEP_MS = 150;
-/** The lock of a process that was killed lasts for 10 seconds. Workers do not wait that long. */
+/** A worker waits at most this long for a run, because the lock of a killed process would block it for 10 seconds. */
 const MAX_WAIT_MS = 500;
 
 type JobName = (typeof JOBS)[number]["name"];
@@ -31,7 +35,7 @@ interface ObservedJob {
   readonly started: Set<number>;
   /** The times of the runs that were reported as skipped. */
   readonly missed: Set<number>;
-  /** The run that has started last while its signal had not fired. */
+  /** The last run that has started while it held the lock of the job. */
   newest: ScheduledRun | null;
 }
 
@@ -44,7 +48,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
   const jobsOfClients = new WeakMap<Worker["client"], Map<JobName, ScheduledJob>>();
   /** The number of calls that have not ended, for each process. */
   const pending = new Map<Worker["process"], number>();
-  /** The elapsed time before the last tick of the interval. */
+  /** The elapsed time of the log just before the last run of the job `interval`. */
   let tickMs = Number.NEGATIVE_INFINITY;
 
   const getObserved = (name: JobName): ObservedJob => {
@@ -79,7 +83,10 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
-  /** All processes have the same times, and a run that is reported as skipped does not happen. */
+  /**
+   * Checks a problem that a job reports to `onError`. `foreign` is always false here, because all processes have the
+   * same times. A run that is reported as `missed` must not happen.
+   */
   const checkReport = (name: JobName, { details, message }: ConclaveError): void => {
     const { problem, scheduledAt: timeMs } = details;
     if (problem === "foreign") report(name, `has a false report: ${message}`);
@@ -112,19 +119,19 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     const options = prng.pick(JOBS);
     const [job, state] = [getJob(worker, options), getObserved(options.name)];
     if (options.name === "early") return runInBackground(context, worker, job.runDue(next(log.latestTimeMs)));
-    // Several processes call for the same time, and for some times none does.
+    // Advances by 0, 1 or 3 intervals, so that several processes ask for the same time, and some times are left out.
     state.dueMs += INTERVAL_MS * prng.pick([0, 0, 1, 1, 3]);
     const call = prng.chance(0.2) ? job.runMissed(findLatest(next, state.dueMs + 1) ?? 0) : job.runDue(state.dueMs);
     const count = (by: number): void => void pending.set(process, (pending.get(process) ?? 0) + by);
     count(1);
-    // Not `call.finally`: Bun needs fewer turns for that than Node, and their traces would differ.
+    // Avoids `call.finally`. Bun needs fewer microtask turns for it than Node, so their traces would differ.
     const end = (): void => count(-1);
     call.then(end, end);
     runInBackground(context, worker, call);
     await Promise.race([call, sleep(MAX_WAIT_MS)]);
   };
 
-  /** A time for which no process calls is reported by the next run. */
+  /** Leaves out one time of the schedule, and checks that the next run reports it as missed. */
   const checkSkip = async (worker: Worker, options: (typeof JOBS)[number]): Promise<void> => {
     const job = getObserved(options.name);
     const skippedMs = next(job.dueMs);
@@ -133,7 +140,9 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     if (!job.missed.has(skippedMs)) report(options.name, `has skipped ${skippedMs} without a report`);
   };
 
-  /** The timers of all processes tick, and the job runs about once in each interval. */
+  /**
+   * Fires the interval timer of one process. Although all processes do so, the job must run about once per interval.
+   */
   const tick = async ({ client, process }: Worker): Promise<void> => {
     const { clock, random } = process.environment;
     const [startMs, lastMs] = [log.elapsedMs, tickMs];
@@ -159,7 +168,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
           if (!job.started.has(timeMs)) report(options.name, `has not run for ${timeMs}`);
         }
       };
-      // The lock of "exclusive" may still belong to a process that was killed.
+      // Leaves out "exclusive", whose lock may still belong to a killed process.
       await Promise.all(JOBS.filter(({ name }) => name !== "early" && name !== "exclusive").map(finishJob));
     },
   };

@@ -1,6 +1,6 @@
 /**
- * Clients of two state machines with objects, arrays, Maps and Sets. Commands change drafts of the state, and must do
- * exactly what they do to plain values. A rejected command leaves no trace.
+ * Clients of two state machines with objects, arrays, Maps and Sets. Commands get a draft of the state, which must
+ * behave exactly like plain values. A rejected command must leave no trace.
  */
 
 import { defineMachine, Rejection, type StandardSchema } from "../../../../machine/typed/definition.ts";
@@ -33,7 +33,10 @@ function collect(collection: { forEach(visit: (value: unknown) => void): void })
   return values;
 }
 
-/** Node 20 has these methods only for drafts. Each has a replacement with the same members. */
+/**
+ * Replacements for the methods of `Set` that Node 20 lacks. Drafts always have these methods, but the plain sets to
+ * which they are compared may not.
+ */
 const SET_OPERATIONS = {
   union: (a, b) => [...new Set([...a, ...b])],
   intersection: (a, b) => a.filter((member) => b.includes(member)),
@@ -85,7 +88,7 @@ const STEPS: readonly ((state: State, key: number) => unknown)[] = [
   },
 ];
 
-/** The state that `save` receives is a read-only view. */
+/** Makes a deep copy of plain values, because the state that `save` receives is a read-only view. */
 function copy(value: unknown): unknown {
   if (value instanceof Map) return new Map([...value].map(([key, one]) => [key, copy(one)]));
   if (value instanceof Set) return new Set(value);
@@ -94,7 +97,7 @@ function copy(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, copy(one)]));
 }
 
-/** Formats a value with the order of its members. */
+/** Formats a value so that the order of the members of Maps and Sets shows. */
 const format = (value: unknown): string =>
   JSON.stringify(value ?? null, (_, one: unknown) =>
     one instanceof Map || one instanceof Set ? [...one] : typeof one === "bigint" ? `${one}n` : one,
@@ -128,7 +131,7 @@ const definition = {
     run(state: State, args: Steps) {
       const results = runSteps(state, args);
       if (args.isRejected) throw new Rejection("REJECTED");
-      // The result contains drafts.
+      // Returns the draft itself, to test results that contain drafts.
       return { results, state };
     },
   },

@@ -1,4 +1,4 @@
-/** Clients that write keys with a time to live, with a lease, or with neither, each in place of the others. */
+/** Clients that overwrite the same keys with a time to live, with a lease, or with neither. */
 
 import type { KeyValueEntry, Lease, PutOptions } from "../../../../client.ts";
 import type { Worker } from "../../workload.ts";
@@ -25,7 +25,7 @@ export const createExpiringKeyWorkload: CreateFeatureWorkload = (context) => {
     const call = prng.chance(0.7)
       ? () => client.put(key, `${value}`, options)
       : () => client.transaction({ then: [{ put: key, value: `${value}`, ...options }] });
-    // The key stays for as long as its holder believes to have the lease.
+    // The key must stay for as long as the client believes that it holds the lease.
     const isOver = lease && (() => !lease.isHeld || !hasAllowedClock(context, worker));
     return registers.write([key], value, call, isOver ?? ttlMs);
   };
@@ -39,7 +39,7 @@ export const createExpiringKeyWorkload: CreateFeatureWorkload = (context) => {
     });
   };
 
-  /** Later increments keep the time to live of the first one. */
+  /** Checks that a second increment keeps the time to live that the first increment has set. */
   const count = async ({ client, prng, sleep }: Worker, ttlMs: number): Promise<void> => {
     const key = `${PREFIX}counter ${++written}`;
     await client.increment(key, 1, { ttlMs });

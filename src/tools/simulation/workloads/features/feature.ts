@@ -1,4 +1,6 @@
-/** The interface between the workload of one feature, such as locks, and the workload that combines them. */
+/**
+ * The interface between the workload of one feature, such as locks, and `features.ts`, which combines these workloads.
+ */
 
 import { MAX_CLOCK_DRIFT } from "../../../../client/lease.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
@@ -14,7 +16,7 @@ export interface FeatureContext extends WorkloadContext {
 export interface FeatureWorkload {
   /** The state machines that the nodes need in addition to those of every run. */
   readonly machines?: readonly AnyMachine[];
-  /** Like `machines`, for each start of a node. */
+  /** Like `machines`, but called at each start of a node, so that the code can differ between starts. */
   createMachines?(): readonly AnyMachine[];
   /** As `Workload.needsSecrets`. */
   readonly needsSecrets?: boolean;
@@ -52,7 +54,7 @@ const LATIN_1 = new TextDecoder("latin1");
 /** Returns one character for each byte, so that bytes can be searched and compared. */
 export const textOf = (bytes: Uint8Array): string => LATIN_1.decode(bytes);
 
-/** Continues a call without waiting for it. Any error but that of a closed client is a violation. */
+/** Lets a call continue in the background. Any error except `CLOSED` is a violation. */
 export function runInBackground({ report }: WorkloadContext, { name }: Worker, call: Promise<unknown>): void {
   call.catch((error: unknown) => {
     if (!hasCode(error, "CLOSED")) report("no-unexpected-error", `a lasting call of ${name} fails: ${String(error)}`);
@@ -66,6 +68,9 @@ export function abortAfter({ process }: Worker, ms: number): AbortSignal {
   return controller.signal;
 }
 
-/** A client whose clock is slower than is allowed may notice too late that it has lost a lock, a lease or a job. */
+/**
+ * Returns true if the client's clock is within the allowed drift. A client with a slower clock may notice too late that
+ * it has lost a lock, a lease or a job.
+ */
 export const hasAllowedClock = ({ fastestClock }: WorkloadContext, { process }: Worker): boolean =>
   1 - process.clockRate / fastestClock <= MAX_CLOCK_DRIFT + ROUNDING;

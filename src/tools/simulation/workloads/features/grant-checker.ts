@@ -1,6 +1,6 @@
 /**
- * Checks that clients know whether they still hold a lock, a lease or a job, and that fencing tokens protect a store outside
- * of the cluster from clients that have lost it.
+ * Checks grants. A grant is a lock, a lease or a job that a client was given. The client has to know whether it still
+ * holds the grant. After it has lost the grant, the fencing token has to protect a store outside of the cluster.
  */
 
 import { hasCode } from "../../../../platform/errors.ts";
@@ -9,10 +9,10 @@ import { type FeatureContext, hasAllowedClock } from "./feature.ts";
 
 /** A lock, lease or job that a client was given. */
 export interface ObservedGrant {
-  /** The name of what it holds. */
+  /** The name of the lock, lease or job. */
   readonly name: string;
   readonly token: number;
-  /** Fires when the client no longer holds it. */
+  /** Fires when the client no longer holds the grant. */
   readonly signal: AbortSignal;
 }
 
@@ -30,7 +30,7 @@ const MAX_WRITE_DELAY_MS = 500;
 export class GrantChecker {
   readonly #context: FeatureContext;
   readonly #log: GrantLog;
-  /** The grants that each client believes to hold, by its name. */
+  /** For the name of each client, the grants that the client believes it holds. */
   readonly #held = new Map<string, { readonly worker: Worker; readonly grants: Set<ObservedGrant> }>();
   /** The highest token that the external store has accepted, by the name of the grant. */
   readonly #acceptedTokens = new Map<string, number>();
@@ -45,7 +45,7 @@ export class GrantChecker {
     return [...this.#held].flatMap(([client, { grants }]) => (grants.size > 0 ? [client] : []));
   }
 
-  /** From now on, the signal is checked at each event of the client. */
+  /** Records that a client has got a grant. From now on, its signal is checked at each event of the client. */
   granted(worker: Worker, grant: ObservedGrant): void {
     const { name, token } = grant;
     if (this.#log.getPosition(name, token) === 0) {
@@ -55,7 +55,7 @@ export class GrantChecker {
     this.#grantsOf(worker).add(grant);
   }
 
-  /** The client has started to release a grant. Its signal must have fired by now. */
+  /** Records that the client has started to release a grant. The signal of the grant must have fired by now. */
   released(worker: Worker, grant: ObservedGrant): void {
     if (!grant.signal.aborted) {
       this.#context.report("mutual-exclusion", `${worker.name} releases ${grant.name}, but its signal has not fired`);
@@ -85,7 +85,10 @@ export class GrantChecker {
     return grants;
   }
 
-  /** Gives the former holder an event right after its grant has ended, as if its program ran then. */
+  /**
+   * Schedules an empty event in the former holder's process, so that its signal is checked right after the grant has
+   * ended.
+   */
   #checkSoon(name: string): void {
     for (const { worker, grants } of this.#held.values()) {
       const hasGrant = [...grants].some((grant) => grant.name === name);
@@ -94,14 +97,20 @@ export class GrantChecker {
     }
   }
 
-  /** A client whose clock is slower than is allowed may notice the loss too late. Only the fencing token protects then. */
+  /**
+   * Checks that a client whose signal has not fired is the holder according to the log. Skips a client whose clock is
+   * too slow: it may notice the loss too late, and only the fencing token protects the store then.
+   */
   #checkHolder(worker: Worker, { name, token }: ObservedGrant): void {
     if (!hasAllowedClock(this.#context, worker) || this.#log.isHolder(name, token)) return;
-    const belief = `${worker.name} believes to hold ${name} with token ${token}`;
+    const belief = `${worker.name} believes that it holds ${name} with token ${token}`;
     this.#context.report("mutual-exclusion", `${belief}, but no longer holds it according to the log`);
   }
 
-  /** The store accepts a write if its token is not lower than that of an earlier write. */
+  /**
+   * Simulates a store that accepts a write unless an earlier write had a higher token. Checks that this rule accepts
+   * exactly the writes of the newest holder that has written.
+   */
   #checkWrite(name: string, token: number): void {
     const highest = this.#acceptedTokens.get(name) ?? 0;
     const isNewer = this.#log.getPosition(name, token) >= this.#log.getPosition(name, highest);

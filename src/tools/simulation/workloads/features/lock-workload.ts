@@ -19,7 +19,7 @@ const SINGLETON = "r";
 const REENTRANT = "n";
 const TIMED = "t";
 const ORDERED_TTL_MS = 3_000;
-/** Some expire before a new leader is elected. */
+/** Short enough that some locks expire before a new leader is elected. */
 const TTLS_MS = [200, 400, 800];
 /** The share of clients that stop waiting after some time. */
 const ABORTED_SHARE = 0.3;
@@ -54,7 +54,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     await release;
   };
 
-  /** A reentrant lock stays with its client until its last release. */
+  /** Checks that a client keeps a reentrant lock until its last release. */
   const reenter = async (worker: Worker, options: LockOptions): Promise<void> => {
     const lock = (): Promise<Lock> => worker.client.lock(REENTRANT, { ...options, reentrant: true });
     const outer = await lock();
@@ -75,7 +75,10 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
-  /** Two requests get the lock in their order, unless they took so long that the first may have been repeated. */
+  /**
+   * Checks that two requests get a lock in their order. The check is skipped if they took so long that the client may
+   * have repeated the first request.
+   */
   const checkOrder = async ({ client, name: clientName }: Worker, name: string): Promise<void> => {
     const getPassedMs = context.log.startStopwatch();
     const pass = async (): Promise<number> => {
@@ -91,7 +94,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     );
   };
 
-  /** A lock for a fixed time, as the redlock adapter takes it, lasts for that time. */
+  /** Checks that a lock for a fixed time, as the redlock adapter takes it, lasts for that time. */
   const holdForTime = async ({ client, name: clientName, process }: Worker, ttlMs: number): Promise<void> => {
     const lock = { name: lockKey(TIMED), owner: process.environment.random.id(), ttlMs };
     const getPassedMs = context.log.startStopwatch();
@@ -109,7 +112,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     let seen = log.getStates(lock).length; // The current state is the oldest that it may see.
     for await (const observed of client.watchElection(ELECTION)) {
       const states = log.getStates(lock);
-      // It may see the same state again after it has missed some.
+      // The observer may see the same state twice, if it has missed the states in between.
       const index = states.findIndex((state, i) => i >= seen - 1 && isSameState(state, observed));
       if (index === -1) {
         const text = `${name} observes ${JSON.stringify(observed)} after state ${seen} of ${states.length}`;

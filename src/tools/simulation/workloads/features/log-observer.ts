@@ -1,6 +1,6 @@
 /**
- * Reports each command and timer in the log once, when the first replica has applied it. The checkers of the features derive
- * from this who must hold a lock or a job, and do not trust the state machines.
+ * Reports each command and timer in the log once, when the first replica has applied it. From these reports, the
+ * checkers of the features work out which client must hold a lock or a job. They do not trust the state machines.
  */
 
 import type { Emission } from "../../../../client.ts";
@@ -31,7 +31,10 @@ export type ObservedMachineEvent =
 export interface MachineReader {
   query(name: string, args?: unknown): unknown;
   getChanges<Change>(fromRevision: number): Emission<Change>[];
-  /** Returns true if a client that waits for a change of a topic is woken: by a change, or because some are not kept. */
+  /**
+   * Returns true if a client that waits for a change of the topic would be woken. That happens after a change, and also
+   * if changes since `fromRevision` were discarded.
+   */
   hasChanged(topic: string, fromRevision: number): boolean;
   /** Returns the state of all machines. */
   snapshot(): Iterable<Uint8Array>;
@@ -60,7 +63,7 @@ export class LogObserver {
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
   #around: AroundCommand | null = null;
-  /** The ids that are attached to leases. A timer may have the same id as one of them. */
+  /** The ids that are attached to leases. They are kept apart from the timers, because a timer may have the same id. */
   readonly #attached = new Set<string>();
 
   constructor(context: WorkloadContext) {
@@ -68,7 +71,10 @@ export class LogObserver {
     this.timers = new TimerChecker(context);
   }
 
-  /** The elapsed time of the newest command. That of a call is between the values at its start and at its end. */
+  /**
+   * The elapsed time of the newest command. The elapsed time of a call lies between this value at its start and at its
+   * end.
+   */
   get elapsedMs(): number {
     return this.#last.elapsedMs;
   }
@@ -78,7 +84,10 @@ export class LogObserver {
     return this.#latestTimeMs;
   }
 
-  /** Returns a function that returns the longest time that may have passed since now, by any clock of the cluster. */
+  /**
+   * Starts a stopwatch. The returned function gives an upper bound for the time since then, by any clock of the
+   * cluster.
+   */
   startStopwatch(): () => number {
     const { nowMs, fastestClock } = this.#context;
     const [startMs, elapsedMs] = [nowMs(), this.elapsedMs];
@@ -100,7 +109,7 @@ export class LogObserver {
     this.#spaces.push({ name, listener, next: 1 });
   }
 
-  /** Returns the state machines of a replica, observed. */
+  /** Wraps the state machines of a replica, so that they report to this observer. */
   observe(machines: StateMachine): StateMachine {
     const reportSwitch = (entry: MachineSwitch, context: ApplyContext, hasEffect = false): boolean => {
       const version = machines.supported?.().find(({ name }) => name === entry.name)?.active ?? NO_VERSION;
@@ -120,7 +129,7 @@ export class LogObserver {
         this.#reportKeys(machines);
         return result;
       },
-      // Evicting a key clears its timer.
+      // Observes timers here too, because evicting a key clears its timer.
       trim: (room, getContext) =>
         machines.trim?.(room, (machine) => {
           const context = getContext(machine);
@@ -143,7 +152,7 @@ export class LogObserver {
     });
   }
 
-  /** Returns true for the first replica that applies an entry. */
+  /** Returns true if no replica has applied this command or timer before. */
   #isNew(context: ApplyContext): boolean {
     const { index, position, elapsedMs, loggedAt: timeMs } = context;
     const last = this.#last;
@@ -195,7 +204,7 @@ export class LogObserver {
     const { type, machine } = targetOf(command);
     if (type !== "command" || !this.#listeners.has(machine)) return;
     const decoded = decodeCallResult(result);
-    // The arguments of such a command may not be valid.
+    // Skips a command that did not run, because its arguments may be invalid.
     if (decoded.type === "inactive" || (decoded.type === "rejected" && decoded.code === "BAD_CALL")) return;
     const call = decodeCall(command, findDefinition(machine));
     if (call.type !== "command") return;

@@ -1,4 +1,7 @@
-/** An operator who pins the bank and rolls the programs back, or removes a machine and adds it again. */
+/**
+ * An operator with two tasks. The first pins the bank to version 1, and rolls the programs back. The second removes a
+ * machine, and adds it again.
+ */
 
 import { defineMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
@@ -12,7 +15,7 @@ const TICKET_MS = 500;
 const REMOVAL_SHARE = 0.3;
 const TIMEOUT = { timeoutMs: 3_000 };
 
-/** The machine that is removed. Its timers must not outlast it, and its fencing tokens must. */
+/** The machine that the operator removes. Its timers must end with it, but its fencing tokens must keep growing. */
 export const tickets = defineMachine({
   name: "tickets",
   version: 1,

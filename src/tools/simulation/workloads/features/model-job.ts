@@ -8,16 +8,16 @@ export interface ModelJob extends OfJob {
   readonly parent: ModelJob | null;
   readonly isOptional: boolean;
   readonly children: ModelJob[];
-  /** A finished job that its queue does not keep is `removed`. */
+  /** The state is `removed` if the job was removed, or has finished and is not kept. */
   state: JobState | "removed";
   /** Larger for jobs that were added or retried later. */
   order: number;
   dueMs: number;
-  /** The number of times that a worker has got it, since it was added or retried. */
+  /** The number of times that a worker has taken the job since it was added or retried. */
   starts: number;
   /** The taker and the token of its last attempt. */
   taker: string;
   token: number;
-  /** How it has ended, as its parent knows it. */
+  /** How the job has ended, as its parent sees it. Null while the parent still waits for it. */
   outcome: { readonly state: "completed" | "failed"; readonly result?: unknown } | null;
 }

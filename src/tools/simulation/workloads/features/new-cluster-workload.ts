@@ -1,4 +1,4 @@
-/** Programs that found a cluster of their own, with one node and its directory. Its data survives a restart. */
+/** Programs that start a separate cluster of one node and a directory. Checks that its data survives a restart. */
 
 import { bootstrap, join } from "../../../../join/index.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
@@ -15,7 +15,7 @@ const CLAIM_TIMEOUT_MS = 500;
 
 export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
   let port = FIRST_PORT;
-  /** The processes that run a cluster now. More would take most events of the run. */
+  /** The processes that run such a cluster now. Only one may do so, because more would take most events of the run. */
   const busy = new Set<Worker["process"]>();
 
   const getOptions = ({ process }: Worker) => ({
@@ -29,7 +29,10 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
     environment: { ...process.environment, disk: new MemoryDisk(), security: createNodeSecurity() },
   });
 
-  /** Sends false claims to the directory: one of another process, and one of the node for an old term. */
+  /**
+   * Sends two false claims of leadership to the directory: one from another process, and one from the node for an old
+   * term.
+   */
   const claimLeadership = async ({ id, config, environment }: ReturnType<typeof getOptions>): Promise<void> => {
     const [url = "", directoryUrl] = [...config.nodes, ...config.directories].map((one) => one.url);
     for (const [name, term] of [
@@ -44,7 +47,7 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
         () => false,
       );
       await system.close();
-      // The old term is accepted if the node has not announced its own yet.
+      // The claim for the old term is not checked. It is accepted if the node has not announced its current term yet.
       if (isAccepted && name !== id) report("directory-monotonic", "the directory accepts a claim of another process");
     }
   };

@@ -1,4 +1,4 @@
-/** Clients that compete for jobs of `runOnce`, one name after the other. */
+/** Clients that compete for jobs of `runOnce`. When the job of one name is done, they go on to the next name. */
 
 import type { LeaderContext } from "../../../../client.ts";
 import { ONCE } from "../../../../features/key-value/spaces.ts";
@@ -9,9 +9,12 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 
-/** Some expire before a new leader is elected. */
+/** Short enough that some claims expire before a new leader is elected. */
 const TTLS_MS = [200, 400, 800];
-/** Longer than most faults, and short enough that every mark is deleted soon after recovery. */
+/**
+ * How long the cluster keeps the mark that a job is done. Longer than most faults, but short enough that every mark is
+ * deleted soon after the recovery.
+ */
 const REMEMBER_MS = 4_000;
 const MAX_DURATION_MS = 100;
 const FAILED_SHARE = 0.15;
@@ -24,13 +27,16 @@ class JobError extends Error {}
 /** A run of a job that has ended without an error. */
 interface Run {
   readonly token: number;
-  /** Returns the time since its end. After restarts, that of the cluster depends on wall clocks. */
+  /**
+   * Returns an upper bound for the time since the run has ended. After restarts, the cluster's time depends on wall
+   * clocks.
+   */
   readonly getAgeMs: () => number;
 }
 
 export const createOnceWorkload: CreateFeatureWorkload = (context) => {
   const report = (detail: string): void => context.report("once-exact", detail);
-  /** The claims of each name, oldest first. The last one is over once it is deleted without a mark. */
+  /** The claims of each name, oldest first. A claim is over once its key is deleted or overwritten. */
   const claims = new Map<string, { readonly token: number; readonly id: string; isOver: boolean }[]>();
   /** The tokens of the runs that the cluster has recorded, and their names. */
   const recordedTokens = new Set<number>();
@@ -62,7 +68,10 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     claims.set(name, [...(claims.get(name) ?? []), claim]);
   });
 
-  /** The mark of the earlier run was set after its end, and that of the later run before now. */
+  /**
+   * Checks that two runs of one name do not both return true within `REMEMBER_MS`. The age of the earlier run is an
+   * upper bound for the time between their marks.
+   */
   const checkCounted = (name: string, run: Run): void => {
     const others = counted.get(name) ?? [];
     const other = others.find(({ getAgeMs }) => Math.max(getAgeMs(), run.getAgeMs()) < REMEMBER_MS);

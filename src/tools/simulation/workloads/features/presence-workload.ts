@@ -19,7 +19,7 @@ export const createPresenceWorkload: CreateFeatureWorkload = ({ report }) => {
   const enter = async ({ client, name, prng }: Worker): Promise<Presence> => {
     const value = prng.chance(MEMBER_SHARE) ? ids.size : undefined;
     if (value !== undefined) ids.set(value, null);
-    /** The members according to the changes; null until they are known. */
+    /** The members according to the reported changes. Null until `presence` has returned. */
     let known: Set<string> | null = null;
     const onChange = (change: PresenceChange): void => {
       const { type, id } = change;

@@ -21,8 +21,11 @@ const OLD_MACHINES = [...BUILT_IN_MACHINES.filter((machine) => "create" in machi
 const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ name }) => name === bank.name);
 
 /**
- * @param others further machines of users, or another definition of the bank. With them, commands are checked for determinism
- * @param checkOutcomes false if faults change the state, so that only a comparison of states is to find that
+ * Returns all state machines of a node.
+ *
+ * @param others further machines of users, or another definition of the bank. If there are any, commands are checked
+ * for determinism.
+ * @param checkOutcomes false if faults change the state, and only the comparison of states should detect that
  */
 export const createProgram = (
   keyValueStore: StateMachine,
@@ -35,7 +38,10 @@ export const createProgram = (
     trusted: FEATURES,
   });
 
-/** If a workload uses the bank, only its version is older. Otherwise the program lacks most machines, as an older release may. */
+/**
+ * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
+ * Otherwise the release lacks most machines.
+ */
 export function createOldProgram(keyValueStore: StateMachine, others: readonly AnyMachine[]): StateMachine {
   const complete = [...FEATURES, ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;

@@ -19,7 +19,7 @@ import { MAX_DURATION_MS } from "./start-checker.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 600 };
 const GROUPS = ["a", "b", "c"];
-/** The backlog has to end soon after recovery, at the lowest rate. */
+/** Small enough that all open jobs finish soon after the recovery, even at the lowest rate limit. */
 const MAX_OPEN_JOBS = 24;
 const MAX_BULK_JOBS = 8;
 const MAX_CHILDREN = 3;
@@ -32,9 +32,12 @@ const RECENT_JOBS = 40;
 const RETRIES = 4;
 
 interface Mix {
-  /** The first one gets the roots of flows. */
+  /** The roots of flows are added to the first queue. */
   readonly queues: readonly [string, ...string[]];
-  /** The shares of jobs that have children, of changes of limits that set one, and of attempts that fail. */
+  /**
+   * The share of jobs that have children, the probability that `setLimits` sets each limit, and the share of attempts
+   * that fail.
+   */
   readonly flowShare: number;
   readonly limitShare: number;
   readonly failureShare: number;
@@ -87,7 +90,10 @@ class GroupWorkload implements FeatureWorkload {
     }
   }
 
-  /** The limits stay, unless they allow no job at all. So a job that its queue has forgotten is never released. */
+  /**
+   * Runs workers until all jobs have finished. It lifts only limits that allow no job at all, because changing the
+   * other limits could wake a job that the queue has wrongly forgotten.
+   */
   async findUnreleased(worker: Worker): Promise<string | null> {
     const run = (job: Job<unknown>): Promise<string> => this.#complete(worker, job);
     this.#lastWorkers ??= this.#startWorkers(worker, run, MAX_CONCURRENCY);
@@ -101,11 +107,11 @@ class GroupWorkload implements FeatureWorkload {
     return job === undefined ? null : `job ${job.id} of ${job.queue} is ${job.state}`;
   }
 
-  /** Without limits and finished jobs, nothing is left of the queues, and no result of a job. */
+  /** Removes the finished jobs and the limits. Then checks that the state has no queue and no result left. */
   async finish(worker: Worker): Promise<void> {
     await Promise.all(this.#lastWorkers?.map((one) => one.close()) ?? []);
     for (const { id, queue, state, outcome } of this.#model.jobs.values()) {
-      // The result of a job that is not kept stays for a minute.
+      // Also removes completed jobs that are not kept, because their results would stay for a minute.
       if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
     }
     for (const name of this.#mix.queues) await getQueue(worker, name).drain({ states: ["completed", "failed"] });
@@ -118,7 +124,7 @@ class GroupWorkload implements FeatureWorkload {
       await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
     }
     const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
-    // The lease of a worker that was killed may not have ended yet.
+    // A queue with idle workers may stay, because the lease of a killed worker may not have ended yet.
     const left = items.find(({ idleWorkers, groups }) => idleWorkers === 0 || groups > 0);
     if (left !== undefined) this.#context.report("resources-released", `an empty queue stays: ${JSON.stringify(left)}`);
   }
@@ -145,7 +151,10 @@ class GroupWorkload implements FeatureWorkload {
     await Promise.all(running.map((one) => one.close(options)));
   }
 
-  /** A function whose signal has not fired runs a job that is active. So the order and the limits hold for functions. */
+  /**
+   * Checks that a worker's function runs only an active job, unless its signal has fired. The order and the limits that
+   * the model checks for active jobs then also hold for the running functions.
+   */
   #checkHolder(worker: Worker, { id, group, fencingToken, signal }: Job<unknown>): void {
     const job = this.#model.jobs.get(id);
     if (group !== (job?.options.group ?? null)) this.#context.report("queue-exact", `job ${id} has the group ${group}`);
@@ -154,7 +163,7 @@ class GroupWorkload implements FeatureWorkload {
     this.#context.report("mutual-exclusion", `${worker.name} runs job ${id}, which it no longer has`);
   }
 
-  /** Checks the results of the children of a job, and returns its own. */
+  /** Checks the results of a job's children, and returns the result of the job itself. */
   async #complete(worker: Worker, job: Job<unknown>): Promise<string> {
     const { children = [] } = this.#model.jobs.get(job.id) ?? {};
     // An optional child that is retried can complete during the call.
@@ -191,7 +200,8 @@ class GroupWorkload implements FeatureWorkload {
     if (this.#model.openJobs >= MAX_OPEN_JOBS) return;
     const queue = getQueue(worker, this.#mix.queues[0]);
     if (prng.chance(0.1)) {
-      // The cluster finds the second child with the id only after it has added other jobs.
+      // Adds a flow that has the same child twice. The cluster notices this only after it has added other jobs of the
+      // flow, so it has to undo them.
       const [child, { data, ...root }] = [this.#createJob(prng, 2), this.#createJob(prng, 0)];
       await queue.push(data, { ...root, children: [child, ...(root.children ?? []), child] }).catch((error) => {
         if (!hasCode(error, "INVALID_ARGUMENT")) throw error;

@@ -1,4 +1,4 @@
-/** Clients that follow single jobs through their lives. Each operation has a queue of its own. */
+/** Clients that follow single jobs from `push` to their end. Each operation uses a new queue. */
 
 import { type Job, type JobInfo, type Queue, UnrecoverableError } from "../../../../client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
@@ -24,7 +24,10 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
   const expiring = new Set<string>();
   let created = 0;
 
-  /** A watcher and a repeated acknowledgement concern the first job with an id, and not the second. */
+  /**
+   * Adds a second job with the id of a completed job. Checks that a watcher and a repeated `ack` still refer to the
+   * first job.
+   */
   const useIdAgain: Operation = async (worker, queue) => {
     const getPassedMs = context.log.startStopwatch();
     const reportIfKept = (error: unknown): void => {
@@ -53,10 +56,10 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
 
   const keepSome: Operation = async (worker, queue, name) => {
     expiring.add(name);
-    // The queue stores the options of the first job, and the others differ from those.
+    // The first job gets another limit than the other jobs, because the queue stores the options of its first job.
     const limits = [{ ...KEEP, count: 10 }, KEEP, KEEP];
     await queue.pushBulk(limits.map((removeOnComplete) => ({ data: removeOnComplete.count, removeOnComplete })));
-    // The limit of the last job counts. That is the first one if its first taker was late.
+    // The limit of the job that completes last applies. That can be the first job, if its first attempt has expired.
     let limit = 0;
     for (const _ of limits) {
       const job = await take(worker, queue);
@@ -67,7 +70,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     if (completed > limit) report(`${completed} jobs are kept instead of ${limit}`);
   };
 
-  /** Of the changes while a job is active, the last one gets a job. */
+  /** Pushes twice with `replace` while a job is active. Checks that one job is left, with the data of the last push. */
   const debounce: Operation = async (worker, queue) => {
     const options = { delayMs: worker.prng.pick([0, 50]), deduplication: { id: "d", replace: true } };
     await queue.push(1, { ...options, removeOnComplete: true });
@@ -91,7 +94,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
 
   const postponeAndFail: Operation = async (worker, queue) => {
     const getPassedMs = context.log.startStopwatch();
-    // A job that is not returned in time gets one more attempt, and its `nack` changes nothing.
+    // Checks only within the visibility timeout. After it, the job gets one more attempt, and `nack` has no effect.
     const reportIfInTime = (detail: string): void => {
       if (getPassedMs() < OPTIONS.visibilityTimeoutMs) report(detail);
     };

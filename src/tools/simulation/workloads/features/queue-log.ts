@@ -56,7 +56,7 @@ export class QueueLog implements GrantLog {
       if (args.queue !== this.#queue) return;
       if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
     } else {
-      // The job was not acknowledged in time.
+      // The timer of a job fires if the job was not acknowledged in time.
       const start = `job ${joinNames(this.#queue, "")}`;
       if (event.id.startsWith(start)) {
         const id = event.id.slice(start.length);
@@ -104,7 +104,7 @@ export class QueueLog implements GrantLog {
     this.onEnd(name);
   }
 
-  /** A client may repeat its request, and gets the same result. */
+  /** Records the end of a job. The same end may be recorded twice, because a client may repeat its request. */
   #complete(id: string, by: number | "failed"): void {
     const before = this.#completed.get(id);
     if (before !== undefined && before !== by) this.#report(`completes job ${id} twice: ${before}, then ${by}`);

@@ -1,6 +1,6 @@
 /**
- * A model of queues with groups and flows, as their guides describe them. It follows the commands in the log, and is
- * compared with the state machine after each. No two jobs of its queues may have the same id.
+ * A model of queues with groups and flows, as the guides describe them. The model follows the commands in the log, and
+ * is compared with the state machine after each command. The ids of jobs must be unique across all of its queues.
  */
 
 import { decodeData } from "../../../../features/queue/data.ts";
@@ -39,7 +39,7 @@ const rootsOf = (args: Args): NewJob[] =>
     ...(job.similar ?? []).map(([id, data, delayMs]) => ({ ...job, id, data, delayMs })),
   ]) ?? [args];
 
-/** Returns the jobs because of which a job has failed. Some may have been removed. */
+/** Returns the descendants whose failure has made a job fail, or the job itself. Some of them may have been removed. */
 function causesOf(job: ModelJob): ModelJob[] {
   const failed = job.state === "failed" ? failedChildrenOf(job) : [];
   return failed.length === 0 ? [job] : failed.flatMap(causesOf);
@@ -53,7 +53,7 @@ export class QueueModel {
   readonly #context: FeatureContext;
   /** The jobs that the present command has changed. */
   readonly #changed = new Set<ModelJob>();
-  /** The last `order` at the start of each call of `drain`, by its `lastSerial`. */
+  /** For each call of `drain`, identified by its `lastSerial`, the value of `#order` when the call started. */
   readonly #drains = new Map<number, number>();
   #order = 0;
 
@@ -176,7 +176,10 @@ export class QueueModel {
     this.#finish(job, { state: "completed", result: decodeData("result", result) });
   }
 
-  /** Other workloads check when a stalled attempt counts. So the machine decides whether this one was the last. */
+  /**
+   * Fails an attempt. `isLast` comes from the real state machine, because the model does not know whether a stalled
+   * attempt counts. Other workloads check that.
+   */
   #failAttempt(job: ModelJob, { delayMs, isUnrecoverable }: Failure, isLast: boolean): void {
     if (isLast && isUnrecoverable !== true && job.starts < (job.options.attempts ?? 1)) {
       this.#context.report("jobs-exact", `job ${job.id} has failed after only ${job.starts} attempts`);
@@ -226,7 +229,9 @@ export class QueueModel {
     return 1 + this.#removeDescendants(job);
   }
 
-  /** Only a job that is kept knows its children. */
+  /**
+   * Removes the open descendants. The search stops at a removed job, because the cluster no longer knows its children.
+   */
   #removeDescendants({ children }: ModelJob): number {
     let removed = 0;
     for (const child of children) {
@@ -235,7 +240,10 @@ export class QueueModel {
     return removed;
   }
 
-  /** A command may miss jobs that move while it runs. The client repeats it until it removes nothing. */
+  /**
+   * One `drain` command may miss jobs that change their state while it runs. The client repeats the command until it
+   * removes nothing.
+   */
   #drain({ name }: StartChecker, { state, group }: DrainRequest, answer: Drained, machine: MachineReader): void {
     const lastOrder = this.#drains.get(answer.lastSerial) ?? this.#order;
     this.#drains.set(answer.lastSerial, lastOrder);

@@ -7,13 +7,16 @@ import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 const SHARED = "scheduled";
 const EVERY_TWO_SECONDS = { cron: "*/2 * * * * *", timeZone: "Europe/Berlin" };
 const INTERVAL_MS = 2_000;
-/** After the clocks have changed: 2024-04-01, 10:00 UTC. */
+/** A time after the change to daylight saving time: 2024-04-01, 10:00 UTC. */
 const IN_SPRING = { cron: "0 12 1 4 *", timeZone: "Europe/Berlin", nextMs: 1_711_965_600_000 };
 const VISIBILITY_TIMEOUT_MS = 500;
 const MAX_WAIT_MS = 1_000;
 const PRIORITIES = [0, 1, 5];
 const JOBS = 3;
-/** After a longer time, a client may have lost a job on its way, and take it again later. */
+/**
+ * The order of jobs is checked only within this time. Later, a job may have expired on its way to the client, and be
+ * taken again.
+ */
 const MAX_ORDERED_MS = 5_000;
 
 /** The id of a scheduled job ends with its time. */
@@ -35,7 +38,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     return job;
   };
 
-  /** Every process creates the schedule, whatever its clock shows. Each time has one job. */
+  /** Checks that each time of a schedule has one job, although processes with different clocks create the schedule. */
   const useShared = async (worker: Worker): Promise<void> => {
     const queue = worker.client.queue(SHARED, { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS });
     if (worker.prng.chance(0.1)) await queue.unschedule("tick");
@@ -46,7 +49,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     acknowledged.add(getTimeMs(job));
   };
 
-  /** With `missed: "all"`, no time is left out. */
+  /** Checks that a schedule with `missed: "all"` leaves out no time. */
   const catchUp = async (worker: Worker): Promise<void> => {
     const name = `catching up ${++created}`;
     const queue = worker.client.queue(name);
@@ -73,7 +76,10 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     }
   };
 
-  /** A paused queue gives out no job. Then it gives out the oldest of those with the lowest priority. */
+  /**
+   * Checks that a paused queue gives out no job. After `resume`, it has to give out the jobs by priority and then by
+   * age.
+   */
   const pause = async (worker: Worker): Promise<void> => {
     const { client, prng, sleep } = worker;
     const queue = client.queue<number>(`paused ${++created}`);

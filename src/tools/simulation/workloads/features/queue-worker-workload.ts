@@ -21,13 +21,13 @@ const FAILURE_SHARE = 0.4;
 
 /** A job as its clients have observed it. Its id is its data. */
 interface ObservedJob {
-  /** A push has succeeded, so the job must not be lost. */
+  /** True once a push has succeeded, so that the job must not be lost. */
   isPushed: boolean;
   mayBeDiscarded: boolean;
   isDone: boolean;
-  /** The token of the newest attempt. The function returns it. */
+  /** The token of the newest attempt. The worker's function returns this token as the result of the job. */
   token: number;
-  /** Returns true if its delay, or that after its last failure, may have passed. */
+  /** Returns true if the delay of the job, or the back-off after its last failure, may have passed. */
   mayBeDue(): boolean;
 }
 
@@ -39,7 +39,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
   /** The numbers of the attempts that have started, by token. */
   const started = new Map<number, number>();
-  /** The jobs that got an unstarted attempt back while their last one ran. */
+  /** The jobs that regained an attempt while their last attempt ran, because an earlier attempt had never started. */
   const regained = new Set<string>();
   log.on("queues", (event, machine) => {
     if (event.type !== "command" || event.name !== "nack" || event.result.type !== "done") return;
@@ -50,14 +50,14 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   });
   let lastWorker: QueueWorker | null = null;
 
-  /** Checks an attempt whose signal has not fired: no later one has started. */
+  /** Checks that no later attempt has started, unless the signal of this attempt has fired. */
   const checkHolder = (worker: Worker, { id, fencingToken: token, signal }: Job<string>, job: ObservedJob): void => {
     if (signal.aborted || !hasAllowedClock(context, worker) || (token === job.token && !job.isDone)) return;
     const other = job.isDone ? "it is done" : `another attempt has token ${job.token}`;
     context.report("mutual-exclusion", `${worker.name} runs job ${id} with token ${token}, but ${other}`);
   };
 
-  /** @param isBackoffChecked the worker does not return its jobs when it is closed */
+  /** @param isBackoffChecked false if the worker returns its jobs when it is closed, because these have no back-off */
   const run = async (
     worker: Worker,
     taken: Job<string>,
@@ -83,7 +83,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     }
     if (worker.prng.chance(0.2)) await taken.progress(attempt);
     if (!worker.prng.chance(FAILURE_SHARE)) return token;
-    // If the cluster does not learn of the failure, the job returns after `visibilityTimeoutMs`, which is longer.
+    // The back-off also holds if the cluster never learns of the failure. The job then returns after
+    // `visibilityTimeoutMs`, which is longer.
     const getPassedMs = log.startStopwatch();
     await taken.extend();
     if (isBackoffChecked && !signal.aborted && token === job.token && attempt < OPTIONS.maxAttempts) {
@@ -105,7 +106,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const workForAWhile = async (worker: Worker): Promise<void> => {
     const { prng, sleep } = worker;
     const options = prng.chance(0.3) ? { timeoutMs: prng.between(0, MAX_STEP_MS) } : {};
-    // Jobs without a pause end together, and share their acknowledgement.
+    // With one step, jobs do not sleep. They then end together, and are acknowledged in one command.
     const maxSteps = prng.pick([1, MAX_STEPS]);
     const running = startWorker(worker, (job) => run(worker, job, maxSteps, !("timeoutMs" in options)));
     await sleep(prng.between(0, MAX_WAIT_MS));
@@ -119,7 +120,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       if (result !== job.token) report(id, `has the result of token ${result}, but was last run with ${job.token}`);
     } catch (error) {
       if (!hasCode(error, "JOB_FAILED", "JOB_NOT_FOUND")) throw error;
-      // While faults occur, it may have failed.
+      // Only the check in `finish` has no signal. Before it, the job may have failed without being retried yet.
       if (signal === undefined && job.isPushed && !job.mayBeDiscarded) report(id, `was lost: ${error.message}`);
     }
   };

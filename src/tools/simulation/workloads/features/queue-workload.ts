@@ -8,7 +8,7 @@ import { getJobName, QueueLog } from "./queue-log.ts";
 import { checkSilentTakers } from "./silent-takers.ts";
 
 const QUEUE = "q";
-/** No job is added to it, so only the end of their leases removes its takers. */
+/** A queue that never gets a job, so its waiting takers are removed only when their leases end. */
 const EMPTY_QUEUE = "empty";
 /** The times in which a job has to be acknowledged. */
 const VISIBILITY_TIMEOUT_MS = [200, 400, 800];
@@ -21,7 +21,7 @@ const MAX_WRITE_INTERVAL_MS = 150;
 const EXTENSION_SHARE = 0.3;
 /** How long a client continues after it has lost its job. */
 const MAX_LATE_MS = 300;
-/** The share of jobs that are acknowledged. Others are returned, or abandoned. */
+/** The share of jobs that are acknowledged. The other jobs are returned or abandoned. */
 const ACKNOWLEDGED_SHARE = 0.6;
 const RETURNED_SHARE = 0.2;
 
@@ -45,7 +45,7 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     const grant = { name: getJobName(job.id), token: job.fencingToken, signal: job.signal };
     grants.granted(worker, grant);
     await use(worker, job, grant);
-    // A client that ignores its signal may acknowledge a job that another one has taken since.
+    // A client that ignores its signal may acknowledge a job that another client has taken since.
     if (job.signal.aborted) await sleep(prng.between(0, MAX_LATE_MS));
     const choice = prng.next();
     if (choice < ACKNOWLEDGED_SHARE) await job.ack();

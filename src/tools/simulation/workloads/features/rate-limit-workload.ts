@@ -12,7 +12,9 @@ const KEYS = ["ann", "bob"];
 const RATE = { limit: 4, windowMs: 800 };
 const WINDOW_MS = 400;
 
-/** A call that was counted between two times, or may have been if it has no end. */
+/**
+ * A call that the limiter has counted between `startMs` and `endMs`. If `endMs` is infinite, the outcome is unknown.
+ */
 interface CountedCall {
   readonly key: string;
   readonly cost: number;
@@ -27,7 +29,7 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
   const calls = new Set<CountedCall>();
   let created = 0;
 
-  /** In no interval, more is allowed than the limit and the rate. */
+  /** Checks that no interval allows more than the limit plus what the rate adds during that interval. */
   const checkAllowed = ({ key, endMs }: CountedCall): void => {
     let allowed = 0;
     for (const call of [...calls].reverse()) {
@@ -38,7 +40,7 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
     }
   };
 
-  /** A call is denied only if there is an interval in which it would exceed the limit and the rate. */
+  /** Checks that a call is denied only if allowing it would exceed the limit and the rate in some interval. */
   const checkDenied = ({ key, cost, startMs }: CountedCall): void => {
     const others = [...calls].filter((call) => call.key === key).sort((a, b) => (a.endMs < b.endMs ? 1 : -1));
     const isJustified = others.some(
@@ -68,7 +70,7 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
     }
   };
 
-  /** A window of its own has the count of its calls until it ends, and none after that. */
+  /** Checks that a new fixed window counts its calls until it ends, and has no count afterwards. */
   const useWindow = async ({ client, prng, sleep }: Worker): Promise<void> => {
     const [prefix, key] = [`window ${++created}`, "ann"];
     const store = new RateLimitStore(client, { prefix });

@@ -1,4 +1,6 @@
-/** Checks reads of keys whose values are unique, and may expire: each has to return a value that may be the latest. */
+/**
+ * Checks reads of keys whose values are unique, and may expire. Each read has to return a value that may be the latest.
+ */
 
 import { hasCode } from "../../../../platform/errors.ts";
 import type { FeatureContext } from "./feature.ts";
@@ -9,11 +11,11 @@ export type RegisterValue = number | null;
 interface Write {
   readonly value: RegisterValue;
   readonly start: number;
-  /** It has taken effect by then; infinite while that is not known. */
+  /** The `#order` by which the write has taken effect. Infinite while that is not known. */
   end: number;
   /** Returns true if its time to live may have passed, or its lease may have ended. */
   mayHaveExpired(): boolean;
-  /** It has expired after this elapsed time of the log; infinite while that is not known. */
+  /** The elapsed time of the log after which the value has certainly expired. Infinite while that is not known. */
   dueMs: number;
 }
 
@@ -65,7 +67,7 @@ export class RegisterChecker {
 
   #check(key: string, value: RegisterValue, start: number, startMs: number): void {
     const writes = [...(this.#writes.get(key) ?? [])];
-    // A write that was complete before the read has replaced those that were complete before it.
+    // A write that ended before the read has replaced all writes that ended before that write started.
     const replacedUntil = writes.reduce((max, write) => (write.end < start ? Math.max(max, write.start) : max), 0);
     const latest = writes.filter(({ end }) => end >= replacedUntil);
     const found = latest.find((write) => write.value === value || (value === null && write.mayHaveExpired()));

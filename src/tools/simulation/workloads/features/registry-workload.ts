@@ -5,7 +5,7 @@ import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
 
 const SERVICE = "api";
-/** Clients take this id over from one another. */
+/** Several clients register this id, and so replace each other. */
 const SHARED_ID = "shared";
 const TTLS_MS = [200, 400, 800];
 const LASTING_TTL_MS = 1_000;
@@ -34,7 +34,7 @@ export const createRegistryWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
-  /** An instance that believes to be listed during a read is in its result, with its newest `meta`. */
+  /** Checks that a read lists an instance with its newest `meta`, if `isListed` was true during the whole read. */
   const checkListed = async (worker: Worker, registration: Registration, meta: number): Promise<void> => {
     const { id, fencingToken: token, isListed } = registration;
     const found = (await worker.client.instances(SERVICE)).find((instance) => instance.id === id);

@@ -1,6 +1,6 @@
 /**
- * Programs that run a small cluster of their own, save backups, lose disks, and restore a backup or force a new
- * cluster. One client outlasts all generations.
+ * Programs that run a separate small cluster, save backups, and lose disks. They then restore a backup or force a new
+ * cluster, which starts a new generation. One client stays connected through all generations.
  */
 
 import { saveBackup } from "../../../../backup.ts";
@@ -47,7 +47,7 @@ class OwnCluster {
   constructor({ process, prng }: Worker, { nowMs }: FeatureContext, port: number) {
     const ids = prng.pick([["a"], ["a", "b"], ["a", "b", "c"]]);
     this.peers = Object.fromEntries(ids.map((id, i) => [id, getUrl(process.name, port + i)]));
-    // A restore relies on the time of day, so faults do not change it.
+    // These nodes get the true time of day, which faults do not change, because a restore relies on it.
     const timeMs = (): number => getVirtualClock({ nowMs: nowMs() }).timeMs();
     this.#environment = { ...process.environment, clock: { ...process.environment.clock, timeMs } };
   }
@@ -128,7 +128,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
   };
 
   try {
-    // The machine of the tickets is not in the first backup.
+    // Starts without the machine `tickets`, so that the first backup lacks it.
     for (const id of ids) await cluster.start(id, {});
     await write();
     await user.put("own", "");
@@ -163,7 +163,8 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
-        // A restore ends all sessions, so only the charge of the account has its name.
+        // Checks that the bytes of an account still count for it. A restore ends all sessions, so the name of the
+        // account can be in a new backup only for that reason.
         const hasCharge = left < DISASTERS || textOf(await backUp(client)).includes(ACCOUNT);
         if (!hasCharge) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
       }

@@ -7,11 +7,13 @@ import { abortAfter, type FeatureContext } from "./feature.ts";
 const QUEUE = "silent";
 const MAX_CLIENTS = 4;
 const TAKERS_PER_CLIENT = 3;
-/** Far less than the time to live of their lease. */
+/** Far less than the time to live of the takers' lease. */
 const MAX_WAIT_MS = 10_000;
 const TTL_MS = 60_000;
 
-/** Checks that they do not hold up a job, whether they stay or leave. For a cluster without faults. */
+/**
+ * Checks that silent takers do not hold up a job, whether their lease stays or ends. Needs a cluster without faults.
+ */
 export async function checkSilentTakers({ report }: FeatureContext, worker: Worker): Promise<void> {
   const { client, prng } = worker;
   const lease = await client.lease({ ttlMs: TTL_MS });

@@ -28,7 +28,7 @@ export function delayAnswers({ network, clock }: Environment, getDelayMs: () => 
   };
 }
 
-/** Checks that such a worker costs a job no attempt. For a cluster without faults. */
+/** Checks that a job loses no attempt to such a slow worker. Needs a cluster without faults. */
 export async function checkSlowWorker({ report }: FeatureContext, worker: Worker): Promise<void> {
   const name = "slow";
   const queue = worker.client.queue(name);

@@ -1,4 +1,7 @@
-/** Checks which jobs of a queue start, and when: their order, the limits, the turns of groups, and that none is forgotten. */
+/**
+ * Checks which jobs of a queue start, and when. It checks their order, the limits, that groups take turns, and that no
+ * job is forgotten.
+ */
 
 import type { JobLimits, QueueLimits } from "../../../../features/queue/records.ts";
 import type { TakeAnswer } from "../../../../features/queue/take.ts";
@@ -9,7 +12,9 @@ import type { ModelJob } from "./model-job.ts";
 
 /** The longest `durationMs` of a rate limit that this can check. */
 export const MAX_DURATION_MS = 600;
-/** A start may count a twentieth of `durationMs` too long, and again after a change of the limit. */
+/**
+ * The cluster may count a start for a twentieth of `durationMs` too long, and once more after a change of the limit.
+ */
 const SLACK_MS = MAX_DURATION_MS / 10;
 
 /** A group, or null for the whole queue. Jobs without a group have the group "". */
@@ -17,7 +22,7 @@ type Scope = string | null;
 
 interface Start {
   readonly atMs: number;
-  /** No rate limit applied to it at some time, so a later limit need not count it. */
+  /** True if at some time no rate limit covered this start. A limit that is set later need not count it. */
   isForgotten: boolean;
 }
 
@@ -31,7 +36,7 @@ export class StartChecker {
   readonly #context: FeatureContext;
   readonly #limits = new Map<Scope, QueueLimits>();
   readonly #starts = new Map<Scope, Start[]>();
-  /** For each group with a job that may start: the groups that have started one since. */
+  /** For each group with a job that may start, the groups that have started a job while it waited. */
   readonly #passedBy = new Map<string, Set<string>>();
   /** The takers that wait, with the revisions of their answers. */
   readonly #idle = new Map<string, number>();
@@ -59,7 +64,7 @@ export class StartChecker {
     this.#wakeMs = this.#context.log.elapsedMs;
   }
 
-  /** A waiting job is given to a worker. */
+  /** Called when a waiting job is given to a worker. */
   start(job: ModelJob): void {
     const { report } = this.#context;
     const group = groupOf(job);
@@ -89,12 +94,12 @@ export class StartChecker {
     }
   }
 
-  /** A job no longer waits, so its group may have lost its place. */
+  /** Called when a job stops waiting. Its group may then lose its place in the order of turns. */
   restartTurn(job: ModelJob): void {
     this.#passedBy.delete(groupOf(job));
   }
 
-  /** A request for jobs has got its answer. */
+  /** Called when a request for jobs has got its answer. */
   answer(taker: string, { jobs, isIdle, revision }: TakeAnswer): void {
     if (isIdle) this.#idle.set(taker, revision);
     else this.#idle.delete(taker);
@@ -131,7 +136,10 @@ export class StartChecker {
     return active.length < (concurrency ?? Number.POSITIVE_INFINITY) && (!rateLimit || starts < rateLimit.max);
   }
 
-  /** The cluster need not notice that time has passed until the timer of the queue fires, or a job starts. */
+  /**
+   * Returns true if the cluster must know that the limits allow another start. It need not notice that time has passed
+   * until the timer of the queue fires, or a job starts.
+   */
   #mustHaveRoom(scope: Scope): boolean {
     const starts = this.#starts.get(scope) ?? [];
     const nowMs = Math.max(this.#wakeMs, starts.at(-1)?.atMs ?? 0);
@@ -139,7 +147,7 @@ export class StartChecker {
     return this.#hasRoom(scope, starts.filter(({ atMs }) => atMs >= sinceMs).length);
   }
 
-  /** Returns an ordered job for which this one has to wait. */
+  /** Returns an earlier ordered job of the same group, for which `job` has to wait. */
   #findEarlier(job: ModelJob): ModelJob | undefined {
     if (job.options.ordered !== true) return undefined;
     return [...this.jobs].find((one) => one.options.ordered && groupOf(one) === groupOf(job) && one.order < job.order);

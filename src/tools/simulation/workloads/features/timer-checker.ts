@@ -11,16 +11,19 @@ import type { WorkloadContext } from "../../workload.ts";
 const MAX_AWAITED_DELAY_MS = 5_000;
 /** Exceeds the interval between ticks. */
 const MIN_ROUND_MS = 10;
-/** A tick may be on its way when a timer falls due, and the next one may wait for the end of a leadership transfer. */
+/**
+ * A due timer has to fire within this number of rounds. A tick may already be on its way when the timer falls due, and
+ * the next tick may have to wait for the end of a leadership transfer.
+ */
 const MAX_ROUNDS = 4;
 
 interface Timer {
   readonly set: Moment;
   readonly delayMs: number;
   readonly isMonotonic: boolean;
-  /** Set for the end of a lease, whose renewals restart the delay. */
+  /** Set if this timer stands for the end of a lease. Each renewal of the lease restarts the delay. */
   readonly lease?: string;
-  /** The round in which it was first seen to be due. */
+  /** The round in which the timer was first found to be due. */
   dueRound?: number | undefined;
 }
 
@@ -30,8 +33,8 @@ export class TimerChecker {
   readonly #timers = new Map<string, Timer>();
   #last: { readonly moment: Moment; readonly elapsedMs: number } | null = null;
   /**
-   * A round ends with an entry that a leader has created after it had applied the first one of the round. So lateness
-   * is measured in commits of one leader, however slow disks and links are.
+   * The current round. A round ends with the first entry that the leader creates after it has applied the first entry
+   * of the round. Measuring lateness in rounds makes the check independent of slow disks and links.
    */
   #round: { readonly number: number; readonly start: Moment } | null = null;
 
@@ -52,7 +55,10 @@ export class TimerChecker {
     if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs, isMonotonic });
   }
 
-  /** Checks that `clear` is called for something that the last command has attached, if the lease is not renewed. */
+  /**
+   * Expects a call of `clear(id)` when the lease has not been renewed for `ttlMs`. Call it for an id that the last
+   * command has attached to the lease.
+   */
   expectLeaseEnd(id: string, lease: string, ttlMs: number): void {
     if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs: ttlMs, isMonotonic: true, lease });
   }

@@ -10,7 +10,7 @@ import type { Worker } from "../../workload.ts";
 const SECRET_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
 const TIMEOUT_MS = 3_000;
 
-/** The default id is random, so a run with it could not be repeated. */
+/** A grant must have an id here. The default id is random, so the run could not be repeated. */
 export type SimulatedGrant = Omit<AccessTokenOptions, "expiresInMs"> & { readonly id: string };
 
 export const hasSecrets = ({ process }: Worker): boolean => process.environment.security !== undefined;

@@ -11,7 +11,7 @@ const GAP_DELAY_MS = 10;
 
 interface Message {
   readonly number: number;
-  /** The term of the leader that has acknowledged it; null if none has, or if the term is not certain. */
+  /** The term of the leader that has acknowledged the message. Null if none has, or if the term is not certain. */
   term: number | null;
   hasFailed: boolean;
   /** The messages that a subscriber has received right after this one. */
@@ -21,7 +21,7 @@ interface Message {
 interface Subscriber {
   readonly worker: Worker;
   readonly received: Set<number>;
-  /** Since its last gap: the first message that was published, and the term of its leader. */
+  /** The number of the first message after the subscriber's last gap, and the term of its leader at that time. */
   since: { readonly number: number; readonly term: number | undefined };
 }
 
@@ -82,7 +82,10 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     return missed === undefined ? null : `${worker.name} misses message ${missed.number}, and has reported no gap`;
   };
 
-  /** If its own message arrives, so have all that were acknowledged before. */
+  /**
+   * Subscribes for a while, and then publishes a message. If that message arrives, all messages that were acknowledged
+   * before it must have arrived too.
+   */
   const listen = async (worker: Worker): Promise<void> => {
     const { subscriber, close } = await subscribe(worker);
     try {

@@ -3,7 +3,10 @@
 import type { Comparison, Transaction, TransactionOperation } from "../../../../client.ts";
 import type { Prng } from "../../engine/prng.ts";
 
-/** Few other commands use these keys: the more keys are checked together, the harder is the check for linearizability. */
+/**
+ * Other commands rarely use these keys. Transactions force the check for linearizability to treat their keys together,
+ * which gets slower with each further operation.
+ */
 export const TRANSACTION_KEYS = ["x", "y"] as const;
 
 const MAX_COMPARISONS = 2;

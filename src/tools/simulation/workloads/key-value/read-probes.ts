@@ -1,6 +1,7 @@
 /**
- * Detects stale reads by how much of the log a replica has applied when it serves them: at least as much as any replica had
- * applied when the client sent the read (thesis, 6.4). An ordinary read reveals a stale replica only if its key has changed.
+ * Detects stale reads. A replica that serves a read must have applied at least as much of the log as any replica had
+ * applied when the client sent the read (thesis, 6.4). Checking values alone would reveal a stale replica only if the
+ * key has changed.
  */
 
 import { decodeQuery } from "../../../../features/key-value/payloads.ts";

@@ -38,10 +38,13 @@ export class WatchChecker {
     canContinueAt: (revision) => this.#changes.getChange(revision - 1)?.more !== true,
   });
   readonly #values = new Map<string, Value>();
-  /** The keys that expire: after which elapsed time, if not with a lease, and the command that has set that. */
+  /**
+   * The keys that expire. `dueMs` is the elapsed time of the expiry, or infinite for a lease. `since` is the command
+   * that has set it.
+   */
   readonly #expiries = new Map<string, { readonly dueMs: number; readonly since: ApplyContext }>();
 
-  /** The first mistake that was found. */
+  /** The first violation that was found, or null. */
   get error(): string | null {
     return this.#changes.error;
   }
@@ -59,7 +62,8 @@ export class WatchChecker {
     return overrideMachine(observed, {
       fire: (key, data, context, kind) => {
         machine.fire?.(key, data, context, kind);
-        // For a replica that fires after the first one, the key is gone, or is that of a later command.
+        // Counts the expiry only for the first replica. For later replicas, the key is already gone here, or a later
+        // command has written it again.
         const { index, position } = this.#expiries.get(key)?.since ?? context;
         if ((context.index - index || context.position - position) > 0) this.#expire(key, context);
       },
@@ -96,10 +100,10 @@ export class WatchChecker {
 
   #applied(command: Command, context: ApplyContext, result: Uint8Array): void {
     const isExpired = (key: string): boolean => (this.#expiries.get(key)?.dueMs ?? NEVER) < context.elapsedMs;
-    // A command deletes its own expired keys first.
+    // A command first deletes those of its keys that have expired.
     if (!("prefix" in command)) for (const key of keysOf(command)) if (isExpired(key)) this.#expire(key, context);
     const changes = this.#getChanges(command, result, isExpired);
-    // The other replicas apply the command later, and change nothing new.
+    // Records the changes only for the first replica. The other replicas repeat the same revisions later.
     if (changes[0]?.[0].revision === this.revision + 1) for (const made of changes) this.#add(made, context);
   }
 
@@ -150,7 +154,10 @@ export class WatchChecker {
     return [{ type: "put", key, value: written, revision }];
   }
 
-  /** A watch sets `more` only if another change of the same transaction follows that it receives. */
+  /**
+   * Returns a change as a watch should receive it. `more` is set only if the watch also gets a later change of the same
+   * transaction.
+   */
   #asReceived({ more: _, ...change }: Change, isWanted: (change: Change) => boolean): Change {
     for (let revision = change.revision; this.#changes.getChange(revision)?.more === true; revision++) {
       const next = this.#changes.getChange(revision + 1);
@@ -167,5 +174,5 @@ const isSameChange = (a: Change, b: Change): boolean =>
   a.more === b.more &&
   (a.type !== "put" || b.type !== "put" || a.value === b.value);
 
-/** The workload writes no bytes. */
+/** Treats values as text, because the workload writes no binary values. */
 const appendText = (before: Value | undefined, text: Value): Value => `${before ?? ""}${text}`;

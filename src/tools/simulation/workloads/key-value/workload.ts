@@ -28,10 +28,16 @@ const TRANSACTION_KEY_SHARE = 0.1;
 /** Large values that are never read. With them, snapshots are transferred in several chunks. */
 const LARGE_KEYS = 6;
 const LARGE_VALUE_REPETITIONS = 400;
-/** Clients only read in the last third of every 3 s: a node that was disconnected then still has an up-to-date log. */
+/**
+ * In the last second of every three, clients only read. A node that is disconnected during this second keeps an
+ * up-to-date log.
+ */
 const READ_ONLY_INTERVAL_MS = 3_000;
 const READ_ONLY_FROM_MS = 2_000;
-/** The share of workers that mostly read. A write that waits for the new leader would keep them from reading at the old one. */
+/**
+ * The share of workers that mostly read. Other workers are soon stuck in a write that waits for the new leader, so they
+ * would not read from the old leader.
+ */
 const READER_SHARE = 0.4;
 const READS_OF_READERS = 0.95;
 /** The share of workers that start with a watch. */
@@ -107,7 +113,7 @@ export function keyValueWorkload({
     }
   };
 
-  /** Starts a watch, and writes something that it must not miss. */
+  /** Starts a watch, and makes a change that the watch must not miss. */
   const startWatch = async (worker: Worker, recorded: RecordedClient, timeoutMs: number): Promise<void> => {
     const { prng } = worker;
     const prefix = prng.pick(WATCHED_PREFIXES);
@@ -186,7 +192,7 @@ export function keyValueWorkload({
       if (lateCall !== null) report("deadline-kept", lateCall);
       if (probes.error !== null) report("linearizable", probes.error);
       if (watches.error !== null) report("watch-exact", watches.error);
-      // A history that cannot be decided counts as a violation, because it proves nothing.
+      // If the search gives up, that also counts as a violation, because the run then proves nothing.
       const finding = checkLinearizability(keyValueModel, history.calls, { maxSteps: MAX_CHECK_STEPS });
       if (finding !== null) report("linearizable", finding.explanation);
       const commands = history.calls.filter(({ operation }) => operation.op !== "get");
@@ -215,7 +221,7 @@ interface Observation {
 function findStaleRead(
   calls: readonly Call<KeyValueOperation | StaleRead, KeyValueResult>[],
 ): WrongOrder<Observation, RevisionSpan> | null {
-  // The calls come from two histories, each with its own order: the clock tells which was earlier.
+  // Orders the calls by virtual time, because they come from two histories whose `order` can't be compared.
   const byClock = (moment: Moment): Moment => ({ ...moment, order: moment.atMs ?? moment.order });
   const observations = calls.flatMap(({ client, operation, start, outcome }) => {
     if (outcome === null) return [];
@@ -225,7 +231,7 @@ function findStaleRead(
       client,
       operation: { client, key, operation },
       start: byClock(start),
-      // Other reads are checked for linearizability.
+      // Only stale reads can fail this check. The other operations are checked for linearizability.
       outcome: {
         result: { before: isStaleRead ? revision : Number.POSITIVE_INFINITY, after: revision },
         end: byClock(outcome.end),
