@@ -28,11 +28,13 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/runtime/permissions",
     "platform/runtime/resolver",
     "platform/runtime/signals",
+    "join/data-dir",
   ],
   "threads, locks of the operating system, and Next.js": [
     "platform/runtime/thread/",
     "features/queue/threads/",
     "join/thread/",
+    "join/connect",
     "join/one-host/",
     "join/takeover",
     "join/next-build",
@@ -70,7 +72,7 @@ export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
   "called only by `conclave copy`":
     /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get))$/,
   "called only by `conclave backup`": /^(backup.ts (testRestore|isEmpty)|storage\/backup-file.ts readBackupHead)$/,
-  "warnings of the process": /^features\/\S+ (#warn|warnOf\w+)$/,
+  "warnings of the process": /^(features\/\S+ (#warn|warnOf\w+)|join\/warnings.ts report)$/,
   "real servers": /^join\/embedded-node.ts onServerClose$/,
   "real disks": /^platform\/config\/config.ts (readConfig|describeReadError)$/,
 };
@@ -91,7 +93,7 @@ const ROWS: Readonly<Record<string, readonly string[]>> = {
   discovery: ["server/discovery/", "join/replica"],
   directory: ["server/directory/"],
   platform: ["index.ts"],
-  "features/shared": ["features/machines.ts"],
+  "features/shared": ["features/machines.ts", "features/backend.ts"],
 };
 
 /** Returns the row of a file in src/; null if it is not counted. A new folder gets a row of its own. */

@@ -33,6 +33,9 @@ const RARE_RUNS: readonly Run[] = [
   { features: ["registry", "barriers", "queue-workers"], faultKinds: ["client-pause", "client-crash", "shutdown"] },
   { features: ["backups"], faultKinds: ["kill", "connection-reset", "shutdown"] },
   { features: ["backups"], faultKinds: ["power-loss", "partition"] },
+  // A seed uses only some parts of these two workloads, such as one-way calls or the loss of a majority.
+  ...Array<Run>(4).fill({ features: ["actors"] }),
+  ...Array<Run>(4).fill({ profile: "replicas", faultKinds: ["disk-loss", "shutdown", "membership-change"] }),
 ];
 
 type Run = Pick<SimulationOptions, "profile" | "features" | "faultKinds">;
