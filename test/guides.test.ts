@@ -8,6 +8,7 @@ import { parseConfig } from "../src/platform/config/index.ts";
 import { ERROR_CODES } from "../src/platform/errors.ts";
 import { DEFAULT_LIMIT_SETTINGS } from "../src/platform/limits.ts";
 import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
+import { INVARIANTS } from "../src/tools/simulation/invariants.ts";
 import { findDeadLinks, MARKDOWN } from "./support/links.ts";
 import { suite } from "./support/suite.ts";
 
@@ -95,6 +96,18 @@ test("the guide to limits lists those that a configuration can set, with their d
   const rows = [...textOf("src/guides/reference/limits.md").matchAll(/^\| `(\w+)` \| ([\d,]+) ?(\w*) \|/gm)];
   const shown = rows.map(([, name, count = "", unit = ""]) => [name, +count.replaceAll(",", "") * (units[unit] ?? 0)]);
   assert.equal(Object.fromEntries(shown), DEFAULT_LIMIT_SETTINGS);
+});
+
+test("each guarantee has an assumption, and names invariants and a test that exist", () => {
+  const [, ...guarantees] = textOf("src/guides/reference/guarantees.md").replaceAll("\n  ", " ").split(/^### /m);
+  assert.ok(guarantees.length > 0);
+  for (const text of guarantees) {
+    const checks = /^- \*\*Assumes:.+\n- \*\*Simulator:(.+)\n- \*\*Test:\*\* (".+") in `(.+)`$/m.exec(text);
+    assert.ok(checks, text);
+    const [, invariants = "", testName = "", file = ""] = checks;
+    for (const name of matchesIn(invariants, /`(.+?)`/g)) assert.ok(name in INVARIANTS, `no invariant ${name}`);
+    assert.ok(textOf(file).includes(testName), `${file} has no test ${testName}`);
+  }
 });
 
 test("every configuration in a guide is valid", () => {
