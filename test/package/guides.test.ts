@@ -222,7 +222,9 @@ function programsOf(guide: string): string[] {
 }
 
 test("every JavaScript program in a guide is tested", () => {
-  for (const guide of globSync("src/**/*.md", { cwd: PROJECT }).map((file) => file.replaceAll("\\", "/"))) {
+  const guides = globSync("src/**/*.md", { cwd: PROJECT }).map((file) => file.replaceAll("\\", "/"));
+  // Each tutorial has a test of its own, which follows all its steps.
+  for (const guide of guides.filter((file) => !file.includes("/tutorials/"))) {
     const isTested = (code: string, all: readonly string[]): boolean =>
       NAMED_FILE.test(code) ||
       ENDING_PROGRAM.test(code) ||
