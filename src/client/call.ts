@@ -117,10 +117,13 @@ export class Calls {
     const timeoutMs = chosenMs ?? DEFAULT_TIMEOUT_MS;
     if (this.#isClosed) return Promise.reject(closedError());
     if (this.#open.size >= maxCalls) {
-      return Promise.reject(new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit.`));
+      const remedy = "Start fewer calls at once, or raise `maxCalls`.";
+      return Promise.reject(
+        new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit. ${remedy}`),
+      );
     }
     if (!(timeoutMs >= 0)) {
-      return Promise.reject(invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`));
+      return Promise.reject(invalidArgument(`timeoutMs must be 0 or more, not ${timeoutMs}.`));
     }
     if (signal?.aborted === true) return Promise.reject(abortedError(signal));
     return new Promise((resolve, reject) => {

@@ -241,7 +241,7 @@ export class ClusterAdmin {
    */
   async pinMachine(name: string, version: number, options: CallOptions = {}): Promise<PinResult> {
     if (!Number.isSafeInteger(version) || version < 1) {
-      throw invalidArgument("The version for cluster.pinMachine must be an integer from 1 on.");
+      throw invalidArgument("The version for cluster.pinMachine must be a positive integer.");
     }
     return await this.#pin("cluster.pinMachine", name, version, options);
   }

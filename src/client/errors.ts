@@ -31,7 +31,7 @@ export const invalidResponse = (): ConclaveError =>
 export const compactedError = (from: number, firstRevision: number): ConclaveError =>
   new ConclaveError(
     "COMPACTED",
-    `The changes from revision ${from} on are no longer kept, only those from ${firstRevision} on. Read the current state, and watch from its revision on.`,
+    `The changes from revision ${from} on are no longer kept. The oldest kept revision is ${firstRevision}. Read the current state again, and watch from the next revision.`,
     { details: { firstRevision } },
   );
 

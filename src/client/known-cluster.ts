@@ -11,7 +11,7 @@ import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 
 const OTHER_CLUSTER: LinkRejection = {
   code: CloseCode.wrongCluster,
-  reason: "it belongs to another cluster than the one that this client has used; only a new client can use that one",
+  reason: "it belongs to another cluster than the one that this client has used; only a new client can connect to it",
 };
 
 export class KnownCluster {

@@ -28,8 +28,8 @@ const MIN_CHECK_MS = 500;
 
 const BLOCKED =
   "The event loop was blocked, or the process suspended, for so long that it can lose its locks, singletons and " +
-  "actors. Move long work to a worker thread, or set `ttlMs` to five times the longest block: in the options of " +
-  "`join` or `connect`, and in calls that have their own.";
+  "actors. Move long work to a worker thread, or set `ttlMs` to five times the longest block. Set it in " +
+  "`join` or `connect`, and in each call that passes its own `ttlMs`.";
 
 /** Shortens a time to live by the allowed clock drift. The client relies only on this shorter time. */
 export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - MAX_CLOCK_DRIFT);

@@ -49,7 +49,7 @@ export function noLeaderError(
         `No leader was found, and some addresses reject this client. ${tried} The client keeps trying.`,
       );
     const remedy = all.some(({ linkedTo }) => linkedTo !== null)
-      ? "A leader needs a majority of the nodes, and the first start all of them: start those that do not run."
+      ? "A leader needs a majority of the nodes, and a new cluster needs all of them. Start the nodes that are down."
       : "Check these URLs, and that the nodes run.";
     const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
     return new ConclaveError("NO_LEADER", message, { details: { attempts } });

@@ -17,7 +17,7 @@ const test = suite("client: no leader");
 
 const START_NODES = "Check these URLs, and that the nodes run.";
 const START_MAJORITY =
-  "A leader needs a majority of the nodes, and the first start all of them: start those that do not run.";
+  "A leader needs a majority of the nodes, and a new cluster needs all of them. Start the nodes that are down.";
 
 /** Fails a read after the attempt to connect to the URL has failed, and returns the message without its first words. */
 async function messageOf({ client }: Fakes, url: string, options: ConnectOptions = {}): Promise<string> {

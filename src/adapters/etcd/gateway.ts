@@ -420,7 +420,7 @@ export function checkTimeout(timeoutMs: number): void {
 export const tooManyCalls = (maxCalls: number): ConclaveError =>
   new ConclaveError(
     "BUSY",
-    `This client has ${maxCalls} open calls, which is its limit. Await some, or raise \`maxCalls\`.`,
+    `This client has ${maxCalls} open calls, which is its limit. Start fewer calls at once, or raise \`maxCalls\`.`,
   );
 
 const unknownOutcome = (failure: AttemptFailure, signal: AbortSignal | undefined): ConclaveError =>

@@ -94,7 +94,9 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
     if (own === undefined || oldest === undefined || own.key !== record.key) return null;
     const { permits: others } = decodePlain(oldest) as LockValue;
     if (others !== permits) {
-      throw invalidArgument(`Other clients use this semaphore with ${others} permits, not with ${permits}.`);
+      throw invalidArgument(
+        `Other clients use this semaphore with ${others} permits, not with ${permits}. All must pass the same number.`,
+      );
     }
     return { token: own.key === oldest.key ? own.created : null };
   };

@@ -78,7 +78,9 @@ export const barriers = defineMachine({
       context.useReserve();
       const barrier = state.barriers.get(name) ?? newBarrier(state, name, parties);
       if (barrier.parties !== parties) {
-        throw invalid(`Other clients wait at barrier "${name}" for ${barrier.parties} parties, not for ${parties}.`);
+        throw invalid(
+          `Other clients wait at barrier "${name}" for ${barrier.parties} parties, not for ${parties}. All must pass the same number.`,
+        );
       }
       barrier.waiting.add(owner);
       context.attach(joinNames(name, owner), "leave", { name, owner });

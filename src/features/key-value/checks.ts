@@ -84,7 +84,7 @@ export class Checks {
   watch(prefix: string, { fromRevision = 1 }: WatchOptions): void {
     this.key(prefix);
     if (Number.isSafeInteger(fromRevision) && fromRevision >= 1) return;
-    throw invalidArgument(`fromRevision must be an integer from 1 on, not ${fromRevision}.`);
+    throw invalidArgument(`fromRevision must be a positive integer, not ${fromRevision}.`);
   }
 
   value(value: Value): void {
@@ -96,7 +96,7 @@ export class Checks {
 
   revision(revision: number): void {
     if (Number.isSafeInteger(revision) && revision >= 0) return;
-    throw invalidArgument("A revision must be an integer from 0 on.");
+    throw invalidArgument("A revision must be 0 or a positive integer.");
   }
 
   increment(by: number): void {

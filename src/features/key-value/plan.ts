@@ -196,7 +196,7 @@ function isInRelation(relation: Condition["relation"], difference: number): bool
 
 const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write", maxBytes: number): Rejected => ({
   code,
-  message: `The transaction would ${verb} more than ${maxBytes} bytes.`,
+  message: `The transaction would ${verb} more than ${maxBytes} bytes. Split it into smaller transactions.`,
 });
 
 /** The size of a text with at least this length is cached, because measuring it is slow. */
@@ -294,7 +294,7 @@ export class Work {
 
 export const TOO_MUCH_WORK: Rejected = {
   code: "BUSY",
-  message: "Too many commands that concern large values or many keys were sent at the same time.",
+  message: "Too many commands that concern large values or many keys were sent at the same time. Try again.",
 };
 
 /** Returns the value after an append, with its size. A key that does not exist counts as empty. */

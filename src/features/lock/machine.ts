@@ -283,7 +283,9 @@ function acquire(state: State, request: LockRequest, context: Context): number |
   context.useReserve();
   const usedPermits = permitsOf(state, name) || permits;
   if (usedPermits !== permits) {
-    throw invalid(`Other clients use this semaphore with ${usedPermits} permits, not with ${permits}.`);
+    throw invalid(
+      `Other clients use this semaphore with ${usedPermits} permits, not with ${permits}. All must pass the same number.`,
+    );
   }
   const held = holders.get(name, id);
   if (held !== undefined) return held.token;

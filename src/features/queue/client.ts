@@ -59,7 +59,7 @@ import { takeJob } from "./taker.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
 const RETURNED_MS = 1_000;
-const JOB_GOES_ON = "The job goes on. `waitingFor` of `getJob` says why it is not running.";
+const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
 /** The order in which `drain` removes jobs. Parents come first, because removing a child would make its parent fail. */
 const DRAINED_STATES = ["waiting-children", "delayed", "waiting", "failed", "completed"] as const;
 

@@ -7,7 +7,7 @@ import { readData } from "./data.ts";
 export type QueueEvent = {
   readonly id: string;
   readonly attempt: number;
-} /** `hasResult` is false if the result has more than 64 KiB, or can't be stored: then ask `Queue.result`. */ & (
+} /** `hasResult` is false if the result exceeds 64 KiB or can't be stored. Use `Queue.result` then. */ & (
   | { readonly type: "completed"; readonly result: unknown; readonly hasResult: boolean }
   /** An attempt has failed. If `willRetry` is false, it was the last attempt, and the job has failed. */
   | { readonly type: "failed"; readonly failedReason: string; readonly willRetry: boolean }

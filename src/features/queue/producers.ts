@@ -136,7 +136,11 @@ function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, cont
   const exceeds = (itemLimit: number, byteLimit: number): boolean =>
     queue.size > Math.max(items, itemLimit) || queue.dataBytes > Math.max(bytes, byteLimit);
   if (exceeds(maxItems, maxBytes) || (context.account !== null && exceeds(DEFAULT_MAX_ITEMS, DEFAULT_MAX_BYTES))) {
-    throw full(`jobs in the queue "${queue.name}"`, { items, bytes });
+    throw full(
+      `jobs in the queue "${queue.name}"`,
+      { items, bytes },
+      "Add workers, or raise `maxItems` and `maxBytes`.",
+    );
   }
   return result;
 }
@@ -198,7 +202,7 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
     });
     if (queue.job(job.id) !== undefined) {
       throw invalid(
-        `The queue "${queue.name}" has another job with the id "${job.id}". Each job of a flow must be new.`,
+        `The queue "${queue.name}" has another job with the id "${job.id}". Give each job of the flow an unused id.`,
       );
     }
     const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;

@@ -165,7 +165,7 @@ export class Pusher {
   #toNewJob(owner: string, data: unknown, options: NewJobOptions): NewJob {
     const { deduplication, children = [] } = options;
     if (options.id !== undefined && deduplication?.replace === true) {
-      throw invalidArgument("`id` would prevent that `deduplication` replaces the job. Leave it out.");
+      throw invalidArgument("A job with an `id` can't use `replace` of `deduplication`. Leave `id` out.");
     }
     if (children.length > 0 && deduplication?.replace === true) {
       throw invalidArgument("A job with `children` can't replace another. Leave `replace` of `deduplication` out.");

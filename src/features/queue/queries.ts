@@ -362,7 +362,7 @@ export function metricsOf(state: State): Metric[] {
     {
       name: "conclave_queue_oldest_waiting_job_timestamp_seconds",
       type: "gauge",
-      help: "Since when the oldest waiting job has waited for a worker, in seconds since 1970.",
+      help: "The time at which the oldest waiting job became due, in seconds since 1970.",
       samples: totals.waiting === 0 ? [] : [{ value: oldestMs / 1_000 }],
     },
   ];

@@ -53,7 +53,7 @@ export const scheduleCommands = {
     const doneMs = state.lastRuns.doneUntil(joinNames(name, id));
     if (!isKept && timeMs <= doneMs) return doneMs;
     if (present === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
-      throw full("schedules", { schedules: MAX_SCHEDULES });
+      throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
     const { account, secretIds = [] } = context;

@@ -29,7 +29,7 @@ const WAITING_TTL_MS = 5_000;
 const CONFIRMATION_SHARE = 0.8;
 
 const LAST_ATTEMPT =
-  "gets its last attempt, and an earlier one was not acknowledged in time. Check whether it ends or blocks its process.";
+  "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
 
 /**
  * Returns true if the taker should ask for no other job while this job runs. That is the case for the last attempt of a

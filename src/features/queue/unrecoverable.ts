@@ -1,7 +1,7 @@
 /** The error that ends the attempts of a job. It has a file of its own, so that importing it loads no worker. */
 
 /**
- * Thrown by the function of a worker for a job that must not be tried again. Any error with this name has that effect.
+ * Throw this in a worker's function to fail the job without further attempts. Any error with this name does the same.
  *
  * @example
  * ```ts

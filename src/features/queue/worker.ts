@@ -157,7 +157,7 @@ export class FunctionWorker<T> implements QueueWorker {
       this.#closing.abort();
       if (!(await this.#report(error, null))) throw error;
       // Warns too, because `onError` may be written only for errors of jobs, and hide this one.
-      this.#warn("worker-stopped", `A worker of a queue has stopped: ${messageOf(error)}`);
+      this.#warn("worker-stopped", `A worker has stopped, and takes no more jobs: ${messageOf(error)}`);
       return null;
     }
   }
@@ -224,7 +224,10 @@ export class FunctionWorker<T> implements QueueWorker {
     completions.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
     if (this.#options.onError === undefined)
-      this.#warn("job-result-missing", `The result of a job is missing. ${outcome.resultError}`);
+      this.#warn(
+        "job-result-missing",
+        `The result of a job is missing, although the job is completed. ${outcome.resultError}`,
+      );
     void this.#report(resultNotStored(id, outcome.resultError), job);
   }
 
@@ -244,7 +247,8 @@ export class FunctionWorker<T> implements QueueWorker {
 
   #returnUnstarted(job: TakenJob<T>): Promise<void> {
     if (!job.canRepeat && hasCode(job.signal.reason, "LOST")) {
-      const remedy = "With `maxAttempts: 1` it may have failed: call `queue.retry`, and run blocking jobs in threads.";
+      const remedy =
+        "With `maxAttempts: 1` it may have failed. Call `queue.retry` for it, and run blocking jobs in threads.";
       this.#warn("job-lost", `Job "${job.id}" has not started in time, because the event loop was blocked. ${remedy}`);
     }
     return job.releaseUnstarted();

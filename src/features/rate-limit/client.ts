@@ -35,7 +35,7 @@ export const rateLimiter = (store: KeySpace, name: string, { limit, windowMs }: 
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
     if (typeof cost !== "number")
-      throw invalidArgument("The cost of rateLimiter.take must be a number. Options follow it.");
+      throw invalidArgument("The cost of rateLimiter.take must be a number. Options are the third argument.");
     // The key includes the numbers, so limiters with the same name and different numbers are counted separately.
     const bucket = `${prefixOf(name)}${limit}/${windowMs}${SEPARATOR}${hashKey(key)}`;
     const request: RateLimitRequest = { type: "take", limit, windowMs, cost };

@@ -128,7 +128,7 @@ class ActiveRegistration implements Registration {
 
   async update(meta: unknown, options: CallOptions = {}): Promise<void> {
     checkOptions("registration.update", options, CALL_OPTIONS);
-    if (this.signal.aborted) throw new ConclaveError("LOST", `"${this.id}" is no longer registered.`);
+    if (this.signal.aborted) throw new ConclaveError("LOST", `The instance "${this.id}" is no longer registered.`);
     this.#encode(meta, null);
     const before = this.#meta;
     this.#meta = meta;

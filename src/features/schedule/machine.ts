@@ -115,7 +115,7 @@ export const schedules = defineMachine({
       // Rejects a future time from a user. `doneMs` never decreases, so the job would stay blocked even after the
       // user's secret is revoked.
       if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
-        throw invalid("A run can't end before its time has come. Check the clock of this host.");
+        throw invalid("A run can't be recorded as done before its scheduled time. Check the clock of this host.");
       }
       const next = finishRun(job ?? { doneMs: getEarliestMs(context), owner: null }, timeMs);
       runs.record(name, next, context);

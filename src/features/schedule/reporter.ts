@@ -16,8 +16,7 @@ const PROBLEMS = {
   overlap: "is skipped, because an earlier run has not ended, and runs must not overlap.",
   waiting: "is late, because an earlier run has not ended.",
   unfinished: "has not ended before the next one. Either it still lasts, or its process has stopped during the run.",
-  missed:
-    "was skipped: no process had the job, or none reached the cluster. The option `missed` makes such runs later.",
+  missed: "was skipped: no process had the job, or none reached the cluster. To catch up on such runs, set `missed`.",
   foreign:
     "was made by a process with another expression or time zone. Unless you have just changed them, give each job a " +
     "name of its own, and set the time zone in its options.",

@@ -12,8 +12,8 @@ export const MAX_NAME_LENGTH = 512;
 export const invalid = (message: string): Rejection => new Rejection("INVALID_ARGUMENT", undefined, message);
 
 /** The rejection when a limit is reached. */
-export const full = (what: string, details: Readonly<Record<string, number>>): Rejection =>
-  new Rejection("BUSY", details, `There is no room for more ${what}.`);
+export const full = (what: string, details: Readonly<Record<string, number>>, remedy = "Try again later."): Rejection =>
+  new Rejection("BUSY", details, `There is no room for more ${what}. ${remedy}`);
 
 /** @throws Rejection `INVALID_ARGUMENT` */
 export function checkInteger(name: string, value: number, min: number, max: number): void {
@@ -21,7 +21,7 @@ export function checkInteger(name: string, value: number, min: number, max: numb
   throw invalid(`${name} must be an integer from ${min} to ${max}.`);
 }
 
-export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, without the character 0`;
+export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, without a NUL character`;
 
 export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is string =>
   typeof name === "string" && name !== "" && name.length <= maxLength && !name.includes("\0");

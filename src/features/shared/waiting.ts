@@ -26,7 +26,7 @@ export function withTimeout<T>(
 ): Promise<T> {
   if (timeoutMs === Number.POSITIVE_INFINITY) return wait(signal);
   if (!(timeoutMs >= 0)) {
-    return Promise.reject(invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`));
+    return Promise.reject(invalidArgument(`timeoutMs must be 0 or more, not ${timeoutMs}.`));
   }
   const ended = new AbortController();
   let timeout: ConclaveError | null = null;

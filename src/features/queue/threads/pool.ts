@@ -71,7 +71,9 @@ class JobThread {
   }
 
   async load(url: string): Promise<void> {
-    const timer = this.#clock.setTimer(MAX_LOAD_MS, () => this.stop(`has not loaded it within ${MAX_LOAD_MS} ms`));
+    const timer = this.#clock.setTimer(MAX_LOAD_MS, () =>
+      this.stop(`has not loaded the module within ${MAX_LOAD_MS} ms`),
+    );
     await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
   }
 
@@ -113,7 +115,10 @@ class JobThread {
 
   #jobWith(fencingToken: number): TakenJob<unknown> {
     if (this.#job?.fencingToken === fencingToken) return this.#job;
-    throw new ConclaveError("LOST", "The job has ended with its function.");
+    throw new ConclaveError(
+      "LOST",
+      "The job can no longer be used, because its function has ended. Await all calls of the job.",
+    );
   }
 
   #end(reason: string, cause?: unknown): void {
@@ -164,7 +169,11 @@ export class ThreadPool {
       const canRestart =
         reached === Stage.sent || (reached === Stage.interrupted && job.canRepeat && !job.signal.aborted);
       if (idle?.ending.aborted !== true || !canRestart) throw error;
-      warn("job-thread-ended", `An earlier job has ended a thread for ${this.#url}.`, formatStack(error));
+      warn(
+        "job-thread-ended",
+        `An earlier job has ended a thread for ${this.#url}, through work that it left running, such as a timer.`,
+        formatStack(error),
+      );
       // This happens at most once, because a new thread has no leftovers of earlier jobs.
       return this.#runIn(undefined, job, stage);
     }

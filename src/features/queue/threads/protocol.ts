@@ -43,11 +43,11 @@ export type JobMethod = "ack" | "nack" | "moveToDelayed" | "extend";
 export type ThreadFunctions = {
   load(url: string): Promise<void>;
   run(job: SentJob): Promise<EncodedResult | Thrown>;
-  /** Lets the thread look at the expiry of its job. */
+  /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
   check(): void;
 };
 
-/** The fencingToken tells the present job from an earlier one, whose function has left work behind. */
+/** The calls of a thread. `fencingToken` tells the current job from leftover work of an earlier job. */
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
   children(fencingToken: number): Promise<readonly SentChild[]>;
