@@ -96,7 +96,8 @@ export class ClusterAdmin {
    * console.log(last?.role); // learner
    * ```
    *
-   * @throws ConclaveError `CHANGE_IN_PROGRESS` if the other change outlasts the timeout, `INVALID_ARGUMENT`, `UNKNOWN_OUTCOME`
+   * @throws ConclaveError `CHANGE_IN_PROGRESS` if the other change outlasts the timeout, `INVALID_ARGUMENT`,
+   * `UNKNOWN_OUTCOME`
    */
   async change(changes: readonly MembershipChange[], options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.change", options, CALL_OPTIONS);
@@ -305,7 +306,8 @@ export class ClusterAdmin {
    * console.log(`the backup takes ${bytes} bytes`);
    * ```
    *
-   * @throws ConclaveError `BUSY` if too many backups are in progress, `DISK_FULL` if the node has no room for a snapshot,
+   * @throws ConclaveError `BUSY` if too many backups are in progress, `DISK_FULL` if the node has no room for a
+   * snapshot,
    * `DISK_FAILED` if it can't write one, `TIMEOUT`, `NO_LEADER`, `ABORTED`, `CLOSED`
    */
   backup(options: BackupOptions = {}): AsyncIterable<BackupPart> {

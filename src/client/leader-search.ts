@@ -263,7 +263,7 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
   const isOlder = term < search.report.term;
   search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
   const source = addNode(search, leader.url, leader.id);
-  // This report may be outdated, and its leader may have told us of a successor already. A source does not repeat a
+  // This report may be outdated, and its leader may have reported a successor already. A source does not repeat a
   // report by itself, so asks that node again.
   if (isOlder && source.linkedTo !== null)
     step.effects.push({ type: "subscribe", url: leader.url, isDirectory: false });

@@ -141,7 +141,12 @@ function rejectIfThrown<T>(run: () => Promise<T>): Promise<T> {
   }
 }
 
-/** @throws Rejection as the machine has thrown it; ConclaveError `INVALID_ARGUMENT`, `ANSWER_TOO_LARGE`, `MACHINE_INACTIVE` */
+/**
+ * Decodes the result of a command or query.
+ *
+ * @throws Rejection as the machine has thrown it; ConclaveError `INVALID_ARGUMENT`, `ANSWER_TOO_LARGE`,
+ * `MACHINE_INACTIVE`
+ */
 function decodeResult(bytes: Uint8Array): unknown {
   const result = decodeCallResult(bytes);
   if (result.type === "done") return result.value;

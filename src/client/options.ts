@@ -25,8 +25,8 @@ export interface ConnectOptions {
   /** @internal Returns a better message for `BUSY`, if this process knows the reason better than the node does. */
   readonly explainBusy?: () => string | undefined;
   /**
-   * The secret of the cluster, or one with fewer rights from `conclave secret --client`. Default: the environment variable
-   * CONCLAVE_SECRET, or the file that CONCLAVE_SECRET_FILE names.
+   * The secret of the cluster, or a secret with fewer rights from `conclave secret --client`. Default: the environment
+   * variable CONCLAVE_SECRET, or the file that CONCLAVE_SECRET_FILE names.
    */
   readonly secret?: string | undefined;
   /**

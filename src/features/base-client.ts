@@ -205,9 +205,9 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Compares keys, and then runs the operations of `then` or `else`, all in one atomic step. The comparisons see the state before
-   * the transaction, and each operation sees the results of those before it. If an operation fails, nothing is changed. A
-   * transaction can change a key only once.
+   * Compares keys, and then runs the operations of `then` or of `else`, all in one atomic step. The comparisons see the
+   * state before the transaction. Each operation sees the changes of the operations before it. If an operation fails,
+   * nothing is changed. A transaction can change a key only once.
    *
    * @example
    * ```ts
@@ -325,7 +325,8 @@ export abstract class BaseClient implements KeyValueStore {
    * await using permit = await client.semaphore("downloads", { permits: 3 });
    * ```
    *
-   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of permits
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of
+   * permits
    */
   async semaphore(name: string, options: SemaphoreOptions): Promise<Lock> {
     checkOptions("semaphore", options, SEMAPHORE_OPTIONS);
@@ -459,7 +460,8 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Registers this process as an instance of a service, until it is unregistered, the client is closed, or the process fails.
+   * Registers this process as an instance of a service. The instance is listed until it is unregistered, the client is
+   * closed, or the process dies.
    *
    * @example
    * ```ts

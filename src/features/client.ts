@@ -294,7 +294,8 @@ export class Client extends BaseClient {
    * ```
    *
    * @param message plain data: primitives, objects, arrays, Maps, Sets, Dates and binary data
-   * @throws ConclaveError `UNKNOWN_OUTCOME` if the connection was lost, so that the message may have been sent or not; `TOO_LARGE`,
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if the connection was lost, so that the message may have been sent or not;
+   * `TOO_LARGE`,
    * `INVALID_ARGUMENT`
    */
   publish(topic: string, message: unknown, options: CallOptions = {}): Promise<number> {
@@ -302,8 +303,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Calls a function for each message that is published to a topic, by any client. When this resolves, the subscription is active: all
-   * later messages are received, in order. If some may have been lost, `onGap` is called.
+   * Calls a function for each message that any client publishes to a topic. When this resolves, the subscription is
+   * active, and receives all later messages in order. If messages may have been lost, `onGap` is called.
    *
    * @example
    * ```ts

@@ -152,7 +152,7 @@ export class JobHistory {
     if (row !== undefined) this.#trim(queue, { ...row, dueMs: NO_LIMIT }, context);
   }
 
-  /** Removes the oldest jobs of the largest lists, until the history fits into the memory that the quota leaves for it. */
+  /** Removes the oldest jobs of the largest lists, until the history fits into its part of the quota. */
   makeRoom(context: Context, maxSteps = MAX_STEPS): void {
     if (this.#bytes === 0) return;
     const { historyBytes } = context;

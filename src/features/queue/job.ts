@@ -112,7 +112,11 @@ export interface Job<T> {
    * @throws ConclaveError `LOST`; `RESULT_NOT_STORED` if the result of a child could not be stored
    */
   getChildrenValues<R = unknown>(): Promise<R[]>;
-  /** Like `getChildrenValues`, with the id of each child, and whether and why it has failed. @throws ConclaveError `LOST` */
+  /**
+   * Like `getChildrenValues`, but returns each child with its id, its state, and its result or error.
+   *
+   * @throws ConclaveError `LOST`
+   */
   getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
   /** Calls `nack` unless the job was acknowledged. */
   [Symbol.asyncDispose](): Promise<void>;

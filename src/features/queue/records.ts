@@ -1,4 +1,4 @@
-/** The records of jobs in the replicated state. Fields that a job does not need are left out, so that it stays small. */
+/** The records of jobs in the replicated state. A job leaves out the fields that it does not need, to save memory. */
 
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { joinNames } from "../shared/checks.ts";

@@ -11,9 +11,7 @@ import { type StoredEntry, toEntry } from "../key-value/plan.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";
 
-/**
- * A rate limit: up to `limit` calls at once, and on average `limit` calls in `windowMs` milliseconds. Both are integers.
- */
+/** A rate limit: up to `limit` calls at once, and on average `limit` calls in `windowMs`. Both are integers. */
 export interface RateLimit {
   /** Up to 1,000,000,000. */
   readonly limit: number;
@@ -144,7 +142,8 @@ export function updateRateLimit(
 
 /**
  * The leaky bucket algorithm: a call fills the bucket by its cost, unless it would overflow, and the bucket drains
- * evenly. The value of the key is the level and its time. Costs are multiplied by `windowMs`, so that levels are integers.
+ * evenly. The value of the key is the bucket's level and the time of that level. Costs are multiplied by `windowMs`, so
+ * that levels are integers.
  */
 function take(
   bucket: StoredEntry | undefined,

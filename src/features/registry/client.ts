@@ -45,8 +45,8 @@ export interface Instance {
 }
 
 /**
- * A registration of this process. If the cluster removes it because it could not be renewed, it is registered again as soon as
- * possible.
+ * A registration of this process. If the cluster removes it because it was not renewed in time, the client registers it
+ * again as soon as possible.
  */
 export interface Registration {
   readonly service: string;

@@ -7,8 +7,8 @@ import { exposeSignal, linkAbort } from "../../platform/runtime/abort.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 
 /**
- * A signal with an expiry time that can be extended. Timers fire late after a pause of the process or a blocked event loop, so
- * reading `signal.aborted` checks the clock as well.
+ * A signal with an expiry time that can be extended. Reading `signal.aborted` checks the clock, because the timer fires
+ * late after a pause of the process or a blocked event loop.
  */
 export class ExpiringSignal {
   readonly #clock: Pick<Clock, "nowMs" | "setTimer">;

@@ -60,7 +60,7 @@ export async function readPages<Entry extends WithKey>(
 }
 
 /**
- * Yields the current state, and then every change. If changes were missed because the cluster no longer keeps them, yields the
+ * Yields the current state, and then every change. If the cluster no longer keeps a change that is needed, yields the
  * current state again.
  *
  * @throws ConclaveError `ABORTED`, `CLOSED`
@@ -132,7 +132,7 @@ const PAGE_BYTES = 4 * 1024 * 1024;
 
 /**
  * Returns the number of keys to request for the next page, so that it has about 4 MiB, judging by these entries. etcd
- * can't limit a page by bytes. Small pages are no solution, because etcd scans all remaining keys for each page.
+ * can't limit a page by bytes. Small pages are slow, because etcd scans all remaining keys for each page.
  */
 export function nextPageLimit(entries: readonly KeyValueEntry[]): number {
   const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
