@@ -307,8 +307,7 @@ export class ClusterAdmin {
    * ```
    *
    * @throws ConclaveError `BUSY` if too many backups are in progress, `DISK_FULL` if the node has no room for a
-   * snapshot,
-   * `DISK_FAILED` if it can't write one, `TIMEOUT`, `NO_LEADER`, `ABORTED`, `CLOSED`
+   * snapshot, `DISK_FAILED` if it can't write one, `TIMEOUT`, `NO_LEADER`, `ABORTED`, `CLOSED`
    */
   backup(options: BackupOptions = {}): AsyncIterable<BackupPart> {
     checkOptions("cluster.backup", options, BACKUP_OPTIONS);
