@@ -1,11 +1,13 @@
 /**
- * Decides in which entry a call is counted, so that a flood of keys takes bounded memory, and no call fails. A limiter
- * is a group of its key space. Without room for a new key, it does one of two things:
+ * Decides in which entry a call is counted, so that a flood of keys takes bounded memory, and no call fails. The keys
+ * of one limiter form a `Group` of the key space. If there is no room for a new key, one of two things happens:
  *
- * - It evicts the oldest key that had only one call. So a flood of distinct keys does not lock out new ones.
- * - If most keys had more calls, it counts the new one in an entry that several keys share. So no flood resets a key.
+ * - The oldest key that had only one call is evicted. A flood of distinct keys therefore does not lock out new keys.
+ * - If most keys had several calls, the new key is counted in an entry that several keys share. A flood therefore never
+ * resets the count of an active key.
  *
- * An entry starts as a copy of the shared one that it replaces, because its keys may have been counted there.
+ * When a key gets its own entry, that entry starts as a copy of the shared entry, because the key's earlier calls may
+ * have been counted there.
  */
 
 import { limiterReserveOf, OverQuota } from "../../machine/quota.ts";
@@ -15,9 +17,9 @@ import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
 import { invalid } from "../shared/checks.ts";
 import { type Next, type RateLimitUpdate, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
 
-/** Replaces the last space in the value of a key that had only one call. */
+/** Marks a key that had only one call, and so may be evicted. It is the last character of the padded value. */
 const FIRST_CALL = "*";
-/** A key is evicted only after at least this many newer ones. */
+/** A key is evicted only if the limiter has at least this many evictable keys. */
 const MIN_EVICTABLE = 16;
 /** A limiter has one shared entry for each 32 KiB of the quota. */
 const QUOTA_BYTES_PER_SHARED = 32 * 1024;
@@ -47,7 +49,7 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
 
   const sharedCount = Math.ceil(context.quota.bytes / QUOTA_BYTES_PER_SHARED);
   const sharedKey = `${group}#${(Number.parseInt(key.slice(-8), 16) || 0) % sharedCount}`;
-  const lastKey = `${group}#`; // For all keys, if the quota has no room for their shared entry.
+  const lastKey = `${group}#`; // The fallback entry for all keys, if the quota has no room even for their shared entry.
   const shared = context.find(sharedKey) ?? context.find(lastKey);
   const outcome = updateRateLimit(shared, args, context.nowMs);
   if (outcome.next === undefined || outcome.call === undefined) return outcome.result;
@@ -93,7 +95,7 @@ function tryWrite(writes: readonly Write[], usesReserve: boolean, context: Updat
   }
 }
 
-/** Lets the copy of a shared window end with it. */
+/** When a key's own entry is copied from a shared window, makes the copy end at the same time as that window. */
 const inherit = (next: Next, shared: StoredEntry | undefined, nowMs: number): Next =>
   next.ttlMs === "keep" && typeof shared?.due === "number" ? { ...next, ttlMs: Math.max(1, shared.due - nowMs) } : next;
 
