@@ -1,3 +1,4 @@
-// Plain JavaScript, so that every Node can read it. npm runs this after `npm ci` in a clone, which needs no build, and
-// when another project installs Conclave from a git URL. INIT_CWD is the folder in which the user has started npm.
+// Plain JavaScript, so that every Node can read it. npm runs this script in two cases: after `npm ci` in a clone, and
+// when another project installs Conclave from a git URL. Only the second case needs a build. INIT_CWD, the folder in
+// which the user has started npm, tells the cases apart.
 if (!`${process.env["INIT_CWD"]}`.startsWith(process.cwd())) void import("./release/build.ts");

@@ -1,10 +1,10 @@
 /**
- * Runs the program of a script in this folder. Node 22.18 and later, Deno and Bun run TypeScript; an older Node starts the
- * newer one that `npm ci` has installed in node_modules. It reads this file as CommonJS, so the file can't have types,
- * or statements that import.
+ * Runs the program of a script in this folder. Node 22.18 and later, Deno and Bun run TypeScript directly. An older
+ * Node starts the newer Node that `npm ci` has installed in node_modules. The older Node reads this file as CommonJS,
+ * so the file must not have types or `import` statements.
  */
 
-/** The scripts that are commands of the command line under names of their own. */
+/** The scripts that are shortcuts for a command of `conclave`, with the name of that command. */
 const COMMANDS = new Map([
   ["start-cluster", "start"],
   ["start-node", "node"],

@@ -27,7 +27,7 @@ const values = createCommand("npm run bench:actors --")
   .option("--seconds <n>", "the duration of each measurement of speed", integer(1, 1_000), 3)
   .option("--failures <n>", "how often a process with 10,000 awake actors is killed", integer(1, 1_000), 5)
   .option("--sleeping <n>", "the number of actors that sleep", integer(1, 100_000_000), 1_000_000)
-  // For the processes that run actors: the configuration of the cluster, and when an actor sleeps.
+  // Internal options for the child processes that run actors: the cluster's configuration, and their `idleAfterMs`.
   .addOption(new Option("--host <file>").hideHelp())
   .addOption(new Option("--idle <ms>").default("600000").hideHelp())
   .parse()
@@ -77,7 +77,7 @@ const onProgress = (text: string): void => void process.stderr.write(`${text}\n`
 
 type Method = "add" | "sum" | "process";
 
-/** A cluster, the processes that run actors, and clients that call these. */
+/** A cluster, the processes that run actors, and the clients that call the actors. */
 class ActorBench {
   readonly #cluster: BenchCluster;
   readonly config: Config;
@@ -113,7 +113,9 @@ class ActorBench {
     return (this.clients[connection % CONNECTIONS] as Client).actor(counter, String(id))[method]();
   }
 
-  /** Calls a method of each actor from one id up to another, some at a time, and returns the results. */
+  /**
+   * Calls a method of each actor from the id `from` up to, but not including, `to`. Returns the results in that order.
+   */
   async callAll(method: Method, from: number, to: number): Promise<number[]> {
     const results: number[] = [];
     let next = from;
@@ -131,7 +133,7 @@ class ActorBench {
   }
 }
 
-/** Measures calls with and without a save, to one actor and to many, with one process that runs them or several. */
+/** Measures calls per second: with and without a save, to one actor and to many, and with 1 to 4 host processes. */
 async function measureSpeed(bench: ActorBench, seconds: number): Promise<string> {
   const rows: string[][] = [];
   while (bench.processes.length < MAX_PROCESSES) {
@@ -230,7 +232,7 @@ async function measureSleeping(bench: ActorBench, count: number): Promise<string
   ]);
 }
 
-/** Returns the size of the files in a folder, without the zeros that a log has written in advance. */
+/** Returns the size of the files in a folder, without the zeros that the log has preallocated. */
 const bytesIn = (directory: string): number =>
   readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())

@@ -1,4 +1,6 @@
-/** `npm run bench:backlog`: measures the memory of a node with many jobs, the time of its restart, and that of running jobs. */
+/**
+ * `npm run bench:backlog`: measures a node with many jobs: its memory, the time to restart, and the time to run jobs.
+ */
 
 import * as os from "node:os";
 import * as path from "node:path";

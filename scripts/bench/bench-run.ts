@@ -22,7 +22,7 @@ export class BenchRun {
   /** Shows what the benchmark is doing now. */
   readonly show: (text: string) => void;
   readonly #started = new Set<Stoppable>();
-  /** Rejects when anything fails, which ends the current measurement. */
+  /** Rejects when anything fails. The current measurement races against this promise, and so ends. */
   readonly #failure: Promise<never>;
   #reject: (error: Error) => void = () => {};
   #isClosed = false;
@@ -45,7 +45,11 @@ export class BenchRun {
     });
   }
 
-  /** Starts a load process for the duration of `use`. @param title what `show` displays */
+  /**
+   * Starts a load process for the duration of `use`.
+   *
+   * @param title the text that `show` displays meanwhile
+   */
   withLoad<Result>(job: LoadJob, title: string, use: (load: LoadProcess) => Promise<Result>): Promise<Result> {
     return this.withLoads([job], title, ([load]) => {
       if (load === undefined) throw new Error("there is no load process");

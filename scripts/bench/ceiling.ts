@@ -1,4 +1,7 @@
-/** Runs a program that replicates and flushes data without consensus, as an upper limit for this computer. */
+/**
+ * Runs the ceiling: a program that replicates and flushes data without consensus. Its speed is an upper limit for a
+ * cluster on this host.
+ */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync } from "node:fs";
@@ -80,7 +83,7 @@ export class Ceiling {
   }
 }
 
-/** Figures relative to the mean of two runs of the ceiling. */
+/** Returns the rate and the median latency as multiples of the ceiling's, averaged over its two runs. */
 export function relativeTo({ ops, p50_ms }: Figures, before: Figures, after: Figures) {
   return {
     ops_share: rounded((2 * ops) / (before.ops + after.ops)),

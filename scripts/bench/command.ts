@@ -60,7 +60,7 @@ async function run(args: readonly string[]): Promise<void> {
   const save = async (): Promise<void> => {
     if (values.save !== undefined) await writeFile(values.save, `${jsonOf(results, 2)}\n`);
   };
-  // Exits after the output was written: some runtimes would drop the rest.
+  // Exits only after the output was written, because some runtimes would drop the rest.
   process.stdout.write(`${text}\n`, () =>
     save().then(
       () => process.exit(0),

@@ -45,7 +45,7 @@ const options = createComparison("npm run bench:compare --", { rounds: 5 })
   .parse()
   .opts();
 
-/** Each kind of work gets new servers, so that it does not depend on those before it. */
+/** Returns the measurement of one kind of work. It starts new servers, so that earlier work does not affect it. */
 function against<S extends Servers>(
   servers: readonly (keyof typeof CLIENTS)[],
   { loads, prepare }: Work<S>,

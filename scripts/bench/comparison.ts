@@ -22,10 +22,10 @@ export const createComparison = (typed: string, { rounds }: { readonly rounds: n
 
 export const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
 
-/** @param client is the index of the client that this caller uses */
+/** @param client the index of the client that this caller uses */
 export type Call = (caller: number, client: number) => Promise<void>;
 
-/** Callers that each wait for a result before their next call, and share some clients. */
+/** The number of callers, and of the clients that they share. Each caller waits for a result before its next call. */
 export interface Load {
   readonly callers: number;
   readonly clients: number;
@@ -36,14 +36,14 @@ export const ONE_PROGRAM: readonly Load[] = [1, 64].map((callers) => ({ callers,
 export interface Contender {
   readonly name: string;
   readonly call: Call;
-  /** The processes of its servers, whose CPU time is measured. */
+  /** The ids of the system's server processes, whose CPU time is measured. */
   readonly pids?: readonly number[];
 }
 
 export interface Round extends Figures {
   /** The CPU time of this process for each call, in microseconds. */
   readonly client_us: number;
-  /** The same for all servers together. */
+  /** The CPU time of all servers together for each call, in microseconds. */
   readonly servers_us: number;
 }
 
@@ -58,8 +58,8 @@ export interface Measurement extends Load {
 }
 
 /**
- * Measures the cold rates, warms all systems up, and then measures the rounds. In these the systems take turns, and in
- * every other round their order is reversed: none profits from a quiet moment.
+ * Measures the cold rates, warms all systems up, and then measures the rounds. In each round the systems take turns.
+ * Their order is reversed in every other round, so that no system profits from a quiet moment of the host.
  *
  * @param loads in ascending order
  */
@@ -84,7 +84,7 @@ export async function measureSpeed(
       },
     })),
   );
-  // Few callers come first here, because they hardly warm a system up. For the same reason, they come last below.
+  // The cold rates start with few callers, because these hardly warm a system up. The warm-up starts with many callers.
   for (const { title, measure, result } of rows) {
     onProgress(`cold: ${title}`);
     result.cold = (await measure(stepSeconds)).ops;
@@ -104,10 +104,10 @@ export async function measureSpeed(
   return rows.map(({ result }) => result);
 }
 
-/** The share of a round for which a system runs before it, because it has been idle. */
+/** Before each round, a system runs unmeasured for this share of the round, because it has been idle. */
 const LEAD_IN = 0.1;
 const MAX_STEPS = 25;
-/** A rate is steady when this many steps in a row have not exceeded its last high by `MIN_GAIN`. */
+/** A rate is steady when this many steps in a row have stayed below `MIN_GAIN` times its last high. */
 const STEADY_STEPS = 5;
 const MIN_GAIN = 1.03;
 
@@ -122,7 +122,7 @@ export async function stepsUntilSteady(measureRate: () => Promise<number>): Prom
   return null;
 }
 
-/** A call that takes this long was lost. */
+/** A call that takes this long counts as lost. */
 export const TIMEOUT_MS = 60_000;
 
 async function measureRound(contender: Contender, { callers, clients }: Load, seconds: number): Promise<Round> {
@@ -188,7 +188,7 @@ export function versionOf(name: string): string {
   return `${name} ${JSON.parse(readFileSync(file, "utf8")).version.replace(/^v/, "")}`;
 }
 
-/** Returns a line with these versions, that of Node, and the processors. */
+/** Returns a line with these versions, the version of Node, and the processors. */
 export function setupText(versions: readonly string[]): string {
   const processors = `${os.availableParallelism()} x ${os.cpus()[0]?.model}`;
   return [...versions, `node ${process.versions.node}`, processors].join(", ");

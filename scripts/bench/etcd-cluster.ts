@@ -14,7 +14,7 @@ export const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? null : "t
 
 const START_TIMEOUT_MS = 20_000;
 
-/** Ended with this process, also if a test did not close its cluster. */
+/** The etcd processes. They are killed when this process exits, in case a test did not close its cluster. */
 const running = new Set<ChildProcess>();
 process.once("exit", () => {
   for (const member of running) member.kill("SIGKILL");
@@ -45,7 +45,7 @@ export class EtcdCluster {
   /**
    * Starts a cluster, and waits until it has a leader.
    *
-   * @param tls the certificate of the members. Their clients need one of the same authority
+   * @param tls the certificate of the members. Their clients need a certificate from the same authority.
    */
   static async start(size: number, tls?: TlsFiles): Promise<EtcdCluster> {
     const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-etcd-"));
@@ -106,7 +106,7 @@ export class EtcdCluster {
     return JSON.parse(Buffer.concat(chunks).toString());
   }
 
-  /** Lets only users connect: one who may use the keys with a prefix, and an administrator. */
+  /** Turns on authentication, with two users: `root`, and `name`, who may use only the keys with the prefix. */
   async requireUser(name: string, password: string, prefix: string): Promise<void> {
     for (const user of ["root", name]) {
       await this.request("auth/user/add", { name: user, password });
@@ -126,7 +126,7 @@ export class EtcdCluster {
     await once(child, "exit");
   }
 
-  /** Stops the process of a member, which keeps its connections. */
+  /** Freezes the process of a member with SIGSTOP. Its connections stay open. */
   pause(url: string): void {
     process.kill(this.#find(url).process.pid ?? 0, "SIGSTOP"); // After `child.kill`, Deno would consider the child dead.
   }

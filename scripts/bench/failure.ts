@@ -1,8 +1,11 @@
-/** Errors that end a benchmark with one line. */
+/** Errors that end a benchmark with a message of one line, without a stack trace. */
 
 export class Failure extends Error {
   override readonly name = "Failure";
-  /** `WRONG_ANSWER`: the store returned an impossible result. `FAILED`: a process has ended. Or the code of a client's error. */
+  /**
+   * `WRONG_ANSWER` if the store has returned an impossible result, `FAILED` if a process has ended, `INTERRUPTED` after
+   * Ctrl-C, or the code of a client's error.
+   */
   readonly code: string;
 
   constructor(code: string, message: string) {
@@ -13,5 +16,5 @@ export class Failure extends Error {
 
 export const wrongAnswer = (message: string): Failure => new Failure("WRONG_ANSWER", message);
 export const failed = (message: string): Failure => new Failure("FAILED", message);
-/** Ctrl-C has ended a child process before it could ignore it. */
+/** The error for a child process that Ctrl-C has ended before the child had installed its signal handler. */
 export const interrupted = (): Failure => new Failure("INTERRUPTED", "The benchmark was interrupted.");

@@ -110,7 +110,7 @@ export async function measureIdleClients(
   );
 }
 
-/** The time from the start of a leadership transfer until the last client knows the new leader. */
+/** Returns the time from the start of a leadership transfer until the last client knows the new leader. */
 async function changeLeader(benchRun: BenchRun, client: Client, loads: readonly LoadProcess[]): Promise<number> {
   benchRun.show("a leader change");
   const { term } = await untilLeader(client);

@@ -20,7 +20,7 @@ export interface ThroughputJob extends Callers {
   readonly seconds: number;
 }
 
-/** Puts as fast as possible. At each milestone, a number of puts, it reports the speed. */
+/** Puts as fast as possible. Reports the speed whenever the number of puts reaches one of the milestones. */
 export interface GrowthJob extends Callers {
   readonly type: "growth";
   readonly keys: number;
@@ -35,7 +35,7 @@ export interface WriterJob {
   readonly valueBytes: number;
 }
 
-/** Clients that only follow who the leader is. */
+/** Clients that make no calls, and only track the current leader. */
 export interface IdleClientsJob {
   readonly type: "idle-clients";
   readonly clients: number;
@@ -61,7 +61,7 @@ export type LoadReport =
   | { readonly type: "ready" }
   | { readonly type: "pause"; readonly pauseMs: number }
   | { readonly type: "milestone"; readonly commands: number; readonly figures: Figures }
-  /** All clients know this leader. `atMs`: when the last one learned of it, as a time that all processes share. */
+  /** All clients know this leader. `atMs` is the wall-clock time at which the last client learned of it. */
   | { readonly type: "leader-seen"; readonly term: number; readonly leader: string; readonly atMs: number }
   | { readonly type: "figures"; readonly figures: Figures }
   /** The job is complete, and every result was right. */

@@ -14,7 +14,11 @@ const KEYS = 1_000;
 const MIN_FAILOVER_NODES = 3;
 const MIN_TRANSFER_NODES = 2;
 
-/** Kills the leader repeatedly. It is restarted and catches up before the next round. @throws Failure, ConclaveError */
+/**
+ * Kills the leader repeatedly. The killed node restarts and catches up before the next round.
+ *
+ * @throws Failure, ConclaveError
+ */
 export async function measureFailover(benchRun: BenchRun, plan: BenchPlan): Promise<Pauses | Skipped> {
   if (plan.nodes < MIN_FAILOVER_NODES) return { skipped: `needs at least ${MIN_FAILOVER_NODES} nodes` };
   return measurePauses(benchRun, plan, "failover", async (client, cluster) => {

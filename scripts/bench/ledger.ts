@@ -9,7 +9,7 @@ export interface StoredValue {
 }
 
 const KEY_DIGITS = 15;
-/** Keys have 16 bytes, like those of the ceiling. */
+/** Keys have 16 bytes, like the keys of the ceiling (see ceiling.ts). */
 export const KEY_PREFIX = "k";
 /** Each value starts with the number of the put that wrote it. */
 export const MIN_VALUE_BYTES = 10;
@@ -44,7 +44,7 @@ export class Ledger {
     return put;
   }
 
-  /** The value that a put writes. Each one is different. */
+  /** Returns the value that a put writes. Each put has a different value. */
   valueOf(put: number): string {
     return String(put).padEnd(this.#valueBytes, ".");
   }
@@ -69,7 +69,7 @@ export class Ledger {
   }
 
   /**
-   * Checks that every put was acknowledged and applied once, and those of each client in their order.
+   * Checks that every put was acknowledged and applied once, and that each client's puts were applied in order.
    *
    * @throws Failure
    */

@@ -28,7 +28,7 @@ export class LoadProcess {
   readonly #reports: LoadReport[] = [];
   readonly #pending: PendingReport[] = [];
   #failure: Error | null = null;
-  /** The job is complete, or the process is being stopped: its end is not a failure. */
+  /** True if the job is complete or the process is being stopped. The end of the process is then not a failure. */
   #isEnding = false;
   #hasEnded = false;
   #errors = "";
@@ -84,7 +84,7 @@ export class LoadProcess {
     }
   }
 
-  /** Keeps the first error: later ones follow from it. */
+  /** Keeps only the first error, because later errors follow from it. */
   #fail(error: Error): void {
     if (this.#failure === null) this.#options.onFailure(error);
     this.#failure ??= error;

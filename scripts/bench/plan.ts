@@ -116,7 +116,11 @@ export async function warnAboutMemoryDisk(folder: string): Promise<void> {
   process.stderr.write(`${folder} is in memory, where writes are too fast. Use TMPDIR=DIR to select a disk.\n`);
 }
 
-/** Fails before the benchmark, not minutes later. @throws ConclaveError `INVALID_ARGUMENT` */
+/**
+ * Checks the path of `--save` before the benchmark starts, not minutes later.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
 export function checkSave(file: string): void {
   const folder = path.dirname(path.resolve(file));
   if (!existsSync(folder)) throw invalidArgument(`--save: the folder ${folder} does not exist.`);

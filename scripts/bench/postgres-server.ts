@@ -33,13 +33,16 @@ function findProgram(name: string, debianPackage: string): string {
 export const postgresProgram = (name: string): string =>
   path.join(path.dirname(findProgram("postgres", "postgresql")), name);
 
-/** PostgreSQL and PgBouncer refuse to run as root. */
+/** Returns a command that runs as `nobody` if this process is root, because PostgreSQL and PgBouncer refuse root. */
 const withoutRoot = (program: string, args: readonly string[]): [string, string[]] =>
   IS_ROOT
     ? ["setpriv", [`--reuid=${NOBODY}`, `--regid=${NOBODY}`, "--clear-groups", program, ...args]]
     : [program, [...args]];
 
-/** Waits for the end of its input. Then it ends the server whose id is in the file $2, and removes the folder $1. */
+/**
+ * A shell script that waits until its standard input closes. Then it ends the server whose process id is in the file
+ * $2, and removes the folder $1.
+ */
 const CLEAN_UP = `read -r _
 if [ -f "$1/$2" ] && read -r pid < "$1/$2" && kill -QUIT "$pid"; then
   kill -CONT "$pid"
@@ -220,7 +223,11 @@ export class PostgresServer implements AsyncDisposable {
     await this.start();
   }
 
-  /** Copies this server, and starts the copy as its standby. @param url that of this server, or of a proxy for it */
+  /**
+   * Copies this server, and starts the copy as its standby.
+   *
+   * @param url the URL of this server, or of a proxy for it
+   */
   async startStandby(url: string): Promise<PostgresServer> {
     const server = await Server.create("data/postmaster.pid");
     const standby = new PostgresServer(server, this.#settings, this.#password);

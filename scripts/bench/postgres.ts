@@ -25,7 +25,10 @@ const options = createComparison("npm run bench:postgres --", { rounds: 3 })
 
 const MAX_FINISH_MS = 30_000;
 
-/** A caller does not wait until the end of its job is stored, because graphile-worker does not report that. */
+/**
+ * Waits until the queue has stored the end of all jobs. The callers can't wait for that, because graphile-worker does
+ * not report it.
+ */
 async function checkFinished(name: string, queue: JobQueue): Promise<void> {
   const endMs = performance.now() + MAX_FINISH_MS;
   while ((await queue.countJobs()) > 0) {

@@ -33,10 +33,10 @@ const markdown = ([header = [], ...rows]: readonly (readonly string[])[]): strin
     .join("\n");
 };
 
-/** Two significant digits: more would be noise. */
+/** Formats a number with two significant digits, because further digits would be noise. */
 const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6);
 
-/** The rate of the first system, which is Conclave, as a multiple of that of each other one, round by round. */
+/** Returns Conclave's rate as a multiple of each other system's rate, compared round by round. Conclave comes first. */
 export const ratiosOf = ({ measurements }: Comparison) =>
   measurements.flatMap((other) => {
     const { work, callers, system, cold, rounds } = other;
@@ -60,7 +60,10 @@ export const ratiosText = (comparison: Comparison): string =>
     ]),
   ]);
 
-/** A process that uses this share of a core, or a host that uses this share of all, has no time left. */
+/**
+ * A process counts as the bottleneck if it uses this share of one core, and the host if it uses this share of all
+ * cores.
+ */
 const BUSY = 0.85;
 
 function limitOf(measurement: Measurement, cores: number): string {

@@ -1,4 +1,4 @@
-/** The results of a benchmark. Their JSON has the same field names as that of the ceiling. */
+/** The results of a benchmark. Their JSON has the same field names as the output of the ceiling (see ceiling.ts). */
 
 import type { Figures } from "./job.ts";
 
@@ -8,9 +8,9 @@ export interface ThroughputResult extends Figures {
   /** Set if they differ from the options. */
   readonly nodes?: number;
   readonly value_bytes?: number;
-  /** Operations per second, divided by those of the ceiling. */
+  /** The operations per second, divided by the ceiling's. */
   readonly ops_share?: number;
-  /** Median latency, divided by that of the ceiling. */
+  /** The median latency, divided by the ceiling's. */
   readonly p50_multiple?: number;
 }
 

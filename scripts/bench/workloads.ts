@@ -11,7 +11,7 @@ export interface Throughput extends Callers {
   readonly valueBytes?: number;
   /** Overrides `--nodes`. */
   readonly nodes?: number;
-  /** The same workload of the ceiling. */
+  /** The workload of the ceiling to which this workload is compared. */
   readonly counterpart?: Counterpart;
 }
 

@@ -24,7 +24,10 @@ process.chdir(path.join(import.meta.dirname, "..", ".."));
 const ENTRIES = Object.fromEntries(
   Object.values(jsr.exports).map((source) => [source.slice("./src/".length, -".ts".length), source]),
 );
-/** The package contains the parts of these that it uses. That loads faster, and an old Node can't `require` some. */
+/**
+ * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and an old Node
+ * can't `require` some of them.
+ */
 const CONTAINED = ["@noble/hashes", "chalk", "nanoid", "sorted-btree", "valibot"];
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
   (name) => !CONTAINED.includes(name),
@@ -37,7 +40,10 @@ const COPIED = {
   "src/tools/cli/monitoring": "cli/monitoring",
 };
 
-/** Replaces the module that builds the live page by one that contains it. A node loads that at the first request. */
+/**
+ * Replaces the module that builds the live page by a module with the finished page. A node loads it at the first
+ * request.
+ */
 const livePage = (page: string): Plugin => ({
   name: "live-page",
   load: {
@@ -71,7 +77,7 @@ async function writeModules(): Promise<void> {
     preserveEntrySignatures: "allow-extension",
     plugins,
   } satisfies BuildOptions;
-  // The declarations have the doc comments.
+  // The output omits doc comments, because the type declarations have them.
   const output = () => ({
     chunkFileNames: "chunks/[name].js",
     minifyInternalExports: false,
@@ -115,11 +121,12 @@ async function writeModules(): Promise<void> {
 }
 
 /**
- * Writes `ws` as an ES module, which `#ws` in package.json names. The original calls `require`, which does not exist in
- * an ESM bundle of esbuild. Bun replaces `ws` by a module of its own, so it gets the original name.
+ * Writes a copy of `ws` as an ES module, to which `#ws` in package.json refers. The original calls `require`, which
+ * does not exist in an ESM bundle of esbuild. On Bun, `#ws` refers to the name `ws`, because Bun has its own version.
  */
 async function writeWebSockets(): Promise<void> {
-  // Leaves out its optional native add-ons, which bundlers can't find. Deno then needs no permission for the variables.
+  // Leaves out the optional native add-ons of `ws`, which bundlers can't find. Deno then also needs no permission to
+  // read these environment variables.
   const define = { "process.env.WS_NO_BUFFER_UTIL": "true", "process.env.WS_NO_UTF_8_VALIDATE": "true" };
   await build({
     ...COMMON,
@@ -137,8 +144,9 @@ async function writeWebSockets(): Promise<void> {
 }
 
 /**
- * Writes the declarations that the entries need. `./internal/*.js` in package.json lets the compiler refer to all of
- * them: without that, a program with `declaration` can't export a value whose type has no name in an entry (TS2742).
+ * Writes the type declarations that the entries need. The export `./internal/*.js` in package.json lets the compiler
+ * refer to all of them. Without it, a program that is compiled with `declaration` could not export a value whose type
+ * no entry exports (TS2742).
  */
 async function writeTypes(): Promise<void> {
   const all = "dist/all-types";

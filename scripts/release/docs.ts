@@ -67,7 +67,7 @@ function writeReference(): void {
   symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"), "junction");
   const deno = path.join(PROJECT, "node_modules", "deno", "deno");
   run(copy, deno, "doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(jsr.exports));
-  // It omits the name of the package: `from "client"` has to be `from "conclave/client"`.
+  // `deno doc` omits the name of the package, so `from "client"` has to become `from "conclave/client"`.
   for (const file of globSync("**/*.html", { cwd: api }).map((name) => path.join(api, name))) {
     const text = readFileSync(file, "utf8").replaceAll(/(?<= from &quot;)[^&]+(?=&quot;;)/g, (name) =>
       name === "." || `./${name}` in jsr.exports ? path.posix.join(PACKAGE, name) : name,
@@ -94,7 +94,7 @@ function writeReferenceIndex(): void {
   writePage("reference.md", ["# API reference", ...sections].join("\n\n"));
 }
 
-/** Returns the file that a link to a path shows: for a folder its guide, if it has one. */
+/** Returns the file that a link shows. For a link to a folder, that is its README.md, if it has one. */
 function targetOf(at: string): string {
   const guide = path.posix.join(at, "README.md");
   return existsSync(path.join(PROJECT, guide)) ? guide : at.replace(/\/$/, "");

@@ -1,8 +1,8 @@
 /**
- * Decides what a program loads of the package, and when. Most of the time of an import goes into parsing code and
- * finding files.
+ * Build plugins that decide which parts of the package a program loads, and when. Most of the time of an import goes
+ * into parsing code and finding files, so the package loads code only when it is needed.
  *
- * The sources load everything at once: in virtual time, a call must not wait for a file.
+ * The sources themselves load everything at once, because a call in virtual time must not wait for a file.
  */
 
 import * as path from "node:path";
@@ -12,13 +12,13 @@ import type { AnyMachine } from "../../src/index.ts";
 
 const source = (file: string): string => path.join(import.meta.dirname, "..", "..", "src", file);
 
-/** For each entry, its asynchronous functions and the files that have them. */
+/** For each entry, the asynchronous functions that load their code at the first call, and the files with this code. */
 const LATE_FUNCTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   client: { connect: "client.ts" },
   index: { connect: "client.ts", join: "join/join.ts", bootstrap: "join/bootstrap.ts", saveBackup: "backup.ts" },
 };
 
-/** `connect` of the main entry needs the code of `join` only to find the node of a program. */
+/** `connect` of the main entry loads the code of `join` only with `dataDir` or `storage`, to find a program's node. */
 const CONNECT_SCRIPT = `if (args[0]?.dataDir !== undefined || args[0]?.storage !== undefined)
   return (await import(${JSON.stringify(source("join/connect.ts"))})).connect(...args);`;
 
@@ -66,13 +66,13 @@ export const machineNames: Plugin = {
   },
 };
 
-/** Each part has these files, and all that they import. */
+/** The parts into which the package is split. Each part has the listed files, and everything that they import. */
 const PARTS = {
   definitions: [
     "machine/typed/definition.ts",
     "features/actors/definition.ts",
     "features/queue/unrecoverable.ts",
-    // It keeps the context of the import. The first `join` may be within a request.
+    // Has to load with the import, because it captures the async context. The first `join` may be within a request.
     "platform/runtime/async-context.ts",
   ],
   secrets: ["platform/security/secret.ts"],
@@ -83,15 +83,16 @@ const PARTS = {
 };
 
 /**
- * Returns a function that names the chunk of a module: the first part that has it. The bundler would write a chunk for
- * each combination of entries, and `join` would load dozens of files.
+ * Returns a function that names the chunk of a module: the first part that contains the module. By default, the bundler
+ * would write a chunk for each combination of entries, and `join` would load dozens of files.
  */
 export function chunkNames(): (id: string, context: ChunkingContext) => string | null {
   let parts: Map<string, Set<string>> | undefined;
   return (id, context) => {
     parts ??= new Map(Object.entries(PARTS).map(([name, files]) => [name, loadedWith(files, context)]));
     const names = [...parts].filter(([, modules]) => modules.has(id)).map(([name]) => name);
-    // The thread of a node needs no client.
+    // Modules that both the client and the node use get their own chunk, so that a node's thread need not load the
+    // client.
     return names[0] === "client" && names.includes("node") ? "shared" : (names[0] ?? null);
   };
 }
@@ -109,8 +110,8 @@ function loadedWith(files: readonly string[], context: ChunkingContext): Set<str
 const HTTP = "\0http";
 
 /**
- * Since Node 22, `import` of `node:http` reads all its properties, which loads the library behind `fetch`. That takes
- * 7 MB, and longer than to load the client.
+ * Replaces `import` of `node:http`. Since Node 22, that import reads all properties of the module, which loads the
+ * library behind `fetch`. The library takes 7 MB, and more time than loading the whole client.
  */
 export const plainHttp: Plugin = {
   name: "plain-http",
@@ -118,7 +119,10 @@ export const plainHttp: Plugin = {
   load: (id) => (id === HTTP ? 'module.exports = process.getBuiltinModule("node:http");' : null),
 };
 
-/** V8 keeps the text of each file. One character such as "…" doubles its size. */
+/**
+ * Escapes all characters outside ASCII. V8 keeps the text of each file in memory, and one character such as "…" doubles
+ * the size of that text.
+ */
 export const onlyAscii: Plugin = {
   name: "only-ascii",
   renderChunk: (code) =>

@@ -2,5 +2,5 @@
 
 import { Command } from "commander";
 
-/** Returns a command that throws a mistake, instead of printing it and ending the process. */
+/** Returns a command that throws an error for wrong arguments, instead of printing it and ending the process. */
 export const throwingCommand = (): Command => new Command().exitOverride().configureOutput({ writeErr: () => {} });

@@ -18,7 +18,7 @@ const openssl = (...args: readonly string[]): void => {
 
 const EC_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"];
 
-/** Creates an authority, and returns a function that creates certificates of it, by default for this host. */
+/** Creates an authority, and returns a function that issues its certificates. By default they are for 127.0.0.1. */
 export function createAuthority(name: string): (of: string, names?: string, subject?: string) => TlsFiles {
   openssl("req", "-x509", ...EC_KEY, "-keyout", `${name}.key`, "-out", `${name}.pem`, "-subj", `/CN=${name}`);
   return (of, names = "IP:127.0.0.1", subject = `/CN=${of}`) => {

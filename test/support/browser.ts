@@ -14,7 +14,7 @@ const executable = (process.env["PATH"] ?? "")
 export const NO_BROWSER =
   executable === undefined ? 'Chromium is not installed. On Debian: "apt-get install chromium"' : null;
 
-/** For each step on a page. Enough for a busy host, and less than the time limit of a test. */
+/** The time limit for each step on a page. Enough for a busy host, and less than the time limit of a test. */
 const PAGE_TIMEOUT_MS = 90_000;
 
 /** Starts a browser, and closes it after the test. */

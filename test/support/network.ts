@@ -170,7 +170,7 @@ export class ManualClock implements Clock {
   }
 }
 
-/** A network whose connections the test opens, feeds and closes. */
+/** A fake network. The test opens and closes its connections, and delivers their messages, by calling the handlers. */
 export class ManualNetwork implements Network {
   readonly dialed: { readonly url: string; readonly handlers: SocketHandlers; readonly sent: Uint8Array[] }[] = [];
   /** The `bufferedBytes` of every socket. */

@@ -156,7 +156,7 @@ export const framesAt = (peer: End): Frame[][] =>
 /** The frames that a raw peer has received after its handshake, by message. */
 export const framesAfterHandshake = (peer: End): Frame[][] => framesAt(peer).slice(2);
 
-/** Makes the handshake of a dialer. Returns the hello of the other side. */
+/** Performs the handshake as the side that has dialed. Returns the hello of the other side. */
 export async function shakeHands(peer: End, hello: Hello): Promise<Hello> {
   const received = (kind: number): Frame | undefined =>
     framesAt(peer)

@@ -1,6 +1,9 @@
 /** Snapshots that are read piece by piece. */
 
-/** Yields the pieces, and overwrites each one before the next, like a reused buffer: a machine must copy what it keeps. */
+/**
+ * Yields the pieces, and overwrites each piece before it yields the next, as a reused buffer would. A state machine
+ * that does not copy what it keeps then fails its test.
+ */
 export async function* fromDisk(pieces: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   for (const piece of pieces) {
     const buffer = piece.slice();

@@ -32,7 +32,7 @@ import { Kind } from "./systems.ts";
 import { choosePorts, virtualHost } from "./virtual-time.ts";
 
 export const SECRET = createSecret();
-/** Returns a secret for a program: without `allow`, it is not limited. */
+/** Returns a secret for a program. Without `allow` in the grant, the secret allows everything. */
 export const secretFor = (grant: Grant): string => deriveSecret(parseSecret(SECRET), { allow: "all", ...grant });
 
 export interface SecureCluster {
@@ -42,11 +42,11 @@ export interface SecureCluster {
   readonly nodes: Map<string, ClusterNode>;
   start(id: string, options?: Partial<JoinOptions>): Promise<ClusterNode>;
   connect(options: ConnectOptions): Promise<Client>;
-  /** An actor system with a secret, which can send any message, and state anything in its hello. */
+  /** Returns an actor system with a secret. It can send any message, and claim anything in its hello. */
   system(secret: string, options?: Partial<SystemOptions>): ActorSystem;
   /** Opens a link to a node, over which the test can send any bytes. */
   open(secret: string, id: string, hello?: Partial<Hello>): Promise<OpenedLink>;
-  /** A node, for messages of such a system. */
+  /** Returns a reference through which such an actor system sends messages to a node. */
   ref(system: ActorSystem, id: string): ActorRef<NodeMessage, NodeAnswer>;
 }
 
@@ -55,7 +55,7 @@ export interface OpenedLink {
   readonly end: LinkEnd;
 }
 
-/** A question to an actor, for such a link. */
+/** Returns the frame of an `ask` to an actor, to be sent over an `OpenedLink`. */
 export function ask(actor: string, message: Uint8Array, correlation: number): Uint8Array {
   const writer = new ByteWriter();
   writeEnvelope(writer, { to: actor, from: "" });
@@ -111,7 +111,7 @@ export async function withSecureCluster(count: number, body: (cluster: SecureClu
     open: (secret, id, hello) => openLink(peers[id] ?? "", secret, hello),
     ref: (system, id) => system.ref(`${peers[id]}/${NODE_ACTOR}`, nodeProtocol),
   };
-  // Also in slow tests, because the nodes and their clients share the clock.
+  // Skips stalls even in slow tests. That is safe here, because the nodes and their clients share the clock.
   if (virtualHost === null) afterTest(skipStalls());
   try {
     await body(cluster);

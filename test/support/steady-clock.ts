@@ -1,6 +1,7 @@
 /**
- * Keeps the stalls of a busy host from tests in real time. If the process does not run for seconds, every timeout in it
- * would expire at once, although the answers are ready. So `standardClock` counts only a short part of each stall.
+ * Protects tests in real time from the stalls of a busy host. If the process does not run for seconds, all its timeouts
+ * would expire at once, although the answers are ready. Therefore `standardClock` counts only a short part of each
+ * stall.
  *
  * This applies to all nodes and clients in this process. It changes neither the time of day nor the global timers.
  */
@@ -10,7 +11,7 @@ import { standardClock } from "../../src/platform/runtime/clock.ts";
 import type { Clock } from "../../src/platform/runtime/environment.ts";
 
 const TICK_MS = 25;
-/** Less than an election timeout. */
+/** The part of a stall that the clock counts. It is less than an election timeout. */
 const MAX_STEP_MS = 100;
 
 /** The variables that give this clock to a child process on Node, for commands whose timeouts a test can't set. */
@@ -22,10 +23,10 @@ export const STEADY_CHILD: Readonly<Record<string, string>> =
       };
 
 const real = { ...standardClock };
-/** The number of callers of `skipStalls` that have not ended it. */
+/** The number of calls of `skipStalls` that are still in effect. */
 let users = 0;
 let lastReadMs = 0;
-/** The sum of the time that was not counted. It outlasts a test, so that the clock never goes back. */
+/** The total time that was not counted. It is not reset between tests, so that the clock never goes back. */
 let skippedMs = 0;
 
 function nowMs(): number {

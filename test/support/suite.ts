@@ -5,10 +5,11 @@ import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { skipStalls } from "./steady-clock.ts";
 import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";
 
-// A thread would have neither virtual time nor the steady clock. Tests of it pass `thread: true`, or start programs.
+// Nodes run without a thread, because a thread would have neither virtual time nor the steady clock. Tests of the
+// thread pass `thread: true`, or start programs.
 threads.isDefault = false;
 
-/** Only ends tests that hang, so it allows for a very busy host. */
+/** The limit only has to end tests that hang, so it is long enough for a very busy host. */
 const TEST_TIMEOUT_MS = 120_000;
 const SLOW_TIMEOUT_MS = 240_000;
 const VIRTUAL_TIMEOUT_MS = 300_000;
@@ -22,7 +23,7 @@ const IS_SLOW_RUN = process.env["CONCLAVE_TESTS"] === "slow";
 /** Returns how often a property is tested with random values: with `npm test`, a tenth of `all`. */
 export const runs = (all: number): number => (IS_QUICK_RUN ? Math.ceil(all / 10) : all);
 
-/** `timeoutMs` raises the time limit. It is in the time of the test: real or virtual. */
+/** `timeoutMs` raises the time limit. For a test in virtual time, it is virtual time too. */
 type AddTest<Args extends unknown[] = []> = (
   name: string,
   body: (...args: Args) => void | Promise<void>,

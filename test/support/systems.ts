@@ -53,7 +53,7 @@ export type Received =
   | { readonly type: "link"; readonly up: boolean; readonly url: string | null; readonly peer: Peer }
   | { readonly type: "internal"; readonly event: string };
 
-/** An actor that answers as each question demands, and records all that it receives. */
+/** An actor that answers as the field `do` of each question says, and records everything that it receives. */
 export interface TestActor {
   readonly received: Events<Received>;
   /** The number of deliveries in each batch. */
@@ -171,7 +171,8 @@ export class CountingNetwork implements Network {
   listen: Network["listen"] = (options, accept) =>
     network.listen(options, (socket) => {
       const { handle } = socket;
-      // A system that is closing breaks new connections without handling them.
+      // Counts a connection only when it is handled, because a system that is closing drops new connections before
+      // that.
       socket.handle = (handlers) => {
         this.#count(1);
         handle({

@@ -10,19 +10,22 @@ import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 
 const TAGS = [
-  /** Its slow tests take so long that only `.ci/run --full` runs them. */
+  /** The file's slow tests take so long that only `.ci/run --full` runs them. */
   "full-tier",
-  /** It never runs on Deno or Bun, because it does not depend on the runtime, or because it starts Node. */
+  /** The file never runs on Deno or Bun, because it does not depend on the runtime, or because it starts Node. */
   "node-only",
-  /** It runs on Deno only with `--full`. Deno has the engine of Node, so logic in virtual time does the same on both. */
+  /**
+   * The file runs on Deno only with `--full`. Deno and Node both use V8, so logic in virtual time does the same on
+   * both.
+   */
   "deno-in-full",
-  /** It runs on Bun only with `--full`. */
+  /** The file runs on Bun only with `--full`. */
   "bun-in-full",
-  /** It changes or measures its whole process, so it shares that process with no other file. */
+  /** The file changes or measures its whole process, so no other file runs in that process. */
   "own-process",
-  /** Its slow tests use all processors or a browser, so no other file runs at the same time. */
+  /** The file's slow tests use all processors or a browser, so no other file runs at the same time. */
   "alone",
-  /** It takes much longer than most files, so it starts first. */
+  /** The file takes much longer than most files, so it starts first. */
   "long",
 ] as const;
 
@@ -32,9 +35,9 @@ export interface TestFile {
   /** The path within test/. */
   readonly name: string;
   readonly tags: ReadonlySet<Tag>;
-  /** It has tests that a quick run skips. */
+  /** True if the file has tests that a quick run skips. */
   readonly hasSlowTests: boolean;
-  /** It has tests that do less in a quick run, for example with fewer random values. */
+  /** True if the file has tests that do less in a quick run, for example with fewer random values. */
   readonly hasShortenedTests: boolean;
 }
 

@@ -7,13 +7,13 @@ import * as path from "node:path";
 /** Longer than the time limit of any test. */
 const FILE_TIMEOUT_MS = 1_800_000;
 const PIPES_TIMEOUT_MS = 10_000;
-/** Follows the output of each file that has passed, on both pipes. */
+/** The child writes this to both pipes after the output of each file that has passed. */
 const END_MARKER = "<end of the test file>";
 const RUNTIME_ARGUMENTS = "Deno" in globalThis ? ["run", "--allow-all"] : [];
 
 export interface FileRun {
   readonly output: string;
-  /** The process has failed, crashed or was killed, and cannot run another file. */
+  /** True if the process has failed, crashed or was killed, and cannot run another file. */
   readonly hasExited: boolean;
   readonly seconds: number;
   /** Includes child processes. Null where the system does not report it. */

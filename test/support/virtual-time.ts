@@ -1,10 +1,10 @@
 /**
- * Runs a test in virtual time: the clock jumps to the next timer whenever all promises have settled. Waiting costs
- * nothing, and the test does the same on a busy host as on an idle one.
+ * Runs a test in virtual time: the clock jumps to the next timer whenever no promise can continue. Waiting costs
+ * nothing, and the test does the same on a busy host as on an idle host.
  *
  * While the test runs, `realEnvironment` has a virtual clock, seeded random numbers, and a network and a disk in
- * memory. So `testCluster`, `join`, `connect` and `withNodes` work as always, with any port and folder. The global
- * timers, `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
+ * memory. `testCluster`, `join`, `connect` and `withNodes` work as usual, with any port and folder. The global timers,
+ * `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
  */
 
 import { loadCroner } from "../../src/features/schedule/cron.ts";
@@ -33,7 +33,7 @@ const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
 
 const { setImmediate } = globalThis;
 
-/** The network and the disk behind `realEnvironment`, for faults. */
+/** The network and the disk behind `realEnvironment`, through which a test injects faults. */
 export interface VirtualHost {
   /** `realEnvironment` uses `network.at("host")`. A process with another name can be cut off, or killed. */
   readonly network: MemoryNetwork;
@@ -54,7 +54,11 @@ export const choosePorts = async (count: number): Promise<number[]> =>
 /** Waits in the time of the test. In real time, wait for an event instead. */
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => void standardClock.setTimer(ms, resolve));
 
-/** Tests use `test.virtual` or `virtualSuite`. @throws Error if the body has not ended after `limitMs` of virtual time */
+/**
+ * Runs `body` in virtual time. Tests call this through `test.virtual` or `virtualSuite`.
+ *
+ * @throws Error if the body has not ended after `limitMs` of virtual time
+ */
 export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<void>, limitMs: number): Promise<void> {
   await loadCroner();
   const scheduler = new Scheduler();
@@ -106,7 +110,7 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
   }
 }
 
-/** Virtual time would run on while the test waits for these. Only Node reports all of them. */
+/** Lists the real I/O in progress, during which virtual time would run on. Only Node reports all kinds. */
 const listRealIo = (): string[] => process.getActiveResourcesInfo().filter((type) => /Req|TCP|Process/.test(type));
 
 /** Replaces properties of an object. Returns a function that restores them. */

@@ -1,9 +1,9 @@
 /**
- * Runs one test file after the other for test/run.ts, which sends their paths as lines. Loading and optimizing the
- * sources takes longer than most files, so they share a process.
+ * Runs one test file after the other for test/run.ts, which sends their paths as lines. The files share a process,
+ * because loading and optimizing the sources takes longer than most files.
  *
- * A file has ended when the event loop is empty, as if it had run alone. A socket or timer that it leaves open is
- * therefore its own failure, and not that of the next file.
+ * A file has ended when the event loop is empty, as if it had run alone. A socket or timer that a file leaves open
+ * therefore fails that file, and not the next file.
  */
 
 import { readSync, writeSync } from "node:fs";
@@ -17,7 +17,10 @@ Object.assign(globalThis, { UVU_DEFER: true, UVU_QUEUE: queue });
 const { exec } = await import("uvu");
 const [endMarker = ""] = process.argv.splice(2);
 
-/** Returns "" at the end of the input. A stream would keep the event loop from becoming empty. */
+/**
+ * Reads the next path, or returns "" at the end of the input. It uses no stream, because a stream would keep the event
+ * loop from becoming empty.
+ */
 async function readPath(): Promise<string> {
   const buffer = Buffer.alloc(4_096);
   for (;;) {
@@ -40,7 +43,7 @@ async function runNextFile(): Promise<void> {
   await import(pathToFileURL(file).href);
   module.flushCompileCache?.(); // For child processes. Otherwise Node writes the cache only when it exits.
   await exec();
-  // A failed test may have left anything behind, also a server that would keep the process running.
+  // Exits after a failure, because a failed test may have left a server behind that would keep the process running.
   if (process.exitCode) return void process.stdout.write("\n", () => process.exit());
   process.once("beforeExit", () => {
     for (const output of [1, 2]) writeSync(output, endMarker);

@@ -11,7 +11,11 @@ import { failed } from "../failure.ts";
 import { clientOf } from "../redis/conclave.ts";
 import type { LocksAndJobs, Servers, Store } from "./works.ts";
 
-/** Starts three nodes with a secret. @param folder is created, and removed by `stop` */
+/**
+ * Starts three nodes with a secret.
+ *
+ * @param folder the folder for the data, which `stop` removes
+ */
 export async function startConclave(folder: string): Promise<Store & LocksAndJobs> {
   const secret = createSecret();
   const peers = Object.fromEntries((await freePorts(3)).map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
@@ -20,13 +24,13 @@ export async function startConclave(folder: string): Promise<Store & LocksAndJob
   return withClients(servers, () => connect({ nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS }));
 }
 
-/** Starts the node of one host. Like a Redis, it is in another process than the callers. */
+/** Starts a single node with `oneHost`. Like a Redis server, it runs in a different process than the callers. */
 export async function startOnOneHost(folder: string): Promise<LocksAndJobs> {
   const servers = await startProcesses(folder, [{ oneHost: true, dataDir: folder }]);
   return withClients(servers, () => connect({ dataDir: folder, timeoutMs: TIMEOUT_MS }));
 }
 
-/** @param joinOptions has the options of each process */
+/** Starts one process for each item of `joinOptions`. */
 async function startProcesses(folder: string, joinOptions: readonly object[], variables = {}): Promise<Servers> {
   const env = { ...process.env, ...variables };
   const nodes = joinOptions.map((options) => {

@@ -1,6 +1,6 @@
 /**
- * Three etcd with their default options, and the least that a client of their gRPC interface can do. With the package
- * `etcd3`, the benchmark would measure that package: it needs more CPU for a call than all three servers.
+ * Three etcd servers with their default options, and a minimal client for their gRPC interface. The package `etcd3` is
+ * not used, because the benchmark would then measure that package: it needs more CPU for a call than all three servers.
  */
 
 import { type ClientHttp2Session, connect } from "node:http2";
@@ -77,9 +77,10 @@ const PREFIX_BYTES = 5;
 const LENGTH_DELIMITED = 2;
 
 /**
- * Returns a Protobuf message, with a character for each byte.
+ * Returns a Protobuf message, with one character for each byte.
  *
- * @param fields are its first fields: numbers below 128, texts and messages of fewer bytes, or null for none
+ * @param fields the fields 1, 2, 3 and so on. Each is a number below 128, a text or message of fewer than 128 bytes, or
+ * null to leave the field out.
  */
 const encode = (...fields: readonly (string | number | null)[]): string =>
   fields

@@ -43,14 +43,14 @@ export interface Work<S> {
 const KEYS = 1_000;
 const VALUE_BYTES = 64;
 const STORE_CLIENTS = 64;
-/** With a client for each of the 64 callers, no client can send several calls in one message. */
+/** The second load has a client for each of its 64 callers, so that no client can send several calls in one message. */
 const STORE_LOADS: readonly Load[] = [
   { callers: 1, clients: 1 },
   { callers: STORE_CLIENTS, clients: STORE_CLIENTS },
   { callers: 1_000, clients: 10 },
 ];
 
-/** Connects, and writes each key once. Each put is recorded in a ledger, and each get is compared with that. */
+/** Connects, and writes each key once. Each put is recorded in a ledger, and each get is compared with the ledger. */
 async function prepareStore(store: Store) {
   const clients: StoreClient[] = [];
   while (clients.length < STORE_CLIENTS) clients.push(await store.connectToStore());

@@ -1,4 +1,4 @@
-/** Many clients that only follow who the leader is. */
+/** Many clients that make no calls, and only track the current leader. */
 
 import type { Client } from "../../../src/client.ts";
 import type { IdleClientsJob } from "../job.ts";
@@ -7,7 +7,7 @@ import { progressReporter, type SendReport } from "./callers.ts";
 /** How many clients connect at the same time. */
 const MAX_CONNECTING = 50;
 
-/** Connects the clients, and then reports each leader that all of them know, until the process ends. */
+/** Connects the clients. Then reports each new leader as soon as all clients know it, until the process ends. */
 export async function runIdleClients(
   connect: () => Promise<Client>,
   { clients }: IdleClientsJob,

@@ -40,7 +40,7 @@ async function runJob(job: LoadJob): Promise<void> {
   }
 }
 
-/** An unexpected error includes its stack. */
+/** Returns the report of an error. For an unexpected error, it includes the stack. */
 function failureReport(error: unknown): LoadReport {
   if (error instanceof Failure || error instanceof ConclaveError) {
     return { type: "failed", code: error.code, error: error.message };
@@ -54,5 +54,5 @@ await runJob(JSON.parse(process.argv[2] ?? "null")).then(
   () => report({ type: "done" }),
   (error: unknown) => report(failureReport(error)),
 );
-// Exits after the output was written: some runtimes would drop the rest.
+// Exits only after the output was written, because some runtimes would drop the rest.
 process.stdout.write("", () => process.exit(0));

@@ -49,7 +49,7 @@ async function readCall(clients: readonly Client[], writers: Writers, { keys, op
   };
 }
 
-/** The speed at a milestone is that of the last puts before it, at most this many. */
+/** The speed at a milestone is measured over the last puts before it, at most this many. */
 const MAX_MEASURED_PUTS = 500_000;
 
 /** @throws Failure, ConclaveError */

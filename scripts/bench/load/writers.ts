@@ -51,7 +51,7 @@ const MAX_PAGE_BYTES = 2 * 1024 * 1024;
 const MAX_PAGE_ENTRIES = 5_000;
 const ENTRY_OVERHEAD_BYTES = 64;
 
-/** Reads all entries and the revision of the store, in which no client writes now. */
+/** Reads all entries and the revision of the store. No client may write during the call. */
 async function readAll(client: Store, valueBytes: number) {
   const entries = new Map<string, StoredValue>();
   const entriesPerPage = Math.floor(MAX_PAGE_BYTES / (valueBytes + ENTRY_OVERHEAD_BYTES));

@@ -20,7 +20,7 @@ export interface JobQueue {
   close(): Promise<void>;
 }
 
-/** @param runJob is the function of the worker */
+/** @param runJob the function that the worker calls for each job */
 type StartQueue = (server: PostgresServer, runJob: (id: string) => void) => Promise<JobQueue>;
 
 const QUEUE = "jobs";
@@ -45,7 +45,7 @@ async function startConclave(options: StorageOptions, runJob: (id: string) => vo
   };
 }
 
-/** Another process runs the node. */
+/** Starts Conclave with its node in another process. `link` is the way in which this process reaches that node. */
 const startBesideNode =
   (link: "notified" | "pooled" | "direct"): StartQueue =>
   async (server, runJob) => {
@@ -91,7 +91,7 @@ const startPgBoss: StartQueue = async (server, runJob) => {
   };
 };
 
-/** Has the settings of its page "Performance". */
+/** Starts graphile-worker with the settings from the page "Performance" of its documentation. */
 const startGraphileWorker: StartQueue = async (server, runJob) => {
   const { Logger, makeWorkerUtils, run } = loadPackage("graphile-worker");
   const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };

@@ -7,7 +7,7 @@ import { BenchCluster } from "../cluster.ts";
 import { untilCaughtUp, untilLeader } from "../leader-changes.ts";
 import { LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.ts";
 
-/** @param folder is created, and removed by `stop` */
+/** @param folder the folder for the data, which `stop` removes */
 export async function startConclave(folder: string, onFailure: (error: Error) => void): Promise<System> {
   const cluster = new BenchCluster({ nodes: 3, folder, onFailure });
   await cluster.start();

@@ -51,7 +51,7 @@ export async function countDamage(
   const lockPauses = clients.map(() => new PauseTally());
   const jobPauses = clients.map(() => new PauseTally());
   const ending = new AbortController();
-  /** Repeats a call until the end. A failed one is not an error: the application tries again. */
+  /** Repeats a call until the run ends. Errors are ignored, because an application would try again. */
   const repeat = async (call: () => Promise<void>): Promise<void> => {
     while (!ending.signal.aborted) await call().catch(() => sleep(RETRY_DELAY_MS));
   };
@@ -99,7 +99,7 @@ function useLock(client: SystemClient, name: string, locks: LockTally, ending: A
   );
 }
 
-/** Returns a function that acquires a lock of which no other process knows. */
+/** Returns a function that acquires a new lock, for which no other process competes. */
 function acquireFreeLocks(client: SystemClient, prefix: string, pauses?: PauseTally): () => Promise<void> {
   let count = 0;
   return async () => {

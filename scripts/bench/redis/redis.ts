@@ -42,7 +42,7 @@ class RedisProcess {
   readonly #args: readonly string[];
   #child: ChildProcess | null = null;
 
-  /** Redis adds its state to the configuration file. */
+  /** Writes a configuration file for each process, because Redis adds its own state to that file. */
   constructor(folder: string, port: number, settings: Settings, args: readonly string[] = []) {
     this.port = port;
     this.#folder = path.join(folder, `${port}`);
@@ -94,12 +94,14 @@ class RedisProcess {
 
 export interface RedisOptionsOf {
   readonly name: string;
-  /** Is created, and removed by `stop`. */
+  /** The folder for the data, which `stop` removes. */
   readonly folder: string;
   readonly settings: Settings;
 }
 
-/** Starts independent servers. redlock needs a majority of them. A killed one is restarted by `repair`, as systemd does. */
+/**
+ * Starts independent servers, of which redlock needs a majority. `repair` restarts a killed server, as systemd would.
+ */
 export async function startServers(
   count: number,
   { name, folder, settings }: RedisOptionsOf,

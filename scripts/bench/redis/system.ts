@@ -43,6 +43,6 @@ export interface System {
   stop(): Promise<void>;
 }
 
-/** The time to live of all locks. It is that of the examples of redlock. */
+/** The time to live of all locks, as in the examples of redlock. */
 export const LOCK_TTL_MS = 5_000;
 export const QUEUE = "jobs";

@@ -3,7 +3,7 @@
 import type { HeldLock } from "./system.ts";
 
 export class LockTally {
-  /** The holders of each lock, with the time since when another one holds it too. */
+  /** The holders of each lock. For each holder, the time since which a second holder has had the same lock, or null. */
   readonly #holders = new Map<string, Map<HeldLock, number | null>>();
   readonly #tokens = new Map<string, number>();
   /** Locks that were acquired. */
@@ -48,7 +48,7 @@ export class JobTally {
   /** Jobs that started while another process ran them. */
   ranTwiceAtOnce = 0;
 
-  /** The system has confirmed that it has the job. */
+  /** Called when the system has confirmed that it has the job. */
   onAdded(id: string): void {
     this.#added.add(id);
   }

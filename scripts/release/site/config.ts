@@ -28,7 +28,7 @@ export default defineConfig({
   title: "Conclave",
   description: "Raft consensus for Node, Deno and Bun",
   srcDir: "pages",
-  // Every other link that leads nowhere fails the build. These pages are from `deno doc`.
+  // A dead link fails the build. Links to the API reference are exempt, because `deno doc` adds these pages later.
   ignoreDeadLinks: [/^\.\/api\//],
   markdown: { html: false, anchor: { slugify }, config: drawDiagrams },
   themeConfig: {
