@@ -20,7 +20,7 @@ const PROGRAM = `
 import { join } from "conclave";
 
 const node = await join();
-await node.client.put("greeting", "hello");
+await node.client.put("greeting", "hello", { timeoutMs: 60_000 });
 console.log((await node.client.get("greeting"))?.value);
 await node.close();
 `;
