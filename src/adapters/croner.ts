@@ -75,10 +75,11 @@ export function runInOneProcess<Job extends CronerJob>(
   if (interval > 0 && canHaveMissed(options)) {
     throw invalidArgument("`missed` and `repeat` need fixed times. Remove them, or the option `interval` of the job.");
   }
+  const next = (afterMs: number): number | null => job.nextRun(toDate(afterMs))?.getTime() ?? null;
   const scheduled = new ScheduledJob({
     client,
     name,
-    next: (afterMs) => job.nextRun(toDate(afterMs))?.getTime() ?? null,
+    next,
     run: (one) => run(job, context, one),
     mayOverlap: protect === undefined || protect === false,
     ...options,
@@ -90,8 +91,10 @@ export function runInOneProcess<Job extends CronerJob>(
    * Why `croner` calls the function. This is tracked here, because `croner` calls it in the same way for every reason.
    */
   let reason: "due" | "started" | "triggered" = "due";
+  /** Replaces the time at which `croner` has called the function. */
+  let givenMs: number | undefined;
   job.schedule(async () => {
-    const nowMs = job.currentRun()?.getTime() ?? 0;
+    const nowMs = givenMs ?? job.currentRun()?.getTime() ?? 0;
     if (reason === "triggered") return runNow(nowMs);
     if (interval > 0) return scheduled.runInterval(interval * 1_000);
     const [latest] = job.previousRuns(1, toDate(nowMs + 1));
@@ -99,13 +102,17 @@ export function runInOneProcess<Job extends CronerJob>(
     else if (latest !== undefined) await scheduled.runMissed(latest.getTime());
   });
   const trigger = job.trigger.bind(job);
-  const triggerFor = (given: typeof reason): Promise<void> => {
-    reason = given;
+  const triggerFor = (given: typeof reason, timeMs?: number): Promise<void> => {
+    [reason, givenMs] = [given, timeMs];
     const ended = trigger();
-    reason = "due";
+    [reason, givenMs] = ["due", undefined];
     return ended;
   };
   job.trigger = () => triggerFor("triggered");
-  if (canHaveMissed(options) && job.isRunning()) void triggerFor("started");
+  if (canHaveMissed(options) && job.isRunning()) void triggerFor("started", scheduled.timeMs);
+  scheduled.followTestClock(
+    (afterMs) => (job.isRunning() ? next(afterMs + Math.max(0, interval - 1) * 1_000) : null),
+    (timeMs) => triggerFor("due", timeMs),
+  );
   return job;
 }

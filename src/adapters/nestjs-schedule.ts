@@ -40,13 +40,14 @@ export interface NestCronJob {
     readonly source: string | { toMillis(): number };
     getNextDateFrom(after: Time, timeZone?: string): { toMillis(): number };
   };
+  readonly isActive?: boolean;
   lastDate(): Time | null;
   nextDate(): { readonly zoneName: string | null };
 }
 
 /** The parts of the `SchedulerRegistry` of `@nestjs/schedule` that `oneProcessModule` uses. */
 export interface NestRegistry {
-  doesExist(type: "cron", name: string): boolean;
+  doesExist(type: "cron" | "interval", name: string): boolean;
   getCronJob(name: string): NestCronJob;
 }
 
@@ -219,7 +220,12 @@ class OneProcessScheduler {
 
   addInterval(name: string, run: Method, options: OneProcessOptions, intervalMs: number): () => Promise<void> {
     const scheduled = this.#createJob(name, { next: () => null, run, ...options });
-    return () => scheduled.runInterval(intervalMs);
+    const runInterval = (): Promise<void> => scheduled.runInterval(intervalMs);
+    scheduled.followTestClock(
+      (afterMs) => (this.#registry.doesExist("interval", name) ? afterMs + intervalMs : null),
+      runInterval,
+    );
+    return runInterval;
   }
 
   addCron(name: string, run: Method, options: OneProcessOptions, cron: CronOptions): () => Promise<void> {
@@ -227,13 +233,19 @@ class OneProcessScheduler {
     let next: ScheduledJobOptions["next"] = () => null;
     const mayOverlap = !waitForCompletion;
     const scheduled = this.#createJob(name, { next: (afterMs) => next(afterMs), run, mayOverlap, ...options });
+    scheduled.followTestClock((afterMs) => {
+      const job = this.#registry.doesExist("cron", name) ? this.#registry.getCronJob(name) : null;
+      if (job === null || job.isActive === false) return null;
+      next = nextOf(job);
+      return next(afterMs);
+    });
     return async () => {
       // The option `runOnInit` calls this before the job is registered.
       const hasStarted = this.#registry.doesExist("cron", name);
       if (!hasStarted) await sleep(standardClock, initialDelay);
       const job = this.#registry.getCronJob(name);
       next = nextOf(job); // `setTime` changes the times of a job.
-      const latestMs = findLatest(next, job.lastDate()?.getTime() ?? standardClock.timeMs());
+      const latestMs = findLatest(next, job.lastDate()?.getTime() ?? scheduled.timeMs);
       if (latestMs !== null) await (hasStarted ? scheduled.runDue(latestMs) : scheduled.runMissed(latestMs));
     };
   }

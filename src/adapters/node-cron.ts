@@ -24,7 +24,7 @@ import {
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { bindCallbacks } from "../platform/runtime/async-context.ts";
-import { standardClock, toDate } from "../platform/runtime/clock.ts";
+import { toDate } from "../platform/runtime/clock.ts";
 import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
@@ -39,6 +39,7 @@ export interface CronCoordinatorOptions extends OneProcessOptions {
 export interface CronTask {
   readonly name?: string;
   execute(): Promise<unknown>;
+  getStatus?(): string;
 }
 
 /** Decides whether this process runs a task: a `RunCoordinator` of `node-cron`. */
@@ -152,9 +153,17 @@ class CoordinatedTask {
   }
 
   async runMissed(task: CronTask): Promise<void> {
+    if (this.#task === null) this.#job.followTestClock((afterMs) => this.#findNextIfStarted(afterMs));
     this.#task = task;
-    const latestMs = findLatest((afterMs) => findNext(task, afterMs), standardClock.timeMs());
+    const latestMs = findLatest((afterMs) => findNext(task, afterMs), this.#job.timeMs);
     if (latestMs !== null) await this.#job.runMissed(latestMs);
+  }
+
+  #findNextIfStarted(afterMs: number): number | null {
+    const task = this.#task;
+    return task === null || ["stopped", "destroyed"].includes(task.getStatus?.() ?? "")
+      ? null
+      : findNext(task, afterMs);
   }
 
   #run({ scheduledAt: timeMs }: ScheduledRun): unknown {

@@ -64,6 +64,8 @@ export abstract class BaseClient implements KeyValueStore {
   /** @internal */
   readonly runBackend: RunBackend;
   /** @internal */
+  readonly clock: ClientEnvironment["clock"];
+  /** @internal */
   readonly space: Backend["space"];
   readonly #environment: ClientEnvironment;
   readonly #store: KeyValueStore;
@@ -73,6 +75,7 @@ export abstract class BaseClient implements KeyValueStore {
   /** @internal */
   constructor({ environment, store, locks, leases, runs, space }: Backend) {
     this.runBackend = runs;
+    this.clock = environment.clock;
     this.space = space;
     this.leases = leases;
     this.#environment = environment;

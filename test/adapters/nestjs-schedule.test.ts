@@ -10,6 +10,7 @@ import { InOneProcess, oneProcessModule, type ScheduledRun } from "../../src/ada
 import { findLatest } from "../../src/features/schedule/client.ts";
 import { schedules } from "../../src/features/schedule/machine.ts";
 import type { Client } from "../../src/index.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { withClients } from "../features/clients.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
@@ -50,6 +51,23 @@ test("a method with @Interval runs in one application for each interval", () =>
     const [first = 0, , , , fifth = 0] = runs;
     assert.ok(fifth - first > 4 * 200 * 0.8, `5 runs in ${fifth - first} ms`);
   }));
+
+test("advanceTime of a test cluster runs methods with @Cron and @Interval", async () => {
+  await using cluster = await testCluster({ nodes: 1, startAt: Date.UTC(2030, 0, 1, 8) });
+  const runs: string[] = [];
+  class Reports {
+    send({ scheduledAt }: ScheduledRun): void {
+      runs.push(`send at ${new Date(scheduledAt).getUTCHours()}`);
+    }
+    poll({ scheduledAt }: ScheduledRun): void {
+      runs.push(`poll at ${new Date(scheduledAt).getUTCHours()}`);
+    }
+  }
+  decorate(Reports, "send", InOneProcess(), Cron("0 9 * * *", { timeZone: "UTC" }));
+  decorate(Reports, "poll", InOneProcess(), Interval(10 * 3_600_000));
+  await withApplications(Reports, [cluster.client, await cluster.connect()], () => cluster.advanceTime(26 * 3_600_000));
+  assert.equal(runs, ["send at 9", "poll at 18", "poll at 4", "send at 9"]);
+});
 
 test("missed runs are made when the first application starts", () =>
   withClients(async (clients) => {

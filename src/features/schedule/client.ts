@@ -60,6 +60,10 @@ export interface ScheduledRun {
 export interface ScheduleClient {
   /** @internal */
   readonly runBackend: RunBackend;
+  /** @internal */
+  readonly clock?: Clock;
+  /** @internal */
+  readonly leases?: { readonly isClosing: boolean };
   lock(name: string): Promise<Lock>;
   tryLock(name: string): Promise<Lock | null>;
   rateLimiter(name: string, limit: RateLimit): RateLimiter;
@@ -136,12 +140,34 @@ export class ScheduledJob {
 
   constructor(options: ScheduledJobOptions) {
     this.#options = bindCallbacks(options);
-    this.#environment = { clock: options.clock ?? standardClock, random: options.random ?? standardRandom };
+    // Cron packages use the real clock. Only the clock of a test cluster replaces it.
+    const { clock } = options.client;
+    const defaultClock = clock?.test === undefined ? standardClock : clock;
+    this.#environment = { clock: options.clock ?? defaultClock, random: options.random ?? standardRandom };
     this.#reporter = new Reporter(options.name, this.#options.onError);
+  }
+
+  /** The time of day, in milliseconds since 1970. */
+  get timeMs(): number {
+    return this.#environment.clock.timeMs();
   }
 
   report(problem: Problem, timeMs: number, cause?: unknown): void {
     this.#reporter.report(problem, timeMs, cause);
+  }
+
+  /**
+   * Lets `advanceTime` of a test cluster start the runs of this job. Has no effect with other clients.
+   *
+   * @param next returns the first time of the job after a time; null if there is none, or the job is stopped
+   * @param run makes the run for a time
+   */
+  followTestClock(next: ScheduledJobOptions["next"], run = (timeMs: number) => this.runDue(timeMs)): void {
+    const { client } = this.#options;
+    this.#environment.clock.test?.addCronJob(
+      (afterMs) => (client.leases?.isClosing ? null : next(afterMs)),
+      (timeMs) => run(timeMs).catch((error: unknown) => this.report("failed", timeMs, error)),
+    );
   }
 
   /**

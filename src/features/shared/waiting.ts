@@ -18,7 +18,7 @@ interface WaitOptions {
  * @throws ConclaveError `TIMEOUT`, `INVALID_ARGUMENT`; errors of the function
  */
 export function withTimeout<T>(
-  clock: Pick<Clock, "setTimer">,
+  clock: Pick<Clock, "setTimer" | "test">,
   { timeoutMs = Number.POSITIVE_INFINITY, signal }: WaitOptions,
   what: string,
   wait: (signal: AbortSignal | undefined) => Promise<T>,
@@ -30,7 +30,7 @@ export function withTimeout<T>(
   }
   const ended = new AbortController();
   let timeout: ConclaveError | null = null;
-  const timer = clock.setTimer(timeoutMs, () => {
+  const timer = (clock.test ?? clock).setTimer(timeoutMs, () => {
     timeout = new ConclaveError("TIMEOUT", `Timed out after ${timeoutMs} ms while waiting for ${what}. ${why}`);
     ended.abort(timeout);
   });

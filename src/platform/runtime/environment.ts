@@ -73,8 +73,16 @@ export interface Clock {
 export interface TestClockHooks {
   /** The handler of a job, or the method of an actor, runs until this promise is settled. */
   trackHandler(ended: Promise<unknown>): void;
+  /** Like `Clock.setTimer`, but the delay also counts the time that `advanceTime` skips. */
+  setTimer(delayMs: number, fire: () => void): Timer;
   /** Calls a listener each time after the time of day has jumped. */
   onSkip(listener: () => void): void;
+  /**
+   * Adds a cron job, whose own package only sees the real time. `advanceTime` calls `run` at each of its times of day.
+   *
+   * @param next returns the first time of the job after a time; null if there is none
+   */
+  addCronJob(next: (afterMs: number) => number | null, run: (timeMs: number) => Promise<void>): void;
 }
 
 export interface Timer {

@@ -19,7 +19,9 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import type { TestClock } from "./test-clock.ts";
 
-/** After a fault, nothing is skipped for this time, in which leaders are elected, calls time out and clients reconnect. */
+/**
+ * After a fault, nothing is skipped for this time, in which leaders are elected, calls time out and clients reconnect.
+ */
 const RECOVERY_MS = 60_000;
 /** If clients have tokens, an advance ends with steps for this time: a token that has expired in a skip ends leases. */
 const TOKEN_STEPS_MS = 15_000;
@@ -77,16 +79,20 @@ export class TimeAdvance {
       const endMs = clock.timeMs() + ms + EXTRA_MS;
       for (await this.#waitUntilIdle(); clock.timeMs() < endMs; await this.#waitUntilIdle()) {
         const leftMs = endMs - clock.timeMs();
-        const skipMs = Math.min(this.#getSkippableMs(), leftMs - lastStepsMs);
+        const maxMs = Math.min(leftMs, clock.untilCronJobMs);
+        const skipMs = Math.min(this.#getSkippableMs(), leftMs - lastStepsMs, maxMs);
         if (skipMs > 2 * MIN_SKIP_MS) clock.skip(skipMs);
-        else clock.step(leftMs);
+        else clock.step(maxMs);
+        clock.runCronJobs();
       }
     } finally {
       clock.resume();
     }
   }
 
-  /** Waits until no message is on its way and no handler runs. While a handler runs, the time passes at its real speed. */
+  /**
+   * Waits until no message is on its way and no handler runs. While a handler runs, the time passes at its real speed.
+   */
   async #waitUntilIdle(): Promise<void> {
     const { clock, checkOpen } = this.#cluster;
     const startMs = standardClock.nowMs();
@@ -130,7 +136,9 @@ export class TimeAdvance {
     return timeMs + dueInMs + 1 - clock.timeMs();
   }
 
-  /** Returns the `nowMs` by which all expiries end that were not renewed during this advance; null if there are none. */
+  /**
+   * Returns the `nowMs` by which all expiries end that were not renewed during this advance; null if there are none.
+   */
   #watchExpiries(deadlines: Replica["deadlines"], hasLeader: boolean): number | null {
     const { uptimeMs } = deadlines.time;
     const before = this.#expiries;

@@ -402,7 +402,10 @@ export class Link {
     if (expiresAt === Number.POSITIVE_INFINITY) return;
     const leftMs = expiresAt - clock.timeMs();
     if (leftMs <= 0) this.#shut(CloseCode.renewSecret, "the secret has expired");
-    else this.#expiryTimer = clock.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
+    else {
+      const timers = clock.test ?? clock;
+      this.#expiryTimer = timers.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
+    }
   }
 
   #deliver(message: Uint8Array): void {

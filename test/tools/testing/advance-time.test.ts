@@ -1,6 +1,10 @@
 /** `advanceTime` of a test cluster runs all that falls due, and takes nothing from holders that live. */
 
+import { Cron } from "croner";
+import cron from "node-cron";
 import * as assert from "uvu/assert";
+import { runInOneProcess } from "../../../src/adapters/croner.ts";
+import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
 import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -84,8 +88,8 @@ for (const nodes of [1, 3]) {
   });
 }
 
-test("what is due at the very end of an advance has run when it resolves", async () => {
-  await using cluster = await testCluster({ actors: [cart] });
+test("what is due at the very end of an advance has run when the advance resolves", async () => {
+  await using cluster = await testCluster({ nodes: 1, actors: [cart] });
   await cluster.client.actor(cart, "ann").add();
   await cluster.advanceTime(HOUR);
   assert.is((await cluster.client.actor(cart, "ann").get()).items, 0);
@@ -133,6 +137,31 @@ test("a schedule adds its job on each day, and a failed job is repeated after it
   assert.equal(runs, ["01-01T09:00", "01-01T09:10", "01-01T09:30", "01-02T09:00", "01-02T09:10", "01-02T09:30"]);
 });
 
+test.virtual.slow("a job of croner or node-cron runs once for each time, until it is stopped", async () => {
+  await using cluster = await testCluster({ startAt: START });
+  const runs: string[] = [];
+  const onError = (error: Error): void => void runs.push(error.message);
+  const jobs = cluster.ids.map((id) =>
+    runInOneProcess(
+      cluster.node(id).client,
+      Object.assign(new Cron("0 9 * * *", { timezone: "UTC" }), { name: "report" }), // croner allows a name once.
+      (_job, _context, { scheduledAt }) => sleep(50).then(() => runs.push(new Date(scheduledAt).toISOString())),
+      { onError, missed: "last" },
+    ),
+  );
+  const runCoordinator = cronCoordinator(cluster.client, { onError });
+  const options = { name: "clean-up", timezone: "UTC", distributed: true, runCoordinator };
+  const task = cron.schedule("0 3 * * *", () => void runs.push("clean-up"), options);
+  await runCoordinator.runMissed(task);
+  await cluster.advanceTime(DAY);
+  cluster.kill("n1");
+  await cluster.advanceTime(2 * HOUR);
+  for (const job of jobs) job.stop();
+  await task.destroy();
+  await cluster.advanceTime(2 * DAY);
+  assert.equal(runs, ["2030-01-01T09:00:00.000Z", "clean-up", "2030-01-02T09:00:00.000Z"]);
+});
+
 test("reads show the advanced time, also if nothing was due", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   await cluster.client.put("code", "1234", { ttlMs: HOUR });
@@ -168,26 +197,60 @@ test("living holders keep their locks, leases, singletons and jobs for 30 days, 
 });
 
 for (const fault of ["kill", "partition"] as const) {
-  test(`after a ${fault}, the lock and the job of the leader's process expire as in production`, async () => {
-    await using cluster = await testCluster();
-    const { id, client } = await cluster.leader();
-    const lock = await client.lock("door");
-    await client.lock("gate", { ttlMs: 70 * SECOND });
-    await client.queue("videos").push("long");
-    await client.queue("videos").take();
-    await cluster.client.queue("videos").push("later", { delayMs: HOUR });
-    const runs: unknown[] = [];
-    cluster.client.queue("videos").work(({ data }) => void runs.push(data));
-    if (fault === "kill") cluster.kill(id);
-    else cluster.partition([id], [...cluster.ids.filter((other) => other !== id), "client"]);
-    await cluster.advanceTime(7 * SECOND);
-    assert.is(await cluster.client.tryLock("door"), null);
-    await cluster.advanceTime(HOUR);
-    assert.ok(lock.signal.aborted);
-    for (const name of ["door", "gate"]) assert.ok(await cluster.client.tryLock(name), name);
-    assert.equal(runs, ["long", "later"]);
-  });
+  test.virtual.slow(
+    `after a ${fault}, the lock and the job of the leader's process expire as in production`,
+    async () => {
+      await using cluster = await testCluster();
+      const { id, client } = await cluster.leader();
+      const lock = await client.lock("door");
+      await client.lock("gate", { ttlMs: 70 * SECOND });
+      await client.queue("videos").push("long");
+      await client.queue("videos").take();
+      await cluster.client.queue("videos").push("later", { delayMs: HOUR });
+      const runs: unknown[] = [];
+      cluster.client.queue("videos").work(({ data }) => void runs.push(data));
+      if (fault === "kill") cluster.kill(id);
+      else cluster.partition([id], [...cluster.ids.filter((other) => other !== id), "client"]);
+      await cluster.advanceTime(7 * SECOND);
+      assert.is(await cluster.client.tryLock("door"), null);
+      await cluster.advanceTime(HOUR);
+      assert.ok(lock.signal.aborted);
+      for (const name of ["door", "gate"]) assert.ok(await cluster.client.tryLock(name), name);
+      assert.equal(runs, ["long", "later"]);
+    },
+  );
 }
+
+test.virtual.slow("the scheduled calls of actors run on time after their host is killed", async () => {
+  await using cluster = await testCluster({ actors: [cart] });
+  const carts = ["a", "b", "c", "d", "e", "f"].map((id) => cluster.client.actor(cart, id));
+  for (const one of carts) await one.add();
+  const startMs = cluster.now();
+  cluster.kill((await cluster.leader()).id);
+  await cluster.advanceTime(DAY);
+  for (const one of carts) assert.is(toSeconds((await one.get()).expiredAt - startMs), 3_600);
+});
+
+test("a scheduled method that is slower than maxWaitMs runs once, and its state is saved", async () => {
+  let starts = 0;
+  const slow = defineActor({
+    name: "slow",
+    state: () => ({ count: 0 }),
+    methods: {
+      later: ({ schedule, now }) => void schedule(now + HOUR, "add"),
+      async add({ state }) {
+        starts++;
+        await sleep(5 * SECOND);
+        return ++state.count;
+      },
+      count: ({ state }) => state.count,
+    },
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [slow] });
+  await cluster.client.actor(slow, "scheduled").later();
+  await cluster.advanceTime(DAY);
+  assert.equal([await cluster.client.actor(slow, "scheduled").count(), starts], [1, 1]);
+});
 
 test("a job that is taken and not acknowledged comes back, and a wait for a lock times out", async () => {
   await using cluster = await testCluster({ nodes: 1 });
@@ -202,28 +265,31 @@ test("a job that is taken and not acknowledged comes back, and a wait for a lock
   assert.is(await Promise.race([waiting, "waiting"]), "TIMEOUT");
 });
 
-test("a restarted node replays the advanced time, and timers fire that fell due without a majority", async () => {
-  const events: string[] = [];
-  await using cluster = await testCluster({ machines: [alarms], onEvent: (_id, { type }) => void events.push(type) });
-  const { set, rung } = cluster.client.machine(alarms);
-  for (const days of [1, 3, 5]) await set({ id: `day ${days}`, delayMs: days * DAY, monotonic: days === 1 });
-  const follower = await findFollower(cluster);
-  cluster.kill(follower);
-  await cluster.advanceTime(2 * DAY);
-  const restarted = await cluster.restart(follower);
-  assert.is((await restarted.client.machine(alarms).rung()).length, 1);
-  const lock = await cluster.client.lock("door");
-  for (const id of ["n1", "n2"]) cluster.kill(id);
-  await cluster.advanceTime(2 * DAY);
-  assert.ok(lock.signal.aborted);
-  await Promise.all(["n1", "n2"].map((id) => cluster.restart(id)));
-  assert.is((await rung()).length, 2);
-  for (const id of cluster.ids) cluster.kill(id);
-  await cluster.advanceTime(2 * DAY);
-  await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-  assert.is((await rung()).length, 3);
-  assert.not.match(events.join(), /diverged/);
-});
+test.virtual.slow(
+  "a restarted node replays the advanced time, and timers fire that fell due without a majority",
+  async () => {
+    const events: string[] = [];
+    await using cluster = await testCluster({ machines: [alarms], onEvent: (_id, { type }) => void events.push(type) });
+    const { set, rung } = cluster.client.machine(alarms);
+    for (const days of [1, 3, 5]) await set({ id: `day ${days}`, delayMs: days * DAY, monotonic: days === 1 });
+    const follower = await findFollower(cluster);
+    cluster.kill(follower);
+    await cluster.advanceTime(2 * DAY);
+    const restarted = await cluster.restart(follower);
+    assert.is((await restarted.client.machine(alarms).rung()).length, 1);
+    const lock = await cluster.client.lock("door");
+    for (const id of ["n1", "n2"]) cluster.kill(id);
+    await cluster.advanceTime(2 * DAY);
+    assert.ok(lock.signal.aborted);
+    await Promise.all(["n1", "n2"].map((id) => cluster.restart(id)));
+    assert.is((await rung()).length, 2);
+    for (const id of cluster.ids) cluster.kill(id);
+    await cluster.advanceTime(2 * DAY);
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    assert.is((await rung()).length, 3);
+    assert.not.match(events.join(), /diverged/);
+  },
+);
 
 test("an advance waits for a handler up to maxWaitMs, and a slower handler keeps its job", async () => {
   await using cluster = await testCluster({ nodes: 1 });
