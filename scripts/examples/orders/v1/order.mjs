@@ -20,11 +20,11 @@ export const order = defineActor({
   private: ["expire", "release", "ship"],
   interleave: ["read"], // Answers while `ship` waits for the carrier.
   methods: {
-    place({ state, schedule }, items) {
+    place({ state, schedule, now }, items) {
       if (state.status !== "new") return;
       state.status = "placed";
       state.items = items;
-      schedule(Date.now() + PAY_WITHIN_MS, "expire");
+      schedule(now + PAY_WITHIN_MS, "expire");
     },
 
     /** Runs after `place` has saved the timer, so `expire` gives the items back even if this call is never saved. */

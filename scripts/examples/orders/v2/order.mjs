@@ -20,11 +20,11 @@ export const order = defineActor({
   methods: {
     ...v1.methods, // `pay`, `expire` and `release` use only the status.
 
-    place({ state, schedule }, items) {
+    place({ state, schedule, now }, items) {
       if (state.status !== "new") return;
       state.status = "placed";
       state.parcel.items = items;
-      schedule(Date.now() + PAY_WITHIN_MS, "expire");
+      schedule(now + PAY_WITHIN_MS, "expire");
     },
 
     async reserve({ id, state, machine }) {
