@@ -2,7 +2,7 @@
 
 /** A point in a history. */
 export interface Moment {
-  /** Increases with every start and end. */
+  /** A counter that increases with each start and each end of a call. */
   readonly order: number;
   /** The time, for messages only; null if the history has no clock. */
   readonly atMs: number | null;
@@ -17,7 +17,7 @@ export interface Call<Operation, Result> {
   readonly outcome: { readonly result: Result; readonly end: Moment } | null;
 }
 
-/** A call whose outcome is not recorded yet. One of the methods can be called, once. */
+/** A call whose outcome is not recorded yet. Call exactly one of its methods when the call has ended. */
 export interface PendingCall<Result> {
   /** The call has taken effect and returned a result. */
   ok(result: Result): void;

@@ -1,6 +1,6 @@
 /**
- * The sequential behaviour of the key-value store, for `checkLinearizability`. Written from the documentation of the client
- * and independent of the store's code, so that a mistake there is found.
+ * The sequential behaviour of the key-value store, for `checkLinearizability`. It follows the documentation of the
+ * client, and shares no code with the store, so that it can find the store's bugs.
  */
 
 import type { Comparison, TransactionOperation } from "../../client.ts";
@@ -103,8 +103,8 @@ export const keyValueModel: Model<StoreState, KeyValueOperation, KeyValueResult>
 };
 
 /**
- * Returns the revisions of the store before and after a command, for `checkClientOrder`. A `get` only shows that the store
- * had reached the revision of the key.
+ * Returns the revisions of the store before and after a command, for `checkClientOrder`. A `get` only shows that the
+ * store had reached the revision of the key.
  */
 export function getStoreSpan(operation: KeyValueOperation, result: KeyValueResult): RevisionSpan | null {
   if (result === null) return null;
@@ -150,7 +150,7 @@ function toKeyOperation(operation: TransactionOperation): KeyOperation {
 
 /** The operations of a command if its comparisons succeed, or those if they fail. */
 interface Branch {
-  /** The state, restricted to what leads to this branch. */
+  /** The state, with only those revisions for which the command takes this branch. */
   readonly state: StoreState;
   readonly succeeded: boolean;
   readonly operations: readonly KeyOperation[];
@@ -223,10 +223,11 @@ function compareRevision(
 }
 
 /**
- * Applies a command with an unknown result. Returns no state if it changes nothing, because the search can omit it as well.
+ * Applies a command with an unknown result. Returns no state if it changes nothing, because the search can omit it as
+ * well.
  *
- * Does not raise the lowest revision of the store, although each change takes one. The last of several unknown commands then
- * leads to the same state as without those before it, and the search need not visit it twice.
+ * Each change increases the revision of the store, but this function leaves the lowest possible revision as it is. Then
+ * two unknown puts lead to the same state as the second put alone, and the search need not visit that state twice.
  */
 function applyUnknown({ state, operations }: Branch): StoreState[] {
   let next = state;

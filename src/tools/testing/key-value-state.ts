@@ -1,6 +1,6 @@
 /**
- * The state of the key-value store, as far as it is known. Revisions count the changes of the whole store, including those
- * of other keys: a revision is known as a range, until a result determines it.
+ * The state of the key-value store, as far as it is known. A revision counts the changes of the whole store, also
+ * of keys that are checked separately. So the model knows only a range for a revision, until a result shows its value.
  */
 
 import type { Value } from "../../features/key-value/payloads.ts";
@@ -91,14 +91,14 @@ export function isLess(a: Value, b: Value): boolean {
   return difference < b.length && (a[difference] ?? 0) < (b[difference] ?? 0);
 }
 
-/** Returns NaN if the value is not a safe integer. */
+/** Converts a value to a number. Returns 0 for a missing key, and NaN if the value is not a safe integer. */
 export function toNumber(value: Value | null): number {
   if (value === null) return 0;
   const number = typeof value === "string" && /^-?\d+$/.test(value) ? Number(value) : Number.NaN;
   return Number.isSafeInteger(number) ? number : Number.NaN;
 }
 
-/** Returns null for a text and bytes, which cannot be joined. */
+/** Appends a suffix to a value. Returns null if one is a text and the other is bytes, because they can't be joined. */
 export function concat(value: Value | null, suffix: Value): Value | null {
   if (value === null) return suffix;
   if (typeof value === "string" && typeof suffix === "string") return value + suffix;

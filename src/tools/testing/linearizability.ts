@@ -1,18 +1,19 @@
 /**
- * Checks whether a history is linearizable: whether its results could have come from a single copy of the data, if every
- * call took effect at one moment between its start and its end (Herlihy and Wing, 1990).
+ * Checks whether a history is linearizable: whether its results could have come from a single copy of the data, if
+ * every call took effect at one moment between its start and its end (Herlihy and Wing, 1990).
  *
- * The algorithm is the search of Wing and Gong with the memoization of Lowe ("Testing for linearizability", 2017). It goes
- * through the results in the order in which they arrived. Before each one, it tries which of the concurrent calls took
- * effect first, and never visits the same state twice. Linearizability is local, so keys are checked separately, except for
- * those that some call uses together.
+ * The algorithm is the search of Wing and Gong with the memoization of Lowe ("Testing for linearizability", 2017). It
+ * goes through the results in the order in which they arrived. Before each result, it tries which of the concurrent
+ * calls took effect first, and never visits the same state twice. Linearizability is local, so each key is checked
+ * separately. Only keys that one call uses together, as a transaction does, are checked together.
  *
- * A call with an unknown outcome stays concurrent with everything after it, which makes a naive search exponential. Three
- * rules limit the search:
+ * A call with an unknown outcome stays concurrent with everything after it, which makes a naive search exponential.
+ * Three rules limit the search:
  *
- * - It first tries explanations in which at most one such call takes effect before each result, then two, then any number.
+ * - It first tries explanations in which at most one such call takes effect before each result, then two, then any
+ *   number.
  * - Equal calls are interchangeable: only the earliest unused one is tried.
- * - If a state was reached before with fewer of these calls, reaching it again cannot help.
+ * - If a state was reached before with fewer unknown calls, the search does not continue from it again.
  */
 
 import { checkOptions } from "../../platform/options.ts";
@@ -25,8 +26,8 @@ export interface Model<State, Operation, Result> {
   /** Returns the key, or keys, that an operation uses. Without this method, all operations are checked together. */
   keyOf?(operation: Operation): string | readonly string[];
   /**
-   * Returns the possible states after the operation: none if it could not have had this result, and several if the result
-   * does not determine the state.
+   * Returns the possible states after the operation: none if it could not have had this result, and several if the
+   * result does not determine the state.
    *
    * @param outcome null if the result is unknown
    */
@@ -37,8 +38,8 @@ export interface Model<State, Operation, Result> {
   describeOperation(operation: Operation): string;
   describeResult(result: Result): string;
   /**
-   * Returns true if the results show that the first of two concurrent calls took effect before the second. An optional hint
-   * that shortens the search.
+   * Returns true if the results show that the first of two concurrent calls took effect before the second. An optional
+   * hint that shortens the search.
    */
   mustPrecede?(first: CompletedOperation<Operation, Result>, second: CompletedOperation<Operation, Result>): boolean;
 }
@@ -61,7 +62,7 @@ export interface Finding<Operation = unknown, Result = unknown> {
 }
 
 const MAX_STEPS = 2_000_000;
-/** The numbers of calls with an unknown outcome that may take effect before each result, one attempt after the other. */
+/** For each attempt of the search: how many calls with an unknown outcome may take effect before each result. */
 const MAX_UNKNOWN_CALLS = [1, 2, Number.POSITIVE_INFINITY];
 /** Remembering a state costs one more step for each 64 characters. */
 const CHARACTERS_PER_STEP = 64;
@@ -89,7 +90,8 @@ const MAX_STATES_SHOWN = 5;
  * console.log(checkLinearizability(keyValueModel, history.calls)); // null
  * ```
  *
- * @param options `maxSteps`: the maximum number of search steps for each key; default 2,000,000, which take some seconds
+ * @param options `maxSteps`: the maximum number of search steps for each key; default 2,000,000, which take some
+ * seconds
  * @returns null if the history is linearizable
  */
 export function checkLinearizability<State, Operation, Result>(
@@ -132,7 +134,7 @@ function checkKey<State, Operation, Result>(
 interface CompletedCall<Operation, Result> extends CompletedOperation<Operation, Result> {
   readonly startOrder: number;
   readonly endOrder: number;
-  /** A bit that no concurrent call has. */
+  /** The bit that stands for this call in a set of calls. Concurrent calls have different bits. */
   readonly bit: bigint;
 }
 
@@ -325,8 +327,8 @@ class Search<State, Operation, Result> {
   }
 
   /**
-   * Returns false if the same state was reached before with fewer unknown calls, or if no steps are left. The latter ends
-   * every loop of the search.
+   * Returns false if the same state was reached before with fewer unknown calls, or if no steps are left. Without
+   * steps, every loop of the search ends for that reason.
    */
   #visit({ explained, applied, unknownApplied, state }: PartialExplanation<State>): boolean {
     if (this.stepsLeft <= 0) return false;
@@ -395,7 +397,8 @@ function keysOf<State, Operation, Result>(
 }
 
 /**
- * Groups keys that have to be checked together, because a call uses both, or each of them together with a third one.
+ * Groups the keys that have to be checked together. If one call uses a and b, and another uses b and c, all three keys
+ * are in one group.
  *
  * @param keysOfCalls the keys of each call
  * @returns a function that returns the name of a call's group: all keys in it

@@ -1,6 +1,6 @@
 /**
- * Checks the order of calls whose results contain a number that only increases, such as a revision. They need no search, and
- * find what a check of single keys cannot: wrong order between keys.
+ * Checks the order of calls whose results contain a number that only increases, such as a revision. These checks need
+ * no search. They also find calls of different keys in the wrong order, which a check of each single key can't find.
  */
 
 import type { Call } from "./history.ts";
@@ -15,7 +15,7 @@ export interface RevisionSpan {
 /** Returns null if the result does not depend on the revision. */
 export type GetSpan<Operation, Result> = (operation: Operation, result: Result) => RevisionSpan | null;
 
-/** Two calls that took effect in the wrong order: the second saw an older revision than the first had left. */
+/** Two calls that took effect in the wrong order: `second` saw an older revision than `first` had produced. */
 export interface WrongOrder<Operation, Result> {
   readonly first: Call<Operation, Result>;
   readonly second: Call<Operation, Result>;
@@ -27,8 +27,8 @@ interface SpannedCall<Operation, Result> {
 }
 
 /**
- * Checks that the calls of each client took effect in the order in which it started them, even if it did not wait for one
- * before it started the next.
+ * Checks that the calls of each client took effect in the order in which it started them, even if the client
+ * started a call before its previous call had ended.
  */
 export function checkClientOrder<Operation, Result>(
   history: Iterable<Call<Operation, Result>>,
@@ -46,10 +46,10 @@ export function checkClientOrder<Operation, Result>(
 }
 
 /**
- * Checks that a call that started after another one had ended saw at least the revision that this one had left.
+ * Checks that each call saw at least the revisions that were produced by the calls that had ended before it started.
  *
- * @param groupOf only calls of the same group are compared. Stale reads of a key may be old, but must not go back for the
- *   same client: their group is the client and the key.
+ * @param groupOf only calls of the same group are compared. For example, a stale read may return an old revision,
+ *   but not an older one than the same client has read before. So stale reads are grouped by client and key.
  */
 export function checkRealTimeOrder<Operation, Result>(
   history: Iterable<Call<Operation, Result>>,

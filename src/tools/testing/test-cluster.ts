@@ -36,11 +36,13 @@ export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "acto
   /** The path of a backup, with whose state the cluster starts. */
   readonly restore?: string;
   /**
-   * The secret of the cluster, from `createSecret`, for tests with access tokens. Clients get it unless they have
-   * another `secret` or an `accessToken`. By default there is none, whatever CONCLAVE_SECRET says.
+   * The secret of the cluster, from `createSecret`, for tests with access tokens. Each client uses this secret,
+   * unless it has its own `secret` or `accessToken`. Default: no secret, even if CONCLAVE_SECRET is set.
    */
   readonly secret?: string;
-  /** The time of day at which the cluster's clock starts: a `Date`, or milliseconds since 1970. Default: the real time. */
+  /**
+   * The time of day at which the cluster's clock starts: a `Date`, or milliseconds since 1970. Default: the real time.
+   */
   readonly startAt?: number | { getTime(): number };
   /** Fields of the configuration file, such as `electionTimeoutMinMs`. */
   readonly config?: Readonly<Record<string, unknown>>;
@@ -82,22 +84,29 @@ export interface TestCluster {
   /** Stops a node as a power failure does: it loses everything that its disk has not made durable. */
   kill(id: string): void;
   /**
-   * Starts a killed node with the data on its disk. Kills it first if it is running. Resolves when the node is ready,
-   * so that the next one can be restarted, or has stopped. Does not wait during a partition, or without a majority.
+   * Starts a killed node with the data on its disk. A running node is killed first. Resolves when the node is ready, so
+   * that it is safe to restart the next node, or when the node has failed. During a partition, or while no majority
+   * runs, the node may not get ready, so this does not wait for that.
+   *
+   * @param options another version of the program. Default: the version of the node's last start
    */
   restart(id: string, options?: Pick<JoinOptions, "machines" | "actors">): Promise<ClusterNode>;
   /**
-   * Cuts the connections between groups of nodes, until `heal`. Each group is an array of names. Nodes in no group can reach
-   * all others, and so can the directory, from which clients learn of a new leader.
+   * Cuts the connections between groups of nodes, until `heal`. Each group is an array of names, such as
+   * `["n1", "client"]`. A node that is in no group can reach all groups. The directory, from which clients learn of a
+   * new leader, is never cut off.
    */
   partition(...groups: readonly (readonly string[])[]): void;
   /** Restores all connections. */
   heal(): void;
-  /** Returns the cluster's time of day, in milliseconds since 1970. It runs with the real time, and with `advanceTime`. */
+  /**
+   * Returns the cluster's time of day, in milliseconds since 1970. It runs with the real time, and with `advanceTime`.
+   */
   now(): number;
   /**
-   * Moves the cluster's time forward by `ms` milliseconds, without waiting for that time. Delayed jobs, retries, schedules,
-   * scheduled calls of actors, timers of machines and expiries happen in their order. Resolves when they have run.
+   * Moves the cluster's time forward by `ms` milliseconds, without waiting for that time. Delayed jobs, retries,
+   * schedules, scheduled calls of actors, timers of machines and expiries happen in their order. Resolves when they
+   * have run.
    *
    * Running nodes and clients keep their locks, leases and jobs. Those of a killed or partitioned node expire as in
    * production. `Date.now()` and the timers of your program do not move.
@@ -112,8 +121,8 @@ export interface TestCluster {
    * console.log(await cluster.client.get("cart/ann")); // null
    * ```
    *
-   * @param options `maxWaitMs` is the real time for which this waits for each running handler of a job, and each running
-   * method of an actor. Default: 1,000 ms. A slower handler goes on while the time advances.
+   * @param options `maxWaitMs` is the real time for which this waits for each running handler of a job, and each
+   * running method of an actor. Default: 1,000 ms. A slower handler goes on while the time advances.
    * @throws ConclaveError `INVALID_ARGUMENT`, also while another call runs; `CLOSED`; `TIMEOUT` if the cluster never
    * gets idle, because a loop calls it without a pause
    */
@@ -129,19 +138,19 @@ const DIRECTORY = "directory";
 /** The copy of a backup on the disk of the first node. */
 const BACKUP = "/restore.backup";
 const PORT = 7_000;
-/** The maximum for a configuration. */
+/** The most nodes that a configuration can have. */
 const MAX_NODES = 31;
 /** The start of the year 2200. A node takes a later time for a wrong clock. */
 const MAX_TIME_MS = 7_258_118_400_000;
 const DEFAULT_MAX_WAIT_MS = 1_000;
 const WITHOUT_SECRET =
-  "This test cluster has no secret to check that of a client with. Use `testCluster({ secret: createSecret() })`.";
+  "The client has a secret or a token, but this test cluster has no secret to check it. Use `testCluster({ secret: createSecret() })`.";
 
 const getUrl = (host: string): string => `ws://${host}:${PORT}`;
 
 /**
- * Starts a cluster in the memory of this process. Resolves when it has a leader, and can lose any minority of its nodes. Its
- * clock runs in real time, even if the test has installed fake timers. Only `advanceTime` moves it faster.
+ * Starts a cluster in the memory of this process. Resolves when it has a leader, and can lose any minority of its
+ * nodes. Its clock runs in real time, even if the test has installed fake timers. Only `advanceTime` moves it faster.
  *
  * @example
  * ```ts
@@ -212,7 +221,9 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     return closing === null && !isPartitioned && present.length > count / 2;
   };
 
-  /** Calls of `leader` that wait. Resumed when a node starts, is elected or admitted, or the members change. */
+  /**
+   * The waiting calls of `leader`. They look again when a node starts, is elected or admitted, or the members change.
+   */
   const waiting: (() => void)[] = [];
   const resume = (): void => {
     for (const next of waiting.splice(0)) next();
@@ -229,7 +240,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 
   const startNode = async (id: string, changes: Partial<Program> = {}): Promise<ClusterNode> => {
     const host = getHost(id);
-    // A killed node must not reach the others any more, so each start has an address of its own.
+    // Each start has its own address, because the network blocks the address of a killed node for good.
     const address = `${id}#${host.kills}`;
     host.program = { ...host.program, ...changes };
     const joinOptions: JoinOptions = {
@@ -265,7 +276,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     faultMs = clock.nowMs();
     network.breakOff(`${id}#${host.kills}`);
     Object.assign(host, { node: null, disk: host.disk.crash(), kills: host.kills + 1 });
-    void node.close().catch(() => {}); // Frees its timers. It is disconnected, and its disk is no longer used.
+    void node.close().catch(() => {}); // Only frees its timers: the node has lost its network and its disk.
   };
   const restart: TestCluster["restart"] = async (id, changes = {}) => {
     checkOptions("restart", changes, PROGRAM_OPTIONS);
@@ -351,11 +362,12 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   });
   try {
     const nodes = await Promise.all(ids.map((id) => startNode(id)));
-    // Until all nodes are admitted, the cluster needs every one of them.
+    // The cluster can't survive the loss of a node until all nodes are admitted as members.
     const isReady = (): boolean => nodes.every((node) => ["leader", "follower"].includes(node.status().role));
     const failures = nodes.map(async ({ stopped }) => Promise.reject(await stopped));
     const leader = await Promise.race([findLeader(isReady), ...failures]);
-    // The others have joined the node that restored. Until that change is complete, the cluster needs this node.
+    // The other nodes have joined n1, which has restored the backup. An empty change waits until that membership change
+    // is complete, because the cluster can't survive the loss of n1 before.
     if (restore !== undefined) await leader.client.cluster.change([]);
   } catch (error) {
     await close();
@@ -402,7 +414,7 @@ type Program = Pick<JoinOptions, "machines" | "actors">;
 /** A node with its disk, which survives restarts. */
 interface TestHost {
   disk: MemoryDisk;
-  /** Of the last start. */
+  /** The program of the last start. */
   program: Program;
   /** Null while the node is down. */
   node: ClusterNode | null;
@@ -430,7 +442,10 @@ function checkGroups(groups: readonly unknown[], names: readonly string[]): void
 const unknownName = (name: string, names: readonly string[]): ConclaveError =>
   invalidArgument(`There is no node "${name}". The names are ${names.join(", ")}.`);
 
-/** Tests kill nodes right after their commands, and a command that never ends would block the test itself. */
+/**
+ * Prints failures as warnings. Leaves out `command-resumed`, which suspects a command of having ended the process: a
+ * test often kills a node right after a command.
+ */
 function warn(_id: string, event: NodeEvent): void {
   if (event.type !== "command-resumed") warnOfFailures(event);
 }
