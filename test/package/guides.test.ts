@@ -208,7 +208,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
 };
 
 /** The tests in test/deployments run the programs that begin with their file name. */
-const NAMED_FILE = /^\/\/ \S+\.js\n/;
+const NAMED_FILE = /^\/\/ \S+\.(js|test\.mjs)\n/;
 
 const codeBlocksOf = (text: string, language: string): string[] =>
   [...text.matchAll(new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "gm"))].map(([, code = ""]) => code);
