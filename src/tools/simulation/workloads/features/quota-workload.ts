@@ -7,12 +7,13 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
-const QUOTAS_BYTES = [124, 125, 126, 127, 128].map((kib) => kib * 1024);
-const FLOOD_BATCH = 4;
+/** Beside a flooded queue, 9 % are left for another queue, and for the sessions that open later. */
+const QUOTAS_BYTES = [156, 157, 158, 159, 160].map((kib) => kib * 1024);
+const FLOOD_BATCH = 5;
 /** Small in a snapshot, unlike a text of the same size in memory. */
 const VALUE = new Uint8Array(8);
 const CACHED = "x".repeat(250);
-const CACHED_BATCH = 10;
+const CACHED_BATCH = 13;
 const WAIT_MS = 500;
 /** No bucket drains during a run. */
 const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
