@@ -171,6 +171,21 @@ test("a term in which the votes were split is explained", () => {
   assert.match(describe(history, elections).at(-1)?.details ?? "", /No candidate got a majority in term 2\.$/);
 });
 
+test("a term does not count as failed because the records of its leader have ended with the process", () => {
+  const history = new History();
+  const records = [
+    event(0, "election-started", { term: 1, isTransfer: false }),
+    event(10, "following", { term: 1, leader: "n1" }),
+    event(2_000, "election-started", { term: 2, isTransfer: false }),
+    event(2_010, "leader-elected", { term: 2, votes: ["n2", "n3"] }),
+  ];
+  history.add(recording("n2", records), 0, START_MS + 4_000);
+  assert.equal(
+    findElections(history).map(({ fromMs, failed }) => [fromMs - START_MS, failed.size]),
+    [[2_000, 0]],
+  );
+});
+
 test("each step of an election can be shown", () => {
   const history = clusterWithElection();
   const [election] = findElections(history);

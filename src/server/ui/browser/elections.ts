@@ -35,7 +35,10 @@ const LEAD_IN_MS = 20;
 /** Time for the first entry of the new leader to be committed. */
 const LEAD_OUT_MS = 60;
 const MAX_LINKS_LOST_MS = 3_000;
-/** Votes take less than a millisecond, and the wait before them hundreds: each part is shown for a time in which it can be read. */
+/**
+ * A vote takes less than a millisecond, and the wait before it takes hundreds of milliseconds. Slow playback therefore
+ * has a speed for each part, so that the user can read every part.
+ */
 const MIN_SHOWN_MS = 600;
 const MAX_SHOWN_MS = 3_500;
 const SHOWN_PER_MS = 150;
@@ -53,6 +56,8 @@ export function findElections(history: History): readonly Election[] {
   let starts: EventAt[] = [];
   for (const found of history.events) {
     if (STARTS.includes(found.event.type)) starts.push(found);
+    // The attempts of a node end when it follows a leader, whose own records are lost if its process has ended.
+    if (found.event.type === "following") starts = starts.filter(({ node }) => node !== found.node);
     if (found.event.type !== "leader-elected") continue;
     elections.push(electionOf(history, starts, found));
     starts = [];
