@@ -113,7 +113,7 @@ function connectKeys(page: Page): void {
 
 function connectPlot(page: Page): void {
   const plot = element("plot");
-  /** The range moves while the page is live, but not while the pointer drags. */
+  /** The range of the timeline moves while the page is live. A drag keeps the range that it began with. */
   let range: Range | null = null;
   const drag = (event: PointerEvent): void => {
     if (range === null) return;

@@ -21,7 +21,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
     const request = ++requests;
     try {
       const data = await server.readData(prefix.value, after);
-      // The prefix has changed since.
+      // The user has changed the prefix during the request.
       if (request !== requests) return;
       lastKey = data.keys.items?.at(-1)?.key ?? "";
       changes.add(data.keys, Date.now());

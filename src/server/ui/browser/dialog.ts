@@ -1,4 +1,4 @@
-/** Asks before an action, says what follows from it, and runs it. */
+/** The dialog that explains the consequences of an action, asks for confirmation, and then runs the action. */
 
 import type { Button } from "../../../transport/protocol/listing.ts";
 import type { NodeAction, PageAction } from "../../../transport/protocol/live-data.ts";

@@ -23,7 +23,10 @@ interface EntryProgress {
 const SHOWN_MS = 3_000;
 /** Time for an entry to reach all disks. */
 const WRITE_MS = 400;
-/** States are sampled, which makes many entries seem slower than they are. The fastest of the newest ones has the most exact times. */
+/**
+ * The page shows the fastest of this many newest entries. That entry has the most exact times, because states are
+ * sampled, which makes many entries seem slower than they are.
+ */
 const CHOICE = 30;
 const CHOICE_MS = 1_000;
 
@@ -92,7 +95,7 @@ export function timesOf(history: History, index: number): EntryTimes | null {
   return { index, appendedMs, committedMs: first(({ commitIndex }) => commitIndex >= index), diskMs: new Map(disks) };
 }
 
-/** Returns when a condition became true that stays true, or null if it was always true or never. */
+/** Returns the time at which `isTrue` began to hold, or null if it held always or never. It must hold from then on. */
 function firstTime({ states }: NodeHistory, isTrue: (state: StateAt) => boolean): number | null {
   const first = firstWhere(states, isTrue);
   return first === 0 ? null : (states[first]?.atMs ?? null);

@@ -6,7 +6,7 @@ import type { RecordedMessage, RecordedState, Recording, TimedRecord } from "../
 export const HISTORY_MS = 600_000;
 const MAX_RECORDS = 40_000;
 const MAX_TERMS = 1_000;
-/** A received message belongs to one that was sent at most this long before. */
+/** The sender's and the receiver's record describe the same message only if they are at most this far apart. */
 const MAX_FLIGHT_MS = 5_000;
 
 /** The links of a process that ends are lost within this time. */
@@ -25,7 +25,10 @@ export interface EventAt extends Timed {
   readonly event: EventFields;
 }
 
-/** `atMs` is when it was sent, as far as known. `receivedMs` is null for a message of which only the sender has a record. */
+/**
+ * A message between two nodes. `atMs` is the time of sending, which is an estimate unless `isSentKnown`. `receivedMs`
+ * is null if only the sender has recorded the message.
+ */
 export interface MessageAt extends Timed {
   readonly from: string;
   readonly to: string;
@@ -39,12 +42,15 @@ export interface DurationsAt extends Timed {
   readonly flushMs: number | null;
 }
 
-/** A period in which a node did not answer. `toMs` is null while it lasts. `isDown`: its process has ended. */
+/**
+ * A period in which a node did not answer. `toMs` is null while the period lasts. `isDown` is true if the node's
+ * process has ended.
+ */
 export interface Outage {
   readonly fromMs: number;
   readonly toMs: number | null;
   readonly isDown: boolean;
-  /** When the page learned of it. In a hidden tab, that can be long after the last answer. */
+  /** The time at which the page noticed the outage. In a hidden tab, that can be long after the last answer. */
   readonly noticedMs: number;
 }
 
@@ -60,13 +66,13 @@ export interface MembersAt extends Timed {
 
 export class NodeHistory {
   readonly id: string;
-  /** By its own clock. */
+  /** The start of the node's process, by the node's own clock. */
   startedMs = 0;
   answeredMs = 0;
   states: StateAt[] = [];
   durations: DurationsAt[] = [];
   outages: Outage[] = [];
-  /** The members to which it had a link when it last answered. */
+  /** The members to which the node had a link when it last answered. */
   linked: ReadonlySet<string> = new Set();
 
   constructor(id: string) {
@@ -74,7 +80,10 @@ export class NodeHistory {
   }
 }
 
-/** Returns the position of the first item for which a condition is true that stays true, or the length. A binary search. */
+/**
+ * Returns the position of the first item for which `isTrue` holds, or the length if there is none. This is a binary
+ * search, so `isTrue` must also hold for all later items.
+ */
 export function firstWhere<T>(items: readonly T[], isTrue: (item: T) => boolean): number {
   let low = 0;
   let high = items.length;
@@ -110,7 +119,9 @@ export class History {
   /** The leader of each term, and when a node first noticed it. */
   readonly leaders = new Map<number, { readonly node: string; readonly fromMs: number }>();
   cluster = "";
-  /** Of the newest answer. Its holder has started the node at `sinceMs`. */
+  /**
+   * The process that runs the only node, according to the newest answer. That process started the node at `sinceMs`.
+   */
   hosting: (Hosting & { readonly sinceMs: number }) | null = null;
   oldestMs = Number.POSITIVE_INFINITY;
   /** Changes with every addition, so that views know when to compute again. */
@@ -149,7 +160,10 @@ export class History {
     this.version += 1;
   }
 
-  /** Returns when the other nodes lost their links to this one, all at about the same time; null if they have one at the end. */
+  /**
+   * Returns the time at which the other nodes lost their links to the node `id`. Returns null if the last event about
+   * that node in the period is a new link.
+   */
   linkLostMs(id: string, fromMs: number, toMs: number): number | null {
     let lostMs: number | null = null;
     for (let i = lastBefore(this.events, toMs); i >= 0; i--) {
@@ -169,7 +183,10 @@ export class History {
     else node.outages.push({ fromMs: node.answeredMs, toMs: startedMs, isDown: true, noticedMs });
   }
 
-  /** A node that has records of the time in which it did not answer was running: only the page could not reach it. */
+  /**
+   * Ends the open outage of a node that answers again. If the node has records from that time, it was running and only
+   * the page could not reach it, so the outage is deleted.
+   */
   #endOutage(node: NodeHistory, { records }: Recording, aheadMs: number, answeredMs: number): void {
     const last = node.outages.at(-1);
     if (last?.toMs !== null) return;
@@ -249,7 +266,7 @@ export class History {
     insert(this.messages, { ...received, atMs: pair?.atMs ?? receivedMs - 1, receivedMs, isSentKnown: pair !== null });
   }
 
-  /** Removes and returns the record of the same message by the other node. */
+  /** Removes and returns the record that the node at the other end has made of the same message. */
   #findPair({ atMs, from, to, message }: Timed & Pick<MessageAt, "from" | "to" | "message">, isSent: boolean) {
     const key = JSON.stringify(message);
     for (let i = this.messages.length - 1; i >= 0; i--) {
@@ -263,7 +280,7 @@ export class History {
     return null;
   }
 
-  /** Followers may know older members, so only nodes that have committed as much as all others count. */
+  /** Takes the members only from a node with the highest commit index, because other nodes may know older members. */
   #noteMembers({ records, members, id }: Recording, answeredMs: number): void {
     const commitIndex = this.node(id).states.at(-1)?.commitIndex ?? 0;
     if (commitIndex < this.#commitIndex) return;

@@ -22,7 +22,7 @@ export class KeyChanges {
     return this.#changedMs.get(key) ?? null;
   }
 
-  /** The next keys are of another page, or have another prefix. */
+  /** Call this before the keys of another page or prefix arrive, so that they do not count as changes. */
   reset(): void {
     this.#before = null;
   }
@@ -32,7 +32,7 @@ export class KeyChanges {
     this.#before = now;
     if (before === null || before.items === null || now.items === null) return;
     const old = new Map(before.items.map(({ key, revision }) => [key, revision]));
-    // A key after the last one may have been there before, on the next page, or be there now.
+    // A key beyond the end of the page is neither new nor deleted: it may have moved from or to the next page.
     const isCovered = (key: string, { items, more }: Part<KeyView>): boolean =>
       more !== true || key <= (items?.at(-1)?.key ?? "");
     const present = new Set(now.items.map(({ key }) => key));

@@ -16,7 +16,7 @@ interface Facts {
   readonly leaderships: readonly Leadership[];
 }
 
-/** Every frame needs these, but they change only with the history. */
+/** Caches the facts, because every frame needs them, and they change only with the history. */
 const known = new WeakMap<History, Facts>();
 
 function factsOf(history: History): Facts {
@@ -39,7 +39,7 @@ const findOutages = (history: History, node: NodeHistory): readonly Outage[] =>
   node.outages.map((outage) => {
     const expectedMs = outage.fromMs + LINK_LOST_MS;
     if (!outage.isDown && outage.noticedMs <= expectedMs) return outage;
-    // Only the other nodes know when it began, if the page did not ask at that time.
+    // If the page was not polling when the outage began, the lost links of the other nodes give its start.
     const longestMs = outage.fromMs === 0 ? Number.POSITIVE_INFINITY : Math.max(expectedMs, outage.noticedMs);
     const untilMs = Math.min(longestMs, outage.toMs ?? longestMs);
     return { ...outage, fromMs: history.linkLostMs(node.id, outage.fromMs, untilMs) ?? outage.fromMs };

@@ -8,7 +8,10 @@ import { html, nothing, render, type TemplateResult } from "./template.ts";
 
 const POLL_MS = 1_000;
 const MAX_POLL_MS = 10_000;
-/** A search in a long queue is work for the leader. So a pause is this many times as long as the request before. */
+/**
+ * The pause between two requests is this many times as long as the last request took, because a search in a long queue
+ * is work for the leader.
+ */
 const PAUSE_FACTOR = 5;
 
 /**
@@ -62,7 +65,7 @@ export function connectListing(
   });
   addEventListener("hashchange", ({ oldURL }) => {
     if (parseAddress(new URL(oldURL).hash).tab !== parseAddress(location.hash).tab) element("search").hidden = true;
-    // The buttons of the listing before must not appear to belong to this one.
+    // The buttons of the previous listing must not appear to belong to the new listing.
     render(nothing, element("tables"));
     setText("listing-result", "");
     void load();

@@ -10,7 +10,7 @@ const MAX_CELLS_PER_SECOND = 20;
 const DIGIT_WIDTH = 9;
 const COLUMNS = ["last", "commit", "applied"];
 
-/** The cells that are visible. They move only when the newest entry would leave them. */
+/** The number of the first visible cell. The table scrolls only when the newest entry would be out of view. */
 let firstCell = 0;
 
 /** Returns how many entries a cell stands for. */

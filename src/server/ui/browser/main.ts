@@ -44,7 +44,7 @@ const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
 const address = parseAddress(location.hash);
 let view: View = address.view;
-/** The moment in the address, until the history has arrived. */
+/** The moment that the address names. It is shown as soon as the history has arrived, and then becomes null. */
 let requestedMs = address.atMs;
 let selected: string | null = null;
 /** A replay begins this long before the last loss of a leader. */
@@ -53,7 +53,10 @@ let rangeMs = 60_000;
 let range: Range = { fromMs: 0, toMs: 1 };
 let elections = findElections(history);
 let sentences = describe(history, elections);
-/** The page had no current records. Elections of that time are not replayed by themselves. */
+/**
+ * True after the tab was hidden or disconnected. Playback then jumps to the present, and skips the elections of that
+ * time.
+ */
 let wasAway = false;
 let version = -1;
 let frameMs = 0;
@@ -137,7 +140,7 @@ function showRequested(): void {
   requestedMs = null;
 }
 
-/** Shows the newest part, or if the moment is older, the part around it. */
+/** Returns the range of the timeline: the newest period, or the period around `atMs` if that moment is older. */
 function rangeAt(atMs: number, newestMs: number): Range {
   const wholeMs = (newestMs - history.oldestMs) * 1.02;
   // A short replay fills the timeline.

@@ -24,7 +24,7 @@ export interface NodeView {
   readonly contact: Contact;
   /** The last known state. */
   readonly state: StateAt | null;
-  /** Since when it has its role, in this term; if it does not answer, since when. */
+  /** The time at which the node got its role in this term. For a node that does not answer, the start of its outage. */
   readonly sinceMs: number;
 }
 
@@ -34,9 +34,9 @@ export interface Moment {
   readonly voters: readonly NodeView[];
   /** The number of voters that make a majority. */
   readonly majority: number;
-  /** The leader of the newest term. An older one may not know yet that it is replaced. */
+  /** The leader of the newest term. The leader of an older term may not know yet that it is replaced. */
   readonly leader: NodeView | null;
-  /** Since when no node knows a leader; `atMs` if one does. */
+  /** The time since which no node knows a leader. It is `atMs` if a node knows a leader. */
   readonly leaderlessMs: number;
   readonly candidates: readonly NodeView[];
   readonly term: number;
@@ -120,7 +120,7 @@ function contactOf(
   return state === null ? "unknown" : "up";
 }
 
-/** Whether another node had a link to this one. */
+/** Whether any other node had a link to the node `id` at that moment. */
 function hasLinks({ events, nodes }: History, id: string, atMs: number): boolean {
   const isAboutLink = ({ event }: EventAt): boolean =>
     event["peer"] === id && (event.type === "link-up" || event.type === "link-lost");
@@ -128,14 +128,16 @@ function hasLinks({ events, nodes }: History, id: string, atMs: number): boolean
   if (before !== undefined) return before.event.type === "link-up";
   const after = events.find(isAboutLink);
   if (after !== undefined) return after.event.type === "link-lost";
-  // Without such events, it was the same as now. Nodes that do not answer know nothing of now.
+  // No link has changed, so the current links count. Only nodes that still answer report current links.
   return [...nodes.values()].some(({ linked, outages }) => linked.has(id) && outages.at(-1)?.toMs !== null);
 }
 
 const outageAt = (history: History, node: NodeHistory, atMs: number): Outage | undefined =>
   outagesOf(history, node).find(({ fromMs, toMs }) => fromMs <= atMs && (toMs === null || atMs < toMs));
 
-/** A process that has ended took its records with it, but the other nodes recorded that it was their leader. */
+/**
+ * Shows a node as the leader if its followers have recorded that. Its own records are lost if its process has ended.
+ */
 function withLeadership(node: NodeView, { term, fromMs }: Leadership, others: readonly NodeView[]): NodeView {
   const state = others.find(
     (other) => isUp(other) && other.state?.term === term && other.state.leader === node.id,
@@ -159,7 +161,10 @@ function leaderlessSince(history: History, id: string, atMs: number): number {
   return Math.min(states[last + 1]?.atMs ?? atMs, atMs);
 }
 
-/** Returns the term of an entry in the log of a node. The entries of a deposed leader have the term of its last entry at most. */
+/**
+ * Returns the term of an entry in the log of a node. The term is at most `lastTerm`, that of the node's last entry,
+ * because an old leader can have other entries than the rest of the cluster.
+ */
 export function termOfEntry({ terms }: History, index: number, lastTerm: number): number {
   let found = 0;
   let first = Number.POSITIVE_INFINITY;

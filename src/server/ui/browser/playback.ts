@@ -13,13 +13,13 @@ const PRESENT_MS = 1_000;
 export class Playback {
   atMs = 0;
   isPlaying = true;
-  /** Whether it follows the newest moment, apart from slow elections. */
+  /** Whether playback follows the newest moment, apart from elections that it slows down. */
   isLive = true;
   slowsElections = true;
   /** The time that passes per second of real time. */
   rate = 1;
 
-  /** Continues by a time of the browser, in milliseconds. */
+  /** Advances playback by the real time that has passed in the browser, in milliseconds. */
   advance(elapsedMs: number, newestMs: number, elections: readonly Election[]): void {
     if (!this.isPlaying) return;
     if (this.atMs === 0) this.atMs = newestMs;
@@ -40,7 +40,7 @@ export class Playback {
     if (this.atMs >= newestMs) this.isLive = true;
   }
 
-  /** Whether it shows the newest moment. A slow election is the past from its start. */
+  /** Whether playback shows the newest moment. An election in slow motion counts as the past from its start. */
   isPresent(newestMs: number): boolean {
     return this.isLive && newestMs - this.atMs <= (this.rate < 1 ? 0 : PRESENT_MS);
   }

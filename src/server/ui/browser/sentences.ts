@@ -63,7 +63,7 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
   };
   switch (event.type) {
     case "stepped-down":
-      // The next leader is the news, not that the previous one notices it.
+      // The sentence about the next leader already covers these reasons.
       if (event["reason"] === "higher-term" || event["reason"] === "transferred") return [];
       return [sentence(atMs, "warn", `${node} stepped down.`, STEP_DOWN_REASONS[text("reason")])];
     case "disk-full":

@@ -40,7 +40,7 @@ function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<Access["p
     const { isRunning = true, isPaused, isIsolated } = processes[id] ?? {};
     const name = !isRunning ? "restart" : isPaused ? "resume" : isIsolated ? "reconnect" : null;
     if (name === null) continue;
-    return { text: "Use the button under Members, or type at the prompt", command: `${name} ${shellWord(id)}` };
+    return { text: "Use the Members tab, or type at the prompt", command: `${name} ${shellWord(id)}` };
   }
   return null;
 }
@@ -81,7 +81,7 @@ const verdict = (
   advice: Verdict["advice"] = null,
 ): Verdict => ({ level, title, details, advice });
 
-/** Whether a voter runs without the data that it had. It votes only once a leader has sent it a copy. */
+/** Whether a voter has lost its data. Such a node votes again only after a leader has sent it a copy. */
 const isEmpty = ({ commitIndex }: Moment, node: NodeView): boolean =>
   isUp(node) && node.state?.role === "joining" && commitIndex > 0;
 

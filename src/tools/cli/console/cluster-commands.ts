@@ -91,7 +91,10 @@ function hostingText({ storage, holder, processes, processCount }: Hosting, cont
   return `\n${place}\n\n${table([["process", "connected since"], ...rows])}`;
 }
 
-/** Only the leader sees that a voter lags, and only a follower that it can't reach another one. */
+/**
+ * Reports the lowest failure tolerance of all nodes, because each node sees only some problems: the leader sees that a
+ * voter lags, and a follower sees that it can't reach another follower.
+ */
 function toleranceText(reports: readonly NodeReport[]): string {
   const statuses = reports.flatMap((report) => ("error" in report ? [] : [report]));
   const [leader] = statuses.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);

@@ -38,7 +38,7 @@ export interface ConsoleContext {
   readonly disk: Disk;
   /** The ids of the nodes in the configuration, if there is one. */
   readonly nodes: readonly string[];
-  /** Has the user paused this process? */
+  /** Returns whether the user of the demo has paused a process. */
   readonly isPaused?: (id: string) => boolean;
   /** Shows text to the user. */
   print(text: string): void;

@@ -1,4 +1,6 @@
-/** The rights of the secret of this process, as far as it can know them: the nodes decide. */
+/**
+ * Reads the rights from the secret of this process, to request only what is allowed. The nodes check the rights again.
+ */
 
 import { identityOf, parseGrant } from "../../../platform/security/grant.ts";
 import { type Identity, isPrefix, patternsOf } from "../../../platform/security/rights.ts";

@@ -33,7 +33,7 @@ import {
   STATES,
 } from "./queue-listings.ts";
 
-/** The jobs of each state, if all states are shown. */
+/** The number of jobs that a list of all states shows for each state. */
 const OVERVIEW_LIMIT = 10;
 const MAX_DATA_LENGTH = 10_000;
 /** Deeper jobs of a flow are not indented further, and state their level. */
@@ -160,7 +160,7 @@ const jobs = listingCommand({
     const queue = client.queue(name);
     const summary = await readQueue(name, context);
     const ofGroup = group === undefined ? undefined : await readGroup(name, group, context);
-    // The jobs of a group are found by a search through the queue, so a state in which it has none is skipped.
+    // Skips the states in which the group has no jobs, because finding a group's jobs means searching the whole queue.
     const counts = group === undefined ? summary.counts : { ...summary.counts, ...(ofGroup?.counts ?? NO_OPEN_JOBS) };
     const byId = text === undefined || after !== undefined ? null : await queue.getJob(text, { signal });
     const isMatch = byId !== null && byId.name !== text && (group === undefined || group === byId.group);

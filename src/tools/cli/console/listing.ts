@@ -149,11 +149,14 @@ export async function readPrefixes<Item>(
   return { items, more: false };
 }
 
-/** The named things of a machine, such as its locks, for a command with a prefix and `PAGE_OPTIONS`. */
+/**
+ * Describes how to list the named items of a machine, such as its locks, for a command with a prefix and
+ * `PAGE_OPTIONS`.
+ */
 export interface Names<Item> {
   /** The name of the machine, and of the command. */
   readonly machine: string;
-  /** The secret needs one of them. */
+  /** A secret needs one of these verbs to list the items. */
   readonly verbs: readonly string[];
   read(prefix: string, page: { readonly after: string; readonly limit: number }): Promise<Page<Item>>;
 }

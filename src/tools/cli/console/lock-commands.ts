@@ -27,7 +27,7 @@ interface LockItem {
   readonly permits: number;
   readonly held: number;
   readonly waiting: number;
-  /** Without the verb `manage`, only the tokens and values of the holders. */
+  /** A secret without the verb `manage` gets only the fencing tokens and the values of the holders. */
   readonly owners: readonly (Pick<OwnerDescription, "token" | "value"> & Partial<OwnerDescription>)[];
 }
 
@@ -53,7 +53,9 @@ const readLocks = (args: Arguments, context: ConsoleContext) =>
     },
   });
 
-/** A client states its process itself. The cluster has verified only the subject of its secret. */
+/**
+ * Describes a holder or a waiter. The client reports `process` itself, and only `caller` is verified by the cluster.
+ */
 function ownerText({ process, caller, value }: LockItem["owners"][number]): string {
   const parts = [
     process === undefined ? 'needs the verb "manage"' : process && textOf(process),

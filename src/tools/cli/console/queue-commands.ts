@@ -66,7 +66,8 @@ const retryJobs: ConsoleCommand = {
     const [name, group] = [options.get("--name"), options.get("--group")];
     const filter = { ...(name !== undefined && { name }), ...(group !== undefined && { group }) };
     const request = { limit: Number.POSITIVE_INFINITY, isBrief: true, signal, ...filter };
-    // They are all listed first, so that a job that fails again is not retried again. The oldest is the last.
+    // All failed jobs are listed first, so that a job that fails again is not retried twice. The list ends with the
+    // oldest job.
     const ids = (await jobs.getJobs({ state: "failed", ...request })).map(({ id }) => id).reverse();
     let [retried, skipped] = [0, 0];
     for (let i = 0; i < ids.length; i += BATCH) {

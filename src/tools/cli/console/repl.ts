@@ -141,7 +141,7 @@ export function startRepl(options: ReplOptions): Repl {
 
 const historyFile = (): string => process.env["CONCLAVE_HISTORY"] ?? path.join(os.homedir(), ".conclave_history");
 
-/** The history is a convenience: errors are ignored. */
+/** Ignores errors, because the prompt also works without its history. */
 function readHistory(): readonly string[] {
   try {
     return readFileSync(historyFile(), "utf8").split("\n").filter(Boolean);

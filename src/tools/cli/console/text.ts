@@ -27,7 +27,7 @@ export function colourOf(name: string): (text: string) => string {
 export const jsonText = (value: unknown): string =>
   JSON.stringify(value).replace(/\p{Cc}/gu, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
 
-/** A longer cell moves only the rest of its own row. */
+/** A cell that is longer than this does not widen its column. It only pushes the rest of its own row to the right. */
 const MAX_COLUMN_WIDTH = 100;
 
 /** Aligns columns. The first row is the header, unless it is empty. Cells may have colours. */
