@@ -60,7 +60,11 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const invalidUrl = [...(values.url === undefined ? [] : [values.url]), ...join].find((url) => !isUrl(url));
   if (invalidUrl !== undefined) throw invalidArgument(`"${invalidUrl}" is not a URL such as ws://10.0.0.5:7101.`);
   const onEvent = logger(id, values);
-  const { network } = realEnvironment;
+  // This comes before `serve`, which would discard the first line of standard input.
+  const network =
+    process.env[SUPERVISED] === undefined
+      ? realEnvironment.network
+      : withPartition(realEnvironment.network, config, process.stdin, (line) => process.stdout.write(`${line}\n`));
   await serve(onEvent, () =>
     startConfiguredNode({
       config,
@@ -73,8 +77,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
       clockOffsetMs: values.clockOffsetMs,
       dataDir: values.dataDir,
       environment: { ...realEnvironment, disk: directDisk },
-      createNetwork: () =>
-        process.env[SUPERVISED] === undefined ? network : withPartition(network, config.nodes, process.stdin),
+      createNetwork: () => network,
       machine: machineOf({ checkDeterminism: false }),
       onEvent,
       getDirectoryListener: (url) => logger(directoryName(config, url), values),

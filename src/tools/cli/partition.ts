@@ -1,43 +1,54 @@
 /** Breaks the links between nodes that `conclave start` has started, to show how a cluster behaves during a partition. */
 
 import { createInterface } from "node:readline";
+import type { Config } from "../../platform/config/index.ts";
 import type { Network, Socket } from "../../platform/runtime/environment.ts";
 
 /**
- * Returns a network without connections to some nodes.
+ * Returns a network without connections to some nodes. As in a real partition, an open connection first only loses its
+ * messages. It closes after an election timeout. Until then an isolated leader and its clients notice nothing.
  *
- * @param input has the ids of the unreachable nodes, as a JSON array in each line. A node closes only the connections
+ * @param input has the ids of the unreachable nodes, as a JSON array in each line. A node breaks only the connections
  * that it has opened, so the nodes on both sides of a partition need such a line.
+ * @param confirm is called with each line when it has taken effect
  */
 export function withPartition(
   network: Network,
-  nodes: readonly { readonly id: string; readonly url: string }[],
+  { nodes, electionTimeoutMinMs }: Pick<Config, "nodes" | "electionTimeoutMinMs">,
   input: NodeJS.ReadableStream,
+  confirm: (line: string) => void,
 ): Network {
   let unreachable: readonly string[] = [];
-  const open = new Map<Socket, string>();
-  const closeUnreachable = (): void => {
-    for (const [socket, host] of open) if (unreachable.includes(host)) socket.terminate();
-  };
+  /** The connections that work, with their hosts. */
+  const intact = new Map<Socket, string>();
   createInterface({ input }).on("line", (line) => {
     const ids: readonly string[] = JSON.parse(line);
     unreachable = nodes.filter(({ id }) => ids.includes(id)).map(({ url }) => new URL(url).host);
-    closeUnreachable();
+    for (const [socket, host] of intact) {
+      if (!unreachable.includes(host)) continue;
+      intact.delete(socket);
+      socket.send = () => {};
+      setTimeout(() => socket.terminate(), electionTimeoutMinMs);
+    }
+    confirm(line);
   });
   return {
     listen: network.listen,
     connect: (url, options, handlers) => {
       const socket = network.connect(url, options, {
         onOpen: () => handlers.onOpen(),
-        onMessage: (message) => handlers.onMessage(message),
+        onMessage: (message) => {
+          if (intact.has(socket)) handlers.onMessage(message);
+        },
         onText: () => handlers.onText(),
         onClose: (code, reason) => {
-          open.delete(socket);
+          intact.delete(socket);
           handlers.onClose(code, reason);
         },
       });
-      open.set(socket, new URL(url).host);
-      closeUnreachable();
+      const { host } = new URL(url);
+      if (unreachable.includes(host)) socket.terminate();
+      else intact.set(socket, host);
       return socket;
     },
   };

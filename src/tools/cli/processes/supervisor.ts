@@ -9,8 +9,8 @@ import { type Child, COMMAND_LINE, HAS_SIGNALS, sendSignal, spawnProgram, stopCh
 
 /** A process that has not ended this long after the request to stop is killed. */
 const STOP_TIMEOUT_MS = 5_000;
-/** The longest wait until the links of an isolated node are closed. A paused node does not close its links. */
-const ISOLATE_TIMEOUT_MS = 2_000;
+/** The longest wait until the nodes confirm a partition. */
+const ISOLATE_TIMEOUT_MS = 5_000;
 const POLL_MS = 2;
 
 interface SupervisedProcess {
@@ -24,8 +24,8 @@ interface SupervisedProcess {
   isPaused: boolean;
   /** The node is cut off from the other nodes, see `isolate`. */
   isIsolated: boolean;
-  /** The names of the processes to which it has a link, according to its events. */
-  readonly links: Set<string>;
+  /** The last line for `withPartition`, until the node has echoed it. */
+  unconfirmed: string | null;
 }
 
 export class Supervisor {
@@ -81,7 +81,7 @@ export class Supervisor {
       isStopping: false,
       isPaused: false,
       isIsolated: false,
-      links: new Set(),
+      unconfirmed: null,
     };
     this.#processes.set(name, process);
     return this.#run(process);
@@ -117,19 +117,17 @@ export class Supervisor {
   }
 
   /**
-   * Breaks the links between a node and all other nodes. Clients still reach it. Resolves when the links are closed.
+   * Breaks the links between a node and all other nodes. Clients still reach it. Resolves when no message gets through.
    *
    * @throws ConclaveError
    */
   async isolate(name: string): Promise<void> {
-    const process = this.#find(name);
-    process.isIsolated = true;
+    this.#find(name).isIsolated = true;
     for (const node of this.#nodes) this.#sendUnreachable(node);
-    const isLinked = (): boolean =>
-      process.command === "node" &&
-      this.#nodes.some(({ child, isPaused, links }) => child !== null && !isPaused && links.has(name));
+    const isPending = (): boolean =>
+      this.#nodes.some(({ child, isPaused, unconfirmed }) => child !== null && !isPaused && unconfirmed !== null);
     const endMs = performance.now() + ISOLATE_TIMEOUT_MS;
-    while (isLinked() && performance.now() < endMs) await sleep(POLL_MS);
+    while (isPending() && performance.now() < endMs) await sleep(POLL_MS);
   }
 
   /** Allows links to other nodes again. @throws ConclaveError */
@@ -152,9 +150,11 @@ export class Supervisor {
   }
 
   /** Tells a node to which other nodes it must not connect; see `withPartition`. */
-  #sendUnreachable({ name, child, isIsolated }: SupervisedProcess): void {
+  #sendUnreachable(process: SupervisedProcess): void {
+    const { name, child, isIsolated } = process;
     const unreachable = this.#nodes.filter((other) => other.name !== name && (isIsolated || other.isIsolated));
-    child?.stdin.write(`${JSON.stringify(unreachable.map((other) => other.name))}\n`);
+    process.unconfirmed = JSON.stringify(unreachable.map((other) => other.name));
+    child?.stdin.write(`${process.unconfirmed}\n`);
   }
 
   #find(name: string): SupervisedProcess {
@@ -172,25 +172,22 @@ export class Supervisor {
     const logArgs = ["--log-format", "json", "--log-level", "debug"];
     const child = spawnProgram(COMMAND_LINE, [command, ...args, ...logArgs], { isServer: true });
     Object.assign(process, { child, isStopping: false, isPaused: false });
-    process.links.clear();
     if (child.pid !== undefined) this.#emit({ type: "child-started", child: name, pid: child.pid });
     child.stdin.on("error", () => {}); // A write fails if the process has ended, which `close` reports.
     this.#sendUnreachable(process);
     return new Promise((resolve, reject) => {
       let failure: { readonly code: ErrorCode; readonly message: string } | null = null;
       createInterface({ input: child.stdout }).on("line", (line) => {
+        if (line === process.unconfirmed) process.unconfirmed = null;
         const entry = parseLog(line);
         if (entry === null) return;
         this.#onLog(entry);
         const { event } = entry;
-        // A node's process may also run a directory, which has its own name in the log.
-        const isOwn = entry.process === name;
-        if (event.type === "link-up" && isOwn) process.links.add(event.peer);
-        if (event.type === "link-lost" && isOwn) process.links.delete(event.peer);
         if (event.type === "failed") {
           failure = { code: isErrorCode(event.code) ? event.code : "CLOSED", message: event.error };
         }
-        if (event.type === "listening" && isOwn) resolve();
+        // A node's process may also run a directory, which listens first.
+        if (event.type === "listening" && entry.process === name) resolve();
       });
       createInterface({ input: child.stderr }).on("line", (line) => {
         failure ??= { code: "CLOSED", message: line };
