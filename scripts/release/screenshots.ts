@@ -1,13 +1,19 @@
-/** `npm run screenshots`: takes the pictures of the guides, from a simulated cluster, so that they show the same every time. */
+/** `npm run screenshots [election | tutorial]`: takes the pictures of the guides. */
 
+import { writeFileSync } from "node:fs";
 import * as path from "node:path";
-import { chromium } from "playwright-core";
+import { stripVTControlCharacters } from "node:util";
+import { chromium, type Page } from "playwright-core";
 import { serveReplay } from "../../src/tools/cli/replay-page.ts";
 import { RecordedRun } from "../../src/tools/cli/simulate/recorded-run.ts";
 import { simulate } from "../../src/tools/simulation/index.ts";
+import { closeTerminals } from "../../test/end-to-end/terminal.ts";
+import { followTutorial } from "../../test/end-to-end/tutorial.ts";
+import { encodePalettePng } from "./palette-png.ts";
 
-const FILE = path.join(import.meta.dirname, "..", "..", "src", "guides", "images", "election.png");
+const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "guides", "images");
 const SIZE = { width: 1280, height: 860 };
+const TUTORIAL_SIZE = { width: 1280, height: 634 };
 const NODES = 5;
 const MAX_SEED = 500;
 
@@ -33,13 +39,53 @@ async function findElection() {
   throw new Error("No simulation began with a crash of the leader, and had at most one more.");
 }
 
-const { replay, atMs } = await findElection();
+/** Saves the top of the page. The browser decodes its own screenshot, because Node can't read a PNG. */
+async function save(page: Page, file: string, size: { width: number; height: number }): Promise<void> {
+  const png = await page.screenshot({ clip: { x: 0, y: 0, ...size } });
+  const rgba = await page.evaluate<string>(`(async () => {
+    const image = await createImageBitmap(new Blob([Uint8Array.fromBase64("${png.toString("base64")}")]));
+    const context = new OffscreenCanvas(image.width, image.height).getContext("2d");
+    context.drawImage(image, 0, 0);
+    return new Uint8Array(context.getImageData(0, 0, image.width, image.height).data.buffer).toBase64();
+  })()`);
+  writeFileSync(path.join(FOLDER, file), encodePalettePng(Buffer.from(rgba, "base64"), size.width));
+  console.log(file);
+}
+
+/** The picture of the front page shows a simulated cluster. */
+async function takeElection(): Promise<void> {
+  const { replay, atMs } = await findElection();
+  const page = await browser.newPage({ viewport: SIZE, timezoneId: "UTC" });
+  const { url } = await serveReplay(replay);
+  await page.goto(`${url}#cluster@${atMs}`);
+  await page.getByText(/^At the end:/).waitFor();
+  await save(page, "election.png", SIZE);
+}
+
+/** The pictures of the tutorial show the real demo. Copy the printed output into the tutorial, so that both agree. */
+async function takeTutorial(): Promise<void> {
+  const screen = await followTutorial(async (file, url) => {
+    const page = await browser.newPage({ viewport: SIZE, timezoneId: "UTC" });
+    await page.goto(url);
+    await page.getByRole("heading", { level: 1, name: "It works, but" }).waitFor();
+    if (file === "raft-vote.png") {
+      await page.getByRole("button", { name: "Watch an election" }).click();
+      await page.getByRole("button", { name: "Vote", exact: true }).click();
+      await page.getByText("It votes for itself").waitFor();
+    }
+    await save(page, file, TUTORIAL_SIZE);
+    await page.close();
+  });
+  console.log(stripVTControlCharacters(screen.replace(/[^\n]*\[J/g, "")));
+}
+
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--disable-dev-shm-usage"] });
-const page = await browser.newPage({ viewport: SIZE, timezoneId: "UTC" });
-const { url } = await serveReplay(replay);
-await page.goto(`${url}#cluster@${atMs}`);
-await page.getByText(/^At the end:/).waitFor();
-await page.screenshot({ path: FILE });
-await browser.close();
-console.log(FILE);
+const [, , only] = process.argv;
+try {
+  if (only !== "tutorial") await takeElection();
+  if (only !== "election") await takeTutorial();
+} finally {
+  await closeTerminals();
+  await browser.close();
+}
 process.exit(0);

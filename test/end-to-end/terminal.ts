@@ -21,7 +21,7 @@ export class Terminal {
   #isLate = false;
   #wake = (): void => {};
 
-  constructor(words: readonly string[], env: NodeJS.ProcessEnv) {
+  constructor(words: readonly string[], env: NodeJS.ProcessEnv, timeoutMs = TIMEOUT_MS) {
     // Without `exec`, Ctrl-C could end the shell instead of the script.
     const command = `exec ${words.map((word) => `'${word}'`).join(" ")}`;
     this.#child = spawn(SCRIPT, ["-qefc", command, "/dev/null"], { env, stdio: ["pipe", "pipe", "inherit"] });
@@ -32,7 +32,7 @@ export class Terminal {
     const timeout = setTimeout(() => {
       this.#isLate = true;
       this.#wake();
-    }, TIMEOUT_MS);
+    }, timeoutMs);
     this.ended = new Promise((resolve) => {
       this.#child.once("close", (code) => {
         clearTimeout(timeout);
@@ -98,14 +98,15 @@ export async function onTerminal(
   nodes: number,
   body: (terminal: Terminal, cluster: Cluster) => Promise<void>,
   env: Readonly<Record<string, string>> = { FORCE_COLOR: "0" },
+  { settings = {}, timeoutMs = TIMEOUT_MS } = {},
 ): Promise<void> {
-  const cluster = await Cluster.prepare(nodes);
+  const cluster = await Cluster.prepare(nodes, settings);
   const [command, rest] = scriptCommand("start-cluster.ts");
   const words = [command, ...rest, "--config", cluster.configFile, "--data-dir", cluster.dataDir];
   // All variables that influence colours.
   const { FORCE_COLOR: _force, NO_COLOR: _no, CI: _ci, COLORTERM: _term, ...inherited } = process.env;
   const CONCLAVE_HISTORY = path.join(cluster.folder, "history");
-  const terminal = new Terminal(words, { ...inherited, TERM: "xterm", CONCLAVE_HISTORY, ...env });
+  const terminal = new Terminal(words, { ...inherited, TERM: "xterm", CONCLAVE_HISTORY, ...env }, timeoutMs);
   started.push({ terminal, cluster });
   await body(terminal, cluster);
   await terminal.exit();

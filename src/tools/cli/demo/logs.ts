@@ -46,8 +46,8 @@ export const logsCommand = (dataDir: string): ConsoleCommand => ({
     const length = Math.min(limit, lastIndex);
     const indexes = Array.from({ length }, (_, i) => lastIndex - length + 1 + i);
     const rows = indexes.map((index) => [String(index), ...logs.map((log) => cellText(log, index, logs))]);
-    print(table([["index", ...logs.map(({ id, role }) => `${colourOf(id)(id)} ${role}`)], ...rows]));
-    if (rows.flat().some((cell) => cell.includes(NOT_COMMITTED))) print(colours.dim("(?) is not committed"));
+    const text = table([["index", ...logs.map(({ id, role }) => `${colourOf(id)(id)} ${role}`)], ...rows]);
+    print(text.includes(NOT_COMMITTED) ? `${text}\n${colours.dim("(?) marks an entry that is not committed.")}` : text);
   },
 });
 
