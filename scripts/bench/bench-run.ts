@@ -48,7 +48,7 @@ export class BenchRun {
   /**
    * Starts a load process for the duration of `use`.
    *
-   * @param title the text that `show` displays meanwhile
+   * @param title the text that `show` displays
    */
   withLoad<Result>(job: LoadJob, title: string, use: (load: LoadProcess) => Promise<Result>): Promise<Result> {
     return this.withLoads([job], title, ([load]) => {

@@ -104,7 +104,7 @@ inBrowser("a visitor with a limited secret sees only the data that it allows, an
       const page = await browser.newPage();
       await page.goto(`${url}#data`);
       await page.getByRole("row", { name: "public/1 shown" }).waitFor();
-      await page.getByText("The secret does not allow to list them.").first().waitFor();
+      await page.getByText("The secret does not allow listing these names.").first().waitFor();
       assert.is(await page.getByText("secret/1").count(), 0);
       await heading(page, "This page shows only data.");
       assert.is(await page.getByRole("link", { name: "Members" }).count(), 0);

@@ -5,7 +5,9 @@ import { createHash } from "node:crypto";
 import * as path from "node:path";
 import { promisify } from "node:util";
 
-/** The program has this name on every system. On Windows, `node_modules/.bin` has only scripts for shells. */
+/**
+ * The path of Bun, which is called `bun.exe` on every system. On Windows, `node_modules/.bin` has only shell scripts.
+ */
 const BUN = path.join(import.meta.dirname, "..", "..", "..", "node_modules", "bun", "bin", "bun.exe");
 
 /** The options of `Bun.build`. With `compile`, it writes scripts and styles into the document. */
@@ -17,7 +19,9 @@ const OPTIONS = {
   banner: "/*! Contains lit-html. Copyright 2017 Google LLC. SPDX-License-Identifier: BSD-3-Clause */",
 };
 
-/** Uses a process of its own, so that a node that runs from the sources does not keep a bundler in its memory. */
+/**
+ * Builds the page in a child process, so that a node that runs from the sources does not keep a bundler in its memory.
+ */
 export async function buildPage(): Promise<string> {
   const program = `await Bun.write(Bun.stdout, (await Bun.build(${JSON.stringify(OPTIONS)})).outputs[0])`;
   // Otherwise Bun chooses the development builds of dependencies.

@@ -1,6 +1,6 @@
-/** The live page. In the published package, the build replaces this module by one that contains the page. */
+/** The live page. In the published package, the build replaces this module by a module with the finished page. */
 
-/** Not a literal in the import, because the package on JSR does not contain this module. */
+/** A variable, and not a literal in the import, because the package on JSR does not contain this module. */
 const BUILDER: string = "./build-page.ts";
 let page: Promise<string> | undefined;
 

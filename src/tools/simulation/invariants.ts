@@ -121,7 +121,7 @@ export const INVARIANTS = {
   "schedule-exact":
     "A schedule runs once for each of its times, and never early. Missed runs are made up if its options say so.",
   "topics-exact":
-    "Subscribers get each message at most once and in the same order, and are told of a gap if they miss a message.",
+    "Subscribers get each message at most once and in the same order, and get `onGap` if they miss a message.",
   "presence-exact": "The joins and leaves of a member alternate, and a member sees itself in the list.",
   "backup-exact":
     "A backup holds the state of all machines at one moment of the call, and a restore yields exactly that state.",

@@ -1,4 +1,6 @@
-/** The actions on nodes: whether the page may run them, and what follows from them. */
+/**
+ * The actions on nodes, such as "Kill": whether the page may run them, and the texts that describe their consequences.
+ */
 
 import type { Access, NodeAction } from "../../../transport/protocol/live-data.ts";
 import { isUp, type Moment, type NodeView } from "./moment.ts";
@@ -22,7 +24,7 @@ export const LABELS: Readonly<Record<ActionType, string>> = {
 export const whyReadOnly = (access: Access | null): string | null =>
   access === null ? "To change the members, run: npx --no-install conclave ui" : null;
 
-/** Returns the actions that make sense for a process now. There are none if this page does not control it. */
+/** Returns the actions that make sense for a process now. There are none if this page does not control the process. */
 export function processActions(access: Access | null, id: string): readonly ActionType[] {
   const process = access?.processes?.[id];
   if (process === undefined) return [];
@@ -31,7 +33,7 @@ export function processActions(access: Access | null, id: string): readonly Acti
   return isRunning ? ["kill", isPaused ? "resume" : "pause", partition] : ["restart", partition];
 }
 
-/** Returns what follows from an action, for the question before it. */
+/** Describes the consequences of an action, for the dialog that asks for confirmation. */
 export function describeConsequence({ type, id }: NodeAction, moment: Moment): string {
   const { voters, leader } = moment;
   const others = voters.filter((node) => node.id !== id);
@@ -58,14 +60,14 @@ export function describeConsequence({ type, id }: NodeAction, moment: Moment): s
   }
 }
 
-/** Returns how many of `count` voters may fail, if `up` of them work. */
+/** Returns a text that says how many of `count` voters may fail, if `up` of them work. */
 function failuresText(count: number, up: number): string {
   const spare = up - Math.floor(count / 2) - 1;
   if (spare < 0) return "too few of them work for a majority";
   return spare === 0 ? "none of them may fail" : `${spare} of them may fail`;
 }
 
-/** Returns whether the cluster works with only these voters, while the others remain members. */
+/** Returns a text that says whether the cluster works if only the voters in `left` run, and no member is removed. */
 function lossText(left: readonly NodeView[], { voters, majority }: Moment): string {
   const up = left.filter(isUp).length;
   const remaining = `${up} of ${voters.length} voters ${verb(up, "is", "are")} left`;

@@ -1,9 +1,9 @@
 /**
- * Estimates how much the clocks of the nodes differ, so that all records fit on one time axis: the clock of the first node that
- * answered.
+ * Estimates how much the clocks of the nodes differ, so that all records fit on one time axis. The time axis is the
+ * clock of the first node that has answered.
  */
 
-/** Limits of the difference between a node's clock and the browser's, from one request. */
+/** The bounds that one request gives for the difference between a node's clock and the browser's clock. */
 interface Bounds {
   readonly lowerMs: number;
   readonly upperMs: number;
@@ -19,7 +19,9 @@ export class Clocks {
   #reference: string | null = null;
   #referenceMs = 0;
 
-  /** Adds a request that the browser sent and received at these times, and that the node answered at `nodeMs` by its own clock. */
+  /**
+   * Adds the times of one request. `sentMs` and `receivedMs` are by the browser's clock, and `nodeMs` by the node's.
+   */
   add(id: string, sentMs: number, receivedMs: number, nodeMs: number): void {
     const samples = this.#samples.get(id) ?? [];
     this.#samples.set(id, samples);
@@ -44,7 +46,7 @@ export class Clocks {
     const lower = Math.max(...samples.map(({ lowerMs }) => lowerMs));
     const upper = Math.min(...samples.map(({ upperMs }) => upperMs));
     if (samples.length === 0) return this.#referenceMs;
-    // A clock was set, so the samples contradict each other.
+    // If the samples contradict each other, a clock was set. Then only the newest sample is kept.
     if (lower > upper) {
       samples.splice(0, samples.length - 1);
       return this.#offsetOf(id);

@@ -32,11 +32,11 @@ export interface Page {
   readonly oldest: () => number;
   readonly isReplay: () => boolean;
   readonly range: () => Range;
-  /** The times of all sentences, oldest first. */
+  /** Returns the times of all items in "What happened", oldest first. */
   readonly events: () => readonly number[];
   readonly select: (node: string | null) => void;
   readonly showView: (address: Address) => void;
-  /** The user has chosen a moment, or paused or continued. */
+  /** Called when the user has chosen a moment, or has paused or continued the playback. */
   readonly changed: () => void;
 }
 
@@ -45,14 +45,14 @@ export interface Address {
   readonly tab: string;
   /** The listing that is shown, if any. */
   readonly command: CommandWords | null;
-  /** The moment that is shown. Only the Cluster tab has one. */
+  /** The moment that is shown. Null for the present, and on all tabs but Cluster. */
   readonly atMs: number | null;
 }
 
 /** Parses an address such as `#cluster@1766510000000` or `#jobs/mails/failed`. */
 export function parseAddress(hash: string): Address {
   const [path = "", at] = hash.replace("#", "").split("@");
-  // Unlike `decodeURIComponent`, this accepts any text.
+  // Decodes with `URLSearchParams`, because `decodeURIComponent` throws for invalid text.
   const words = path.split("/").map((word) => new URLSearchParams(`w=${word}`).get("w") ?? "");
   const [name = ""] = words;
   const tab = TABS.get(name);
@@ -102,7 +102,7 @@ function connectKeys(page: Page): void {
     if (element("legend").matches(":popover-open")) return;
     // On the other tabs, these keys scroll.
     if (element("view-cluster").hidden && target !== element("plot")) return;
-    // The focused element uses these keys itself.
+    // A focused button needs the space key itself.
     if (event.key === " " && target instanceof HTMLButtonElement) return;
     const action = keys[event.key.length === 1 ? event.key.toLowerCase() : event.key];
     if (action === undefined) return;

@@ -1,4 +1,4 @@
-/** Draws what is below the log: an entry's way to the disks, or the selected node. */
+/** Draws the area below the log. It shows when an entry reached each disk, or the details of the selected node. */
 
 import { colourOfTerm, element } from "./dom.ts";
 import { entryToShow, progressOf, timesOf } from "./entry.ts";
@@ -9,7 +9,10 @@ import { html, nothing, render, svg, type TemplateResult } from "./template.ts";
 import { duration } from "./text.ts";
 
 const ROW = 16;
-/** States are sampled 20 times per second. Above this rate, the times of single entries are not exact. */
+/**
+ * Above this number of entries per second, single entries are not shown, because the nodes record only 20 states per
+ * second.
+ */
 const MAX_FOLLOWED_RATE = 20;
 const CHARACTER_WIDTH = 7.2;
 const EXACT_MS = 5;
@@ -71,7 +74,7 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Templat
   });
   const height = moment.nodes.length * ROW + 22;
   const [onDisk, all] = [writtenMs.length, voters.length];
-  // States are samples, and the newest one may be older than the commit.
+  // The commit time is not always exact, because the states of the nodes are only samples.
   const isExact = committedMs !== null && committedMs - (writtenMs[majority - 1] ?? scaleMs) < EXACT_MS;
   const x = committedMs === null ? left : xOf(committedMs);
   const pending =

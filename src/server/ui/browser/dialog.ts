@@ -9,14 +9,15 @@ import type { Server } from "./server.ts";
 
 interface Question {
   readonly action: PageAction;
-  /** Gets the answer of the server. */
+  /** Called with the answer of the server. */
   onDone(answer: string): void;
 }
 
 /**
- * Buttons with `data-action` and `data-id`, and the form that adds a node, open the dialog.
+ * Makes the buttons with `data-action` and `data-id`, and the form that adds a node, open the dialog.
  *
- * @returns a function that opens it for the button of a listing, and resolves only if its command succeeds
+ * @returns a function that opens the dialog for a button of a listing. Its promise resolves only if the button's
+ * command succeeds.
  */
 export function connectDialog(server: Server, present: () => Moment): (button: Button) => Promise<string> {
   const dialog = element<HTMLDialogElement>("dialog");

@@ -10,11 +10,14 @@ export function element<T extends Element = HTMLElement>(id: string): T {
   return found as unknown as T;
 }
 
-/** Leaves an element unchanged if it has this text, so that a selection stays, and screen readers do not repeat it. */
+/**
+ * Sets the text of an element. An equal text is not set again, so that a selection stays, and screen readers do not
+ * repeat it.
+ */
 export function setText(id: string, text: string): void {
   const target = element(id);
   if (target.textContent !== text) target.textContent = text;
 }
 
-/** The colour of a term. Neighbouring terms have different ones. */
+/** Returns the colour of a term. Consecutive terms have different colours. */
 export const colourOfTerm = (term: number): string => `var(--term${((term + 2) % 3) + 1})`;

@@ -17,7 +17,7 @@ export interface Election {
   readonly cause: "leader-lost" | "timeout" | "transfer" | "first";
   /** The leader that was lost or that handed over. */
   readonly previous: string | null;
-  /** The slow part, from vote to vote. */
+  /** The part that slow playback shows, divided into steps from one vote message to the next. */
   readonly paces: readonly Pace[];
 }
 
@@ -29,7 +29,7 @@ export interface Pace {
 }
 
 const STARTS = ["pre-vote-started", "election-started"];
-/** Earlier attempts are shown at full speed. */
+/** Slow playback covers at most this much time before the victory. Earlier attempts are shown at full speed. */
 const MAX_SLOW_MS = 1_500;
 const LEAD_IN_MS = 20;
 /** Time for the first entry of the new leader to be committed. */
@@ -42,7 +42,7 @@ const MAX_LINKS_LOST_MS = 3_000;
 const MIN_SHOWN_MS = 600;
 const MAX_SHOWN_MS = 3_500;
 const SHOWN_PER_MS = 150;
-/** Of an election with many votes, only the end is shown slowly. */
+/** If an election would take longer than this to show, only its end is shown slowly. */
 const MAX_SHOWN_TOTAL_MS = 30_000;
 /** About the time until the first entry of a leader is committed. */
 const FIRST_COMMIT_MS = 10;

@@ -6,16 +6,16 @@ import type { Moment } from "./moment.ts";
 export interface EntryTimes {
   readonly index: number;
   readonly appendedMs: number;
-  /** Null while it is not committed. */
+  /** Null while the entry is not committed. */
   readonly committedMs: number | null;
   readonly diskMs: ReadonlyMap<string, number>;
 }
 
-/** An entry's way to the disks, as known at a moment. All times are in milliseconds since it was appended. */
+/** The progress of an entry, as known at a moment. All times are in milliseconds since the entry was appended. */
 interface EntryProgress {
-  /** Null while it is not committed. */
+  /** Null while the entry is not committed. */
   readonly committedMs: number | null;
-  /** The nodes that have it on their disks. */
+  /** For each node that has the entry on its disk, the time at which it was written. */
   readonly diskMs: ReadonlyMap<string, number>;
 }
 
@@ -30,7 +30,10 @@ const WRITE_MS = 400;
 const CHOICE = 30;
 const CHOICE_MS = 1_000;
 
-/** Returns the entry to show: the newest one if the picture stands still, otherwise one that is on the disks already. */
+/**
+ * Returns the index of the entry to show. While playback is paused, that is one of the newest entries. During playback,
+ * it is an entry that is already committed.
+ */
 export function entryToShow(
   history: History,
   { leader, atMs, lastIndex, majority }: Moment,
@@ -69,7 +72,8 @@ function durationOf({ appendedMs, committedMs, diskMs }: EntryTimes, majority: n
 export function progressOf(times: EntryTimes, { voters, majority }: Moment, untilMs: number): EntryProgress {
   const { appendedMs, committedMs, diskMs } = times;
   const majorityMs = voters.flatMap(({ id }) => diskMs.get(id) ?? []).sort((a, b) => a - b)[majority - 1];
-  // The clocks of the nodes are only aligned to a fraction of a millisecond.
+  // Never shows a commit before the majority's writes, although the aligned clocks may be off by a fraction of a
+  // millisecond.
   const exactMs = committedMs === null ? null : Math.max(committedMs, majorityMs ?? 0);
   return {
     committedMs: exactMs === null || exactMs > untilMs ? null : exactMs - appendedMs,

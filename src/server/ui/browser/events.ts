@@ -1,4 +1,4 @@
-/** Shows "What happened": a list of sentences, each of which leads to its moment. */
+/** Draws the list "What happened". A click on an item shows its moment. */
 
 import { colourOfTerm, element } from "./dom.ts";
 import { EVENTS } from "./marks.ts";

@@ -34,7 +34,7 @@ export function timeOfStep(history: History, election: Election, step: number): 
 function withoutElection({ leader, voters, majority, candidates }: Moment): string {
   if (leader !== null && voters.length === 1) return `${leader.id} is the only voter, so it commits each entry alone.`;
   if (leader !== null) {
-    return `${leader.id} sends every change to the others, and heartbeats in between. As long as they receive them, no node asks for votes.`;
+    return `${leader.id} sends every change to the other nodes, and heartbeats in between. As long as these arrive, no node asks for votes.`;
   }
   const up = voters.filter(isUp);
   if (up.length >= majority) return "The nodes wait for a leader.";
@@ -90,7 +90,7 @@ function explainElection(history: History, moment: Moment, election: Election): 
     const votes = votesFor(history, candidate, atMs).length;
     return at(
       2,
-      `${candidate.id} begins term ${candidate.state?.term}, the next numbered period with at most one leader. It votes for itself, and asks the others. It has ${votes} and needs ${majority}, a majority: two majorities always share a node, and that votes once per term.`,
+      `${candidate.id} begins term ${candidate.state?.term}, the next numbered period with at most one leader. It votes for itself, and asks the others. It has ${votes} and needs ${majority}, a majority: two majorities always share a node, and that node votes once per term.`,
     );
   }
 

@@ -1,4 +1,4 @@
-/** Collects what the nodes have recorded, on one time axis. Of a running cluster, it keeps the last ten minutes. */
+/** Collects what the nodes have recorded, on one time axis. For a running cluster, it keeps the last ten minutes. */
 
 import type { Hosting } from "../../../transport/protocol/hosting.ts";
 import type { RecordedMessage, RecordedState, Recording, TimedRecord } from "../../../transport/protocol/recording.ts";
@@ -135,7 +135,11 @@ export class History {
     return found;
   }
 
-  /** Adds an answer. `aheadMs`: how far the node's clock is ahead of the time axis. */
+  /**
+   * Adds the answer of a node.
+   *
+   * @param aheadMs how far the node's clock is ahead of the time axis
+   */
   add(recording: Recording, aheadMs: number, answeredMs: number): void {
     const node = this.node(recording.id);
     if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs, answeredMs);
@@ -152,7 +156,11 @@ export class History {
     if (recording.endMs === null) this.#prune(answeredMs - HISTORY_MS);
   }
 
-  /** Notes that a node does not answer. `isDown`: its host refuses the connection. */
+  /**
+   * Notes that a node does not answer.
+   *
+   * @param isDown true if its host refuses the connection
+   */
   addSilence(id: string, isDown: boolean, noticedMs = 0): void {
     const node = this.node(id);
     if (node.outages.at(-1)?.toMs === null) return;
@@ -237,13 +245,13 @@ export class History {
     insert(this.events, { atMs, node: node.id, event });
     const change = stateChange(event, node.id);
     const previous = node.states[lastBefore(node.states, atMs)];
-    // States are recorded less often than roles change in an election.
+    // Derives a state from the event, because roles change faster in an election than states are recorded.
     if (change !== null && previous !== undefined) {
       const state = { ...previous, ...change, atMs };
       insert(node.states, state);
       this.#noteLeader(state);
     }
-    // A node that starts or catches up reports old configurations again.
+    // Skips old configurations, which a node reports again when it starts or catches up.
     const index = event["index"] as number;
     if (event.type === "configuration-changed" && index >= this.#configurationIndex) {
       this.#configurationIndex = index;
@@ -253,7 +261,7 @@ export class History {
   }
 
   #addSent(sent: Timed & Pick<MessageAt, "from" | "to" | "message">): void {
-    // Only the sender records samples of the other messages.
+    // Heartbeats and entries have no matching record, because only the sender records samples of them.
     const hasPair = !["heartbeat", "append-entries"].includes(sent.message.type);
     const pair = hasPair ? this.#findPair(sent, false) : null;
     const receivedMs = pair?.receivedMs ?? null;
@@ -309,7 +317,7 @@ export class History {
   }
 }
 
-/** Returns what an event says about the state of the node that emits it. */
+/** Returns the fields of a node's state that one of its events changes, or null. */
 function stateChange(event: EventFields, node: string): Partial<StateAt> | null {
   const term = event["term"] as number;
   switch (event.type) {

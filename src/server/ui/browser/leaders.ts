@@ -31,7 +31,10 @@ function factsOf(history: History): Facts {
 /** Links of a process that has ended are lost within this time. */
 const LINK_LOST_MS = 3_000;
 
-/** Returns the outages of a node. The other nodes notice the end of a process before the page does. */
+/**
+ * Returns the outages of a node. Their starts are corrected by the records of the other nodes, which notice the end of
+ * a process before the page does.
+ */
 export const outagesOf = (history: History, node: NodeHistory): readonly Outage[] =>
   factsOf(history).outages.get(node) ?? [];
 

@@ -15,9 +15,9 @@ const MAX_POLL_MS = 10_000;
 const PAUSE_FACTOR = 5;
 
 /**
- * Shows the listing that the address names, and requests it again and again while `isActive` returns true.
+ * Shows the listing that the address names, and polls it while `isActive` returns true.
  *
- * @param ask opens the question of a button, and resolves with the answer of its command
+ * @param ask opens the dialog for a button, and resolves with the answer of the button's command
  */
 export function connectListing(
   server: Server,

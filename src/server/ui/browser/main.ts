@@ -26,13 +26,13 @@ import { connectTheme } from "./theme.ts";
 import { drawTimeline, type Range } from "./timeline.ts";
 import { verdictOf } from "./verdict.ts";
 
-/** The newest records of all nodes have arrived after this time. */
+/** The live view is this far behind the present, so that the records of all nodes have arrived. */
 const DELAY_MS = 700;
-/** 30 frames per second at most: the page may stay open for days. */
+/** Limits drawing to about 30 frames per second, because the page may stay open for days. */
 const FRAME_MS = 30;
 const TEXT_INTERVAL_MS = 100;
 const CHART_INTERVAL_MS = 250;
-/** The speed at which messages are drawn if the picture stands still: those of the last 10 ms are visible. */
+/** The playback rate that is assumed for drawing messages during a pause. It shows the messages of the last 10 ms. */
 const PAUSED_RATE = 0.02;
 
 const pageUrl = location.href.replace(/\/?([?#].*)?$/, "/");
@@ -63,7 +63,7 @@ let frameMs = 0;
 let textMs = 0;
 let chartMs = 0;
 
-/** The newest moment that can be shown. It stops when no node answers. */
+/** Returns the newest moment that can be shown. That moment does not advance while no node answers. */
 const newest = (): number =>
   recordings.endMs ?? Math.min(recordings.clocks.toAxis(Date.now()), recordings.answeredMs + 500) - DELAY_MS;
 
@@ -218,7 +218,7 @@ function showView(next: Address): void {
   }
 }
 
-/** Opens the Cluster tab, and writes the moment to the address, which can be sent to a colleague. */
+/** Opens the Cluster tab, and writes the moment into the address, so that a user can share it as a link. */
 function showMoment(): void {
   const hash = `#cluster${!playback.isLive && !playback.isPlaying ? `@${Math.round(playback.atMs)}` : ""}`;
   globalThis.history[view === "cluster" ? "replaceState" : "pushState"](null, "", hash);

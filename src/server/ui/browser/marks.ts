@@ -35,7 +35,10 @@ const inBox = (size: number, content: unknown): TemplateResult =>
   html`<svg width="${Math.min(size, 28)}" height="${Math.min(size, 28)}"
     viewBox="${-size / 2} ${-size / 2} ${size} ${size}">${content}</svg>`;
 
-/** Returns a function that draws SVG. The legend calls it with the arguments of `example`. */
+/**
+ * Adds a meaning and a sample for the legend to a function that draws SVG. The sample is drawn with the arguments
+ * `example`.
+ */
 const shape = <Args extends unknown[]>(
   meaning: string,
   size: number,
@@ -43,7 +46,7 @@ const shape = <Args extends unknown[]>(
   ...example: NoInfer<Args>
 ) => Object.assign(draw, { meaning, sample: inBox(size, draw(...example)) });
 
-/** Returns a function that draws on the timeline. */
+/** Like `shape`, for a function that draws on the timeline. */
 function stroke<Args extends unknown[]>(
   meaning: string,
   draw: (pen: Pen, ...args: Args) => void,
@@ -154,7 +157,7 @@ export const NODES = part("Nodes", {
     RADII.voter,
   ),
   link: link("Both nodes run, whether or not they reach each other", "var(--line)", 1),
-  leaderLink: link("The same, and one is the leader", "var(--minor)", 0.55),
+  leaderLink: link("Both nodes run, and one of them is the leader", "var(--minor)", 0.55),
 });
 
 const letter = (meaning: string, sign: string, isFilled: boolean, ownColour?: string) =>
@@ -189,10 +192,10 @@ export const MESSAGES = part("Messages", {
 
 export const ELECTION = part("Election", {
   vote: ballot("A vote that the candidate has", 1),
-  preVote: ballot("A pre-vote that it has", 0.45),
-  noVote: ballot("One that it lacks", 0),
+  preVote: ballot("A pre-vote that the candidate has", 0.45),
+  noVote: ballot("A vote that the candidate lacks", 0),
   steps: styled(
-    "Its steps: done, shown now, to come",
+    "The steps of the election: done, shown now, to come",
     html`<ol class="steps"><li class="done"></li><li class="current"></li><li></li></ol>`,
   ),
 });
@@ -204,7 +207,7 @@ export const LOG = part("Log", {
   ),
   written: styled("On its disk, not known as committed", html`<span class="key"><i class="written">2</i></span>`),
   part: styled(
-    "Narrower: it has only some of the entries that a cell stands for",
+    "Narrower: the node has only some of the entries that a cell stands for",
     html`<span class="key"><i class="committed" .style="${"width: 8px"}"></i></span>`,
   ),
   missing: styled("Not on its disk", html`<span class="key"><i class="missing"></i></span>`),
@@ -221,7 +224,7 @@ export const LOG = part("Log", {
     TERM,
   ),
   commit: shape(
-    "There: when it was committed",
+    "Below the log: when the entry was committed",
     20,
     (x: number, from: number, to: number) =>
       svg`<path d="M${x} ${from}V${to}" stroke="var(--ink)" stroke-width="1.5"/>`,
@@ -253,7 +256,7 @@ export const TIMELINE = part("Timeline", {
     TERM,
   ),
   leader: stroke(
-    "It leads",
+    "The node leads",
     (pen, x: number, y: number, width: number, height: number, colour: string) =>
       pen.fill(colour, x, y + 1, Math.max(3, width - 1), height - 2, 2),
     -14,
@@ -263,7 +266,7 @@ export const TIMELINE = part("Timeline", {
     TERM,
   ),
   diskFull: stroke(
-    "Its disk is full",
+    "The disk of the node is full",
     (pen, x: number, y: number, width: number) => {
       for (const top of [y - 2.5, y + 1]) pen.fill("var(--warn)", x, top, width, 1.5);
     },
@@ -272,14 +275,14 @@ export const TIMELINE = part("Timeline", {
     28,
   ),
   failure: stroke(
-    "It went down, or stopped answering",
+    "The node went down, or stopped answering",
     (pen, x: number, y: number) =>
       pen.line("var(--bad)", 2, [[x - 3, y - 3], [x + 3, y + 3], null, [x + 3, y - 3], [x - 3, y + 3]]),
     0,
     0,
   ),
   outage: stroke(
-    "It is away",
+    "The node is down, or does not answer",
     (pen, from: number, y: number, width: number) => {
       for (let x = from + 2; x < from + width - 2; x += 6) pen.fill("var(--minor)", x, y - 0.5, 2, 1);
     },

@@ -1,4 +1,7 @@
-/** Draws the members and the buttons that change them, or else the connected processes. */
+/**
+ * Draws the members and the buttons that change them. If processes take turns to run one node, draws these processes
+ * instead.
+ */
 
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import type { Hosting } from "../../../transport/protocol/hosting.ts";
@@ -18,7 +21,7 @@ export interface MembersOptions {
 
 export function drawMembers(history: History, moment: Moment, { changes, access }: MembersOptions): void {
   const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
-  // A node that processes take turns to run has no members to change.
+  // If processes take turns to run a single node, there are no members to change.
   for (const id of ["member-list", "add-member"]) element(id).hidden = moment.hosting !== null;
   element("processes").hidden = moment.hosting === null;
   if (moment.hosting !== null) {

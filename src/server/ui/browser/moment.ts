@@ -12,7 +12,10 @@ import {
 import { type Leadership, leadershipAt, outagesOf } from "./leaders.ts";
 import { list } from "./text.ts";
 
-/** `up`: it takes part. `silent`: its host does not answer. `unknown`: the page has no records of it at this moment. */
+/**
+ * The page's contact with a node. `up`: the node takes part. `down`: its process has ended. `silent`: its host does not
+ * answer. `unknown`: the page has no records of the node at this moment.
+ */
 export type Contact = "up" | "down" | "silent" | "unknown";
 
 export interface NodeView {
@@ -114,7 +117,7 @@ function contactOf(
   outage: Outage | undefined,
   state: StateAt | null,
 ): Contact {
-  // The browser may be unable to read a node that works, for example because of a firewall.
+  // A node that has never answered may still work, for example behind a firewall. The links of other nodes tell.
   if ((history.nodes.get(id)?.answeredMs ?? 0) === 0) return hasLinks(history, id, atMs) ? "unknown" : "down";
   if (outage !== undefined) return outage.isDown ? "down" : "silent";
   return state === null ? "unknown" : "up";
@@ -146,7 +149,7 @@ function withLeadership(node: NodeView, { term, fromMs }: Leadership, others: re
   return { ...node, contact: "up", state: { ...state, role: "leader", leader: node.id }, sinceMs: fromMs };
 }
 
-/** Returns since when a node has the role and the term that it has at a moment. */
+/** Returns the time since which a node has had the role and the term that it has at `atMs`. */
 function roleSince({ states }: NodeHistory, atMs: number): number {
   let i = lastBefore(states, atMs);
   const state = states[i];
@@ -154,7 +157,7 @@ function roleSince({ states }: NodeHistory, atMs: number): number {
   return states[i]?.atMs ?? atMs;
 }
 
-/** Returns since when a node knows no leader, or `atMs` if it knows one. */
+/** Returns the time since which a node has known no leader, or `atMs` if it knows a leader. */
 function leaderlessSince(history: History, id: string, atMs: number): number {
   const { states } = history.node(id);
   const last = states.findLastIndex((state) => state.atMs <= atMs && state.leader !== null);
@@ -175,7 +178,7 @@ export function termOfEntry({ terms }: History, index: number, lastTerm: number)
   return Math.min(found === 0 ? first : found, lastTerm);
 }
 
-/** Returns the votes that a candidate has at a moment, with its own. */
+/** Returns the nodes whose votes a candidate has at a moment, including the candidate itself. */
 export function votesFor(history: History, candidate: NodeView, atMs: number): readonly string[] {
   const isPreVote = candidate.state?.role === "pre-candidate";
   const votes = new Set([candidate.id]);

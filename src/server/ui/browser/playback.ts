@@ -1,10 +1,10 @@
-/** The moment that the page shows: it follows the newest one, or plays and shows the past. */
+/** Controls the moment that the page shows. Playback follows the present, plays the past, or is paused. */
 
 import { type Election, electionAt } from "./elections.ts";
 
 /** How fast playback catches up with the newest moment after an election. */
 const CATCH_UP_RATE = 4;
-/** Below this distance, live playback only runs slightly faster, which is not visible. */
+/** If live playback is less than this far behind, it catches up at `CLOSE_RATE`, which is not visible. */
 const CLOSE_MS = 400;
 const CLOSE_RATE = 1.05;
 /** Live playback that is at most this far behind counts as the present. */
@@ -16,7 +16,7 @@ export class Playback {
   /** Whether playback follows the newest moment, apart from elections that it slows down. */
   isLive = true;
   slowsElections = true;
-  /** The time that passes per second of real time. */
+  /** The speed of playback; 1 is real time. */
   rate = 1;
 
   /** Advances playback by the real time that has passed in the browser, in milliseconds. */
@@ -29,7 +29,7 @@ export class Playback {
     if (pace !== undefined) this.rate = (pace.toMs - pace.fromMs) / pace.shownMs;
     else if (!this.isLive || behindMs < CLOSE_MS) this.rate = 1;
     else this.rate = CATCH_UP_RATE;
-    // Elections can follow each other faster than they are shown.
+    // Jumps to the present if it is far behind. Elections can follow each other faster than they are shown.
     const isFarBehind = this.isLive && election === null && behindMs > 60_000;
     const rate = this.isLive && this.rate === 1 ? CLOSE_RATE : this.rate;
     const nextMs = isFarBehind ? newestMs : Math.min(this.atMs + elapsedMs * rate, pace?.toMs ?? newestMs);
@@ -65,7 +65,11 @@ export class Playback {
     this.isPlaying = true;
   }
 
-  /** @param replay the first and the last moment of a replay, which begins again after its end; null for a running cluster */
+  /**
+   * Pauses or continues playback.
+   *
+   * @param replay the first and last moment of a replay, which starts again after its end; null for a running cluster
+   */
   toggle(replay: { readonly fromMs: number; readonly toMs: number } | null = null): void {
     if (replay !== null && !this.isPlaying && this.atMs >= replay.toMs) this.atMs = replay.fromMs;
     this.isPlaying = !this.isPlaying;

@@ -24,7 +24,7 @@ interface Source {
   after: number;
   startedMs: number;
   isBusy: boolean;
-  /** Whether the page knows the state of the node: it has answered, has refused the connection, or is silent. */
+  /** True once the page knows the state of the node: it has answered, has refused the connection, or is silent. */
   isTried: boolean;
   /** For each other source, the number of its answers since the last answer of this source. */
   readonly answersOfOthers: Map<Source, number>;
@@ -47,10 +47,10 @@ export class Recordings {
   readonly clocks = new Clocks();
   readonly #pageUrl: string;
   readonly #sources = new Map<string, Source>();
-  /** The URL on the server of this page, until its node has said its id. */
+  /** The source on the server of this page. It is polled separately until its node has told its id. */
   readonly #first: Source;
   #firstId: string | null = null;
-  /** The URL of the same node in the list of members. */
+  /** The URL that the list of members has for the node of `#first`. */
   #ownUrl: string | null = null;
   #answeredMs = 0;
   /** When the requests began again after a pause. */
@@ -74,7 +74,10 @@ export class Recordings {
     void this.#poll(null, this.#first);
   }
 
-  /** Call this when `isActive` has become true again. Old records are not the present, and their age is not a failure. */
+  /**
+   * Call this when `isActive` has become true again. The page then waits for new answers, so that it neither shows old
+   * records as the present nor reports their age as a failure.
+   */
   resume(): void {
     if (this.endMs !== null || Date.now() - this.#answeredMs < RECORD_AGE_MS) return;
     this.#resumedMs = Date.now();
@@ -84,7 +87,7 @@ export class Recordings {
     }
   }
 
-  /** Whether the page knows of each member that it answers, or that it does not. */
+  /** True once the page knows for each member whether it answers. */
   get isReady(): boolean {
     return this.#sources.size > 0 && [...this.#sources.values()].every(({ isTried }) => isTried);
   }
@@ -123,7 +126,8 @@ export class Recordings {
     } catch (error) {
       const isTimeout = error instanceof DOMException;
       if (!isTimeout) this.#noteSilence(id, true);
-      // A refusal counts only once another node has answered, and a timeout only if no node answers.
+      // A refused connection counts only once another node has answered. A timeout counts only if no node answers,
+      // because otherwise `#countAnswer` decides.
       const connection = this.connection(Date.now());
       source.isTried ||= isTimeout ? connection === "lost" : connection !== "connecting";
     } finally {
@@ -175,7 +179,8 @@ export class Recordings {
     if (endMs === null) {
       this.clocks.add(id, sentMs, receivedMs, recording.nowMs);
       const aheadMs = this.clocks.aheadMs(id);
-      // A tab that was frozen receives an answer long after it was sent. The node may have stopped since.
+      // Uses the node's time of the answer, not `receivedMs`. A frozen tab receives an answer late, and the node may
+      // have stopped since.
       this.history.add(recording, aheadMs, recording.nowMs - aheadMs);
     } else {
       const lastMs = records.at(-1)?.atMs ?? recording.startedMs;
@@ -192,7 +197,7 @@ export class Recordings {
       if (id === this.#firstId) this.#ownUrl = url;
       const known = this.#sources.get(id);
       if (known === undefined) this.#sources.set(id, createSource(url));
-      // Through a proxy, only the URL of the page itself reaches its node.
+      // Keeps the page's own URL for its own node. Behind a proxy, the URL in the list of members may not reach it.
       else if (id !== this.#firstId || new URL(url).origin === new URL(this.#pageUrl).origin) known.url = url;
     }
     const members = this.history.members.at(-1)?.members ?? [];
@@ -203,7 +208,10 @@ export class Recordings {
     }
   }
 
-  /** Does nothing while no node answers, because the fault is then probably between the nodes and this page. */
+  /**
+   * Notes that a node does not answer. Does nothing while no node answers, because the fault is then probably between
+   * the nodes and this page.
+   */
   #noteSilence(id: string | null, isDown: boolean): void {
     if (id === null || this.connection(Date.now()) !== "connected") return;
     this.history.addSilence(id, isDown, this.clocks.toAxis(Date.now()));

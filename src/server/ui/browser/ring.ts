@@ -16,7 +16,11 @@ const placeOf = (position: number, count: number): Point => {
   return { x: CENTRE.x + RADIUS * Math.cos(angle), y: CENTRE.y + RADIUS * Math.sin(angle) };
 };
 
-/** `rate`: how fast time passes in the picture. */
+/**
+ * Draws the ring.
+ *
+ * @param rate the speed of playback; 1 is real time
+ */
 export function drawRing(
   history: History,
   moment: Moment,
@@ -133,7 +137,7 @@ function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: n
   const length = Math.hypot(dx, dy) || 1;
   // An answer returns on the same side of the link on which its request came.
   const direction = message.type === "request-vote-response" ? -1 : 1;
-  // Between opposite nodes, the way leads around the text in the centre.
+  // Between opposite nodes, a message curves around the text in the centre.
   const isThroughCentre = Math.hypot((from.x + to.x) / 2 - CENTRE.x, (from.y + to.y) / 2 - CENTRE.y) < 20;
   const side = direction * (5 + (isThroughCentre ? 38 * Math.sin(Math.PI * progress) : 0));
   const x = from.x + dx * progress - (dy / length) * side;

@@ -7,13 +7,13 @@ import { html, nothing, render, type TemplateResult } from "./template.ts";
 import { clock, duration } from "./text.ts";
 import type { Verdict } from "./verdict.ts";
 
-/** The page shows an earlier state than the newest one. */
+/** Describes the present while the page shows an earlier moment. */
 interface Past {
   readonly newest: Verdict;
   readonly agoMs: number;
 }
 
-/** @param isRecording even the newest state is the past */
+/** @param isRecording true if the cluster is not running, so that even the newest state is in the past */
 export function drawVerdict(verdict: Verdict, past: Past | null = null, isRecording = false): void {
   const { level, title, details, advice } = verdict;
   element("verdict").className = `verdict ${level}`;

@@ -1,6 +1,7 @@
 /**
- * The templates of lit-html, for values of any type. lit-html takes an object with certain properties for a template or
- * an element, and throws if it is none. Here, every object that is not a template of this page is shown as JSON.
+ * Wraps the templates of lit-html, so that they accept values of any type. lit-html treats an object with certain
+ * properties as a template or an element, and throws if it is neither. The wrappers therefore show every object that is
+ * not a template of this page as JSON.
  */
 
 import { html as litHtml, svg as litSvg, type TemplateResult } from "lit-html";

@@ -21,5 +21,5 @@ export const milliseconds = (atMs: number): string =>
 export const shellWord = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
-/** Returns `does` or `do`, for example. */
+/** Picks the singular or the plural for a count, such as `does` or `do`. */
 export const verb = (count: number, one: string, many: string): string => (count === 1 ? one : many);

@@ -1,4 +1,4 @@
-/** Switches between light and dark. The first choice is that of the operating system. */
+/** Switches between light and dark. The default is the setting of the operating system. */
 
 import { element } from "./dom.ts";
 

@@ -221,7 +221,7 @@ function drawSeries(
 ): void {
   const stepMs = Math.max(500, (range.toMs - range.fromMs) / 300);
   const values: (readonly [number, number] | null)[] = [];
-  // Steps at fixed times, so that the line does not change its shape as it moves.
+  // Samples at fixed times, so that the line does not change its shape as it moves.
   for (let atMs = Math.ceil(range.fromMs / stepMs) * stepMs; atMs <= Math.min(newestMs, range.toMs); atMs += stepMs) {
     const value = valueAt(atMs);
     values.push(value === null ? null : [chart.x(atMs), isLogarithmic ? Math.log10(1 + value) : value]);

@@ -57,7 +57,10 @@ function ofCluster(moment: Moment): Verdict {
   return supporting.length < majority ? withoutLeader(moment) : withLeader(moment, leader);
 }
 
-/** On one host and with PostgreSQL, there is one node. Its id, its term and its majority mean nothing to an operator. */
+/**
+ * Returns the verdict on one host and with PostgreSQL, where processes take turns to run a single node. It does not
+ * mention the node's id, term or majority, because these mean nothing to an operator.
+ */
 function ofSharedNode({ leader, atMs }: Moment, { storage, holder, sinceMs }: NonNullable<Moment["hosting"]>): Verdict {
   const data = `The data is in ${storage}.`;
   if (leader === null) return verdict("warn", "No process runs the node. Calls wait.", data);
@@ -116,7 +119,7 @@ function withoutMajority(moment: Moment): Verdict {
   );
 }
 
-/** Some nodes work, or at least have links, but the browser cannot read from them. */
+/** Returns the verdict if the browser can't read from some nodes, although other nodes have links to them. */
 function withUnreadable({ nodes, leader }: Moment): Verdict {
   const unknown = nodes.filter(({ contact }) => contact === "unknown");
   const [seen] = nodes.filter(isUp);

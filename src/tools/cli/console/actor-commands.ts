@@ -25,7 +25,7 @@ import {
   timeText,
 } from "./listing.ts";
 
-/** Other processes send the names and errors of their actors, so these can have any length. */
+/** Limits for display. The names and errors of actors come from other processes, and can have any length. */
 const MAX_NAME_LENGTH = 1_024;
 const MAX_TEXT_LENGTH = 300;
 /** The slots that are read at the same time. */

@@ -73,7 +73,8 @@ const status: ConsoleCommand = {
       ]),
     );
     const failed = reports.flatMap((report) => ("error" in report && !isPaused(report.id ?? "") ? [report] : []));
-    // The error of this call has the reason for each node, and tells a wrong secret from nodes that are down.
+    // If no node has answered, this call throws an error with the reason for each node. That error tells a wrong secret
+    // from nodes that are down.
     if (failed.length === reports.length) await client.cluster.members({ signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
     for (const { id, url, error } of failed) print(colours.red(onOneLine(`${id ?? url}: ${error.message}`)));
     const [hosting] = reports.flatMap((report) => ("error" in report ? [] : (report.hosting ?? [])));

@@ -1,4 +1,4 @@
-/** The commands of the prompt: their type, and how a typed line becomes a call of one. */
+/** The type of the prompt's commands, and the parsing of a typed line. */
 
 import type { Client } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
@@ -31,7 +31,7 @@ export interface Arguments {
 /** The client and the terminal for a command. */
 export interface ConsoleContext {
   readonly client: Client;
-  /** The rights of its secret. Default: all. */
+  /** The rights of the client's secret. By default, all rights. */
   readonly identity?: Identity;
   readonly clock: Clock;
   /** For the files that commands read and write. */
@@ -103,7 +103,7 @@ export function splitLine(line: string): string[] {
 export const joinLine = (words: readonly string[]): string =>
   words.map((word) => word.replace(/[ \t"'\\]/g, "\\$&") || '""').join(" ");
 
-/** A backslash before any other character is part of the word, as in a path of Windows. */
+/** The characters that a backslash escapes. Before any other character, a backslash stays, as in a Windows path. */
 const ESCAPED = /^[ \t"'\\]/;
 
 /** Splits a line as a shell does: quotes keep spaces, and a backslash keeps a space, a quote or a backslash. */
@@ -148,7 +148,7 @@ export async function nodeOption(
   const node = options.get("--node");
   if (node === undefined) return {};
   if (nodes.includes(node)) return { node };
-  // Without a leader the members are unknown, but the node may still answer.
+  // Without a leader, the members are unknown. The id is accepted then, because the node may still answer.
   const members = await client.cluster.members({ signal, timeoutMs: MEMBERS_TIMEOUT_MS }).catch(() => null);
   if (members === null || members.some(({ id }) => id === node)) return { node };
   throw invalidArgument(`There is no node "${node}". The members are ${members.map(({ id }) => id).join(", ")}.`);

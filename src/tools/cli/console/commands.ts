@@ -18,7 +18,7 @@ import { QUEUE_COMMANDS } from "./queue-commands.ts";
 import { QUEUE_LISTINGS } from "./queue-listings.ts";
 import { colours, errorColours } from "./text.ts";
 
-/** The live page shows these, too. */
+/** The listings, which the live page shows too. */
 export const LISTINGS: readonly ListingCommand[] = [
   ...QUEUE_LISTINGS,
   ...JOB_LISTINGS,
@@ -91,7 +91,10 @@ export function errorText(error: unknown): string {
   return `${errorColours.red(code)} ${onOneLine(redactArguments(messageOf(error)).replace(`${code}: `, ""))}`;
 }
 
-/** Errors of commander and of the system quote arguments, also as a part of a path. */
+/**
+ * Hides the arguments of this process that may contain a secret. Errors of commander and of the operating system quote
+ * arguments, sometimes as a part of a path.
+ */
 const redactArguments = (text: string): string =>
   process.argv
     .slice(2)

@@ -3,12 +3,13 @@
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { type ConsoleCommand, type ConsoleContext, findCommand, joinLine, splitPartialLine } from "./command.ts";
 
-/** The prompt takes no keys while it waits for names. */
+/** Short, because the prompt does not react to keys while it waits for names. */
 const NAMES_TIMEOUT_MS = 1_000;
 
 /**
- * @param processes the arguments of commands that have no completion of their own
- * @returns the possible completions, and the end of the line that they replace. Never rejects
+ * Returns the possible completions, and the end of the line that they replace. Never rejects.
+ *
+ * @param processes the names that are offered for commands without a completion of their own
  */
 export async function complete(
   commands: readonly ConsoleCommand[],
@@ -16,7 +17,7 @@ export async function complete(
   line: string,
   context: Omit<ConsoleContext, "signal">,
 ): Promise<[string[], string]> {
-  // With another character, the last word exists even if nothing of it was typed.
+  // Appends a character, so that the last word exists even if nothing of it was typed yet.
   const { words, openQuote } = splitPartialLine(`${line}_`);
   const part = words.pop()?.slice(0, -1) ?? "";
   const typed = part === "" ? "" : joinLine([part]);
@@ -33,7 +34,7 @@ export async function complete(
     const signal = AbortSignal.timeout(NAMES_TIMEOUT_MS);
     names = isValue(given.length) ? [] : await command.complete(plain, { ...context, signal }).catch(() => []);
   }
-  // A name with control characters would be typed into the terminal.
+  // Leaves out names with control characters, because the completion would send these to the terminal.
   const found = [...new Set(names)].filter((one) => one.startsWith(part) && onOneLine(one) === one);
   return [found.map((one) => `${joinLine([one])} `), typed];
 }

@@ -95,7 +95,10 @@ const ROLES = {
   leaving: " (leaving)",
 } as const;
 
-/** Close codes of WebSockets (RFC 6455, 7.4.1): the link is not needed, the other process is stopping, or it broke. */
+/**
+ * Close codes of WebSockets (RFC 6455, 7.4.1). In this order, they mean that the link is no longer needed, that the
+ * other process is stopping, and that the link broke.
+ */
 const NORMAL = 1000;
 const GOING_AWAY = 1001;
 const ABNORMAL = 1006;
@@ -103,7 +106,10 @@ const ABNORMAL = 1006;
 const node = (id: string): string => colourOf(id)(id);
 const nodes = (ids: readonly string[]): string => ids.map(node).join(", ");
 
-/** Other processes choose their names and reasons: the text is escaped, so that they cannot forge a log line. */
+/**
+ * Returns the level and text of an event. The strings in the event are escaped, because they may come from another
+ * process, which must not be able to forge a log line.
+ */
 export const describeEvent = (event: ProcessEvent): LogMessage => describe(escaped(event));
 
 const escaped = (event: ProcessEvent): ProcessEvent =>
@@ -347,7 +353,7 @@ function recoveredText({ lastIndex, term, commitIndex, snapshotIndex, tornBytes 
   return `loaded ${snapshot}log to index ${lastIndex}, committed to ${commitIndex}, term ${term}${torn}`;
 }
 
-/** Says everything that the operator has to know: this step cannot be undone. */
+/** Tells the operator all consequences of a forced new cluster, because this step cannot be undone. */
 function newClusterText({
   others,
   lastIndex,

@@ -12,7 +12,7 @@ export function ownIdentity(): Identity {
   return identityOf(secret === undefined ? [] : parseSecret(secret).grants.map(parseGrant));
 }
 
-/** Returns the prefixes of all names that start with `prefix` and that a secret may list. They do not overlap. */
+/** Narrows `prefix` to the prefixes that the secret may list. The results are sorted, and do not overlap. */
 export function readablePrefixes(
   { grants }: Identity,
   machine: string,

@@ -71,7 +71,7 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   "queue-rate-limit": "the queue is at its rate limit",
 };
 
-/** Returns why a job is not running. A queue with neither an idle worker nor an active job has no worker at all. */
+/** Returns why a job is not running. If its queue has no idle worker and no active job, it has no worker at all. */
 function waitText({ waitingFor }: Pick<FlowNode, "waitingFor">, summary?: QueueSummary): string {
   if (waitingFor === null) return NOTHING;
   const hasNoWorker = summary?.idleWorkers === 0 && summary.counts.active === 0;
@@ -101,7 +101,7 @@ const reasonCell = (reason: string | null, maxLength?: number): Cell =>
 const groupCell = (queue: string, group: string | null): Cell =>
   group === null ? { text: NOTHING } : { text: textOf(group), link: commandOf("jobs", [queue], { "--group": group }) };
 
-/** The time that a list shows: its column, and its field. */
+/** For each state, the time that its table shows: the heading of the column, and the field of the job. */
 const TIMES = {
   failed: ["finished", "finishedAt"],
   active: ["started", "processedAt"],
@@ -196,7 +196,7 @@ const jobs = listingCommand({
 const queueRow = (queue: string): Row => row(["queue", { text: queue, link: commandOf("jobs", [queue]) }]);
 
 const noSuchJob = (queue: string, id: string) => ({
-  tables: [{ title: `Job ${id}`, columns: [], rows: [queueRow(queue)], note: `It has no job "${id}".` }],
+  tables: [{ title: `Job ${id}`, columns: [], rows: [queueRow(queue)], note: `The queue has no job "${id}".` }],
   result: null,
 });
 
@@ -246,7 +246,7 @@ const job = listingCommand({
   },
 });
 
-/** A job of a flow. `branch` is that of its `Cell`, and has a character for each level. */
+/** A job of a flow. `branch` draws the tree, with one character for each level, as in `Cell`. */
 type FlowRow = Omit<FlowNode, "children"> & { readonly branch: string };
 
 /** Lists each job before its descendants. */

@@ -149,7 +149,7 @@ const cas: ConsoleCommand = {
   },
 };
 
-/** The result does not contain the present value, so this reads the key again. */
+/** Describes why a `cas` has failed. Reads the key again, because the result does not contain the current value. */
 async function conflict(client: Client, key: string, signal: AbortSignal): Promise<string> {
   const entry = await client.get(key, { signal }).catch(() => undefined);
   if (entry === undefined) return "the key has another value, or does not exist";

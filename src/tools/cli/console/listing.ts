@@ -45,7 +45,7 @@ function linesOf({ text, isBad, hasLines, branch = "" }: Cell): string[] {
   );
 }
 
-/** A client can send data that is nested too deeply for the stack. */
+/** Deeper data is cut off, because a client can send data that is nested deeply enough to overflow the stack. */
 const MAX_JSON_DEPTH = 500;
 
 /** Converts the values that JSON lacks, such as those in the data of a job. */
@@ -62,7 +62,10 @@ function toJson(value: unknown, depth = 0): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, toJson(part, depth + 1)]));
 }
 
-/** Returns the words of a command, whatever its arguments begin with. Options without a value are left out. */
+/**
+ * Returns the words of a command. Inserts `--` if an argument looks like an option. Options whose value is undefined
+ * are left out.
+ */
 export function commandOf(
   name: string,
   words: readonly string[],
@@ -80,7 +83,7 @@ export const row = (cells: readonly (Cell | string | number)[], buttons: Row["bu
 export const NOTHING = "–";
 const MAX_CELL_LENGTH = 80;
 
-/** Leaves out each of these columns that has only zeros and dashes, because its feature is not in use. */
+/** Leaves out each `optional` column that has only zeros and dashes, because its feature is not in use. */
 export function withoutEmpty(optional: readonly string[], described: Table): Table {
   const { columns, rows } = described;
   const hasValue = (i: number): boolean =>
@@ -108,7 +111,7 @@ export function agoText(atMs: number, { clock }: ConsoleContext): string {
   return Math.abs(ms) < 1_000 ? "now" : ms < 0 ? `in ${duration(-ms)}` : `${duration(ms)} ago`;
 }
 
-/** Returns a moment in UTC, by which it can be found in logs. */
+/** Returns a time in UTC, for searching logs, followed by how long ago it was. */
 export const timeText = (atMs: number, context: ConsoleContext): string =>
   `${new Date(atMs).toJSON()} (${agoText(atMs, context)})`;
 
@@ -139,7 +142,7 @@ export async function readPrefixes<Item>(
   limit: number,
   read: (prefix: string, limit: number) => Promise<Page<Item>>,
 ): Promise<Page<Item>> {
-  if (prefixes.length === 0) throw new ConclaveError("FORBIDDEN", "The secret does not allow to list them.");
+  if (prefixes.length === 0) throw new ConclaveError("FORBIDDEN", "The secret does not allow listing these names.");
   const items: Item[] = [];
   for (const [i, prefix] of prefixes.entries()) {
     const page = await read(prefix, limit - items.length);
@@ -177,5 +180,5 @@ export async function readNames<Item extends { readonly name: string }>(
   return { ...page, next, search: { label: "Start of the name", text, command: [machine, "--", null] } };
 }
 
-/** The arguments of a listing of the names that start with a text. */
+/** Returns the arguments with which a listing shows the names that start with `text`. */
 export const startingWith = (text: string): Arguments => ({ words: [text], options: new Map() });

@@ -41,7 +41,7 @@ export async function readGroup(queue: string, id: string, context: ConsoleConte
   return first?.id === id ? first : undefined;
 }
 
-/** The cluster does not know a queue without jobs and workers, so its name may be wrong. */
+/** Returns true if a queue has no jobs and no workers. The cluster can't tell such a queue from a misspelt name. */
 export const isUnused = ({ counts, idleWorkers }: QueueSummary): boolean =>
   idleWorkers === 0 && STATES.every((state) => counts[state] === 0);
 

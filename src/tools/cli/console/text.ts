@@ -12,7 +12,7 @@ const plain = new Chalk({ level: 0 });
 export const colours: ChalkInstance = isColourOff ? plain : chalk;
 export const errorColours: ChalkInstance = isColourOff ? plain : chalkStderr;
 
-/** Without red, which stands for errors. */
+/** The colours of processes. Red is left out, because it stands for errors. */
 const PALETTE = ["cyan", "magenta", "yellow", "blue", "green", "cyanBright", "magentaBright", "blueBright"] as const;
 const paletteOf = new Map<string, (typeof PALETTE)[number]>();
 
@@ -23,7 +23,7 @@ export function colourOf(name: string): (text: string) => string {
   return (text) => colours[colour](text);
 }
 
-/** JSON on one line. `JSON.stringify` leaves some control characters as they are. */
+/** Returns JSON on one line. Also escapes the control characters that `JSON.stringify` leaves as they are. */
 export const jsonText = (value: unknown): string =>
   JSON.stringify(value).replace(/\p{Cc}/gu, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
 

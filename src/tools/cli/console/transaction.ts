@@ -66,7 +66,7 @@ function operand<T>(relation: string | undefined, value: T) {
   return relation === ">" ? { greaterThan: value } : value;
 }
 
-/** Removes the operations before the end or `else` from `words`. */
+/** Removes and returns the operations at the start of `words`, up to `else` or the end. */
 function takeOperations(words: string[]): TransactionOperation[] {
   const operations = [takeOperation(words)];
   while (words.length > 0 && words[0] !== "else") {
@@ -79,7 +79,10 @@ function takeOperations(words: string[]): TransactionOperation[] {
   return operations;
 }
 
-/** Counts words rather than searching for separators: a value may be ";" or "else". */
+/**
+ * Removes and returns one operation. Counts words instead of searching for separators, because a value may be ";" or
+ * "else".
+ */
 function takeOperation(words: string[]): TransactionOperation {
   const [name = "", key, value] = words;
   const remove = (count: number): void => void words.splice(0, count);

@@ -60,7 +60,7 @@ export class ReplicaChecker {
     return this.#everDiverged.size > 0;
   }
 
-  /** Returns true if so many replicas have diverged that a correct node may find itself in the minority. */
+  /** Returns true if at least half of the members have diverged, so that a correct node may be in the minority. */
   canMajorityBeWrong(members: number): boolean {
     return this.wasAnyDiverged && 2 * this.#everDiverged.size >= members;
   }

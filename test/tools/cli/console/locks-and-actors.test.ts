@@ -54,7 +54,7 @@ test("a token sees the processes of holders only with the verb manage, and only 
     ]);
     const request = { name: "a/", after: "", limit: 1, count: 1 };
     assert.is(await outcomeOf(user.client.machine(locks).owners(request)), "FORBIDDEN");
-    assert.equal(await user.run("locks c/"), ["FORBIDDEN The secret does not allow to list them."]);
+    assert.equal(await user.run("locks c/"), ["FORBIDDEN The secret does not allow listing these names."]);
   }));
 
 test("a page ends with the command for the next one, whatever characters the names have", () =>

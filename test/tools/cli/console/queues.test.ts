@@ -58,7 +58,7 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
         ...["progress | –", "result | –", "data | { to: 'ann' }"],
       ],
     );
-    assert.is((await run("job mails zoe")).at(-1), 'It has no job "zoe".');
+    assert.is((await run("job mails zoe")).at(-1), 'The queue has no job "zoe".');
     assert.match((await run("jobs mials")).at(-1) ?? "", "no jobs and no workers");
     assert.is(await codeOf(json('jobs ""')), "INVALID_ARGUMENT");
     assert.match((await run("jobs mails dead"))[0] ?? "", "STATE has to be one of failed, active,");
@@ -272,7 +272,7 @@ test("flow shows the whole tree from any of its jobs, as far as the secret may r
       (await run("job photos page")).includes("flow | child of job holiday of albums; 1 of its 2 children finished"),
     );
     assert.match((await run("jobs albums waiting-children")).at(-1) ?? "", /^holiday /);
-    assert.is((await run("flow photos pool")).at(-1), 'It has no job "pool".');
+    assert.is((await run("flow photos pool")).at(-1), 'The queue has no job "pool".');
 
     const limitedTo = (queue: string) => connect({ secret: tokenFor("ann", { queues: { manage: [queue] } }) });
     assert.match((await (await limitedTo("photos")).run("flow photos hotel"))[1] ?? "", /^page /);
