@@ -31,12 +31,12 @@ const OUTAGE_MS = 12_000;
 const TRANSFER_MS = 200;
 const DISTURBED_CHANCE = 0.4;
 /**
- * The guide promises that a new replica counts as stable after this time. `FIRST_STABLE_MS` applies instead at the
+ * The guide promises that a new replica counts as proven after this time. `FIRST_STABLE_MS` applies instead at the
  * first start of the cluster.
  */
 const STABLE_MS = 10_000;
 const FIRST_STABLE_MS = 3_000;
-/** A crashing release lives for at most this share of the stable time, because clocks may run fast. */
+/** A crashing release lives for at most this share of these times, because clocks may run fast. */
 const SHORTLY_BEFORE = 0.9;
 
 const hasKeptVote = ({ events }: Pod): boolean => events.some(({ type }) => type === "vote-kept");
