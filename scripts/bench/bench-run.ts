@@ -1,4 +1,7 @@
-/** Starts the clusters, processes and clients of a benchmark, and stops all of them, also after an error or an interruption. */
+/**
+ * Starts the clusters, processes and clients of a benchmark, and stops all of them, also after an error or an
+ * interruption.
+ */
 
 import { mkdtempSync } from "node:fs";
 import { rm } from "node:fs/promises";

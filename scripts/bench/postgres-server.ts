@@ -1,4 +1,6 @@
-/** A private PostgreSQL server, and PgBouncer in front of it, for tests and benchmarks. Both listen only on loopback. */
+/**
+ * A private PostgreSQL server, and PgBouncer in front of it, for tests and benchmarks. Both listen only on loopback.
+ */
 
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";

@@ -1,4 +1,6 @@
-/** Encodes a screenshot as a PNG with 256 colours. That takes a third of the size, and the pictures are in the package. */
+/**
+ * Encodes a screenshot as a PNG with 256 colours. That takes a third of the size, and the pictures are in the package.
+ */
 
 import { crc32, deflateSync } from "node:zlib";
 

@@ -32,7 +32,9 @@ export function encode<T>(codec: Codec<T>, value: T): Uint8Array {
   return writer.finish();
 }
 
-/** A message that determines the answer of the test actor. `keep` is never answered, and `wait` only after `release`. */
+/**
+ * A message that determines the answer of the test actor. `keep` is never answered, and `wait` only after `release`.
+ */
 const questionSchema = v.object({
   do: v.picklist(["echo", "fail", "throw", "reject", "keep", "wait", "large"]),
   value: v.optional(v.number(), 0),

@@ -131,7 +131,10 @@ const sentinelSettings = (port: number): Settings => [
   `sentinel parallel-syncs ${MASTER} 1`,
 ];
 
-/** Recommended by the documentation of Sentinel: a primary that was replaced rejects writes as soon as it has no replica. */
+/**
+ * Recommended by the documentation of Sentinel: a primary that was replaced rejects writes as soon as it has no
+ * replica.
+ */
 const REPLICATED: Settings = ["min-replicas-to-write 1", "min-replicas-max-lag 10"];
 
 /** Starts a primary, two replicas and three Sentinels, which make a replica the primary if the primary fails. */

@@ -28,7 +28,9 @@ export interface SystemClient {
   close(): Promise<void>;
 }
 
-/** `kill` ends a process, which closes its connections. `freeze` stops it without closing them, as if its host was lost. */
+/**
+ * `kill` ends a process, which closes its connections. `freeze` stops it without closing them, as if its host was lost.
+ */
 export type Failure = "kill" | "freeze";
 
 export interface System {
@@ -38,7 +40,10 @@ export interface System {
   connect(): Promise<SystemClient>;
   /** Makes the primary or leader fail. */
   fail(failure: Failure): Promise<void>;
-  /** Starts the failed process again after another one has replaced it. Resolves when the system can tolerate the next failure. */
+  /**
+   * Starts the failed process again after another one has replaced it. Resolves when the system can tolerate the next
+   * failure.
+   */
   repair(): Promise<void>;
   stop(): Promise<void>;
 }

@@ -106,7 +106,9 @@ export class ClusterRecovery {
     );
   }
 
-  /** Waits until every node has compared its state with the others after the last entry, and repaired it if necessary. */
+  /**
+   * Waits until every node has compared its state with the others after the last entry, and repaired it if necessary.
+   */
   async #statesConfirmed(): Promise<void> {
     const { scheduler, cluster, hasViolation } = this.#options;
     if (hasViolation()) return;

@@ -22,7 +22,9 @@ export interface SimulationOptions {
    * Events in idle periods do not count.
    */
   readonly events?: number;
-  /** Creates the workload: the state machine and its clients. By default the key-value store, locks, queues and others. */
+  /**
+   * Creates the workload: the state machine and its clients. By default the key-value store, locks, queues and others.
+   */
   readonly workload?: (context: WorkloadContext) => Workload;
   /** The features that the default workload uses, such as `locks`; by default the seed picks a few. */
   readonly features?: readonly string[];

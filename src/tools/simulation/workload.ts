@@ -1,4 +1,6 @@
-/** The interface of a workload: the state machines of a simulated cluster, what its clients do, and how this is checked. */
+/**
+ * The interface of a workload: the state machines of a simulated cluster, what its clients do, and how this is checked.
+ */
 
 import type { CallOptions, Client } from "../../client.ts";
 import type { AnyActor } from "../../features/actors/definition.ts";
@@ -58,7 +60,9 @@ export interface Workload {
    */
   work(worker: Worker): Promise<void>;
   readonly groups?: readonly WorkerGroup[];
-  /** Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called at its start. */
+  /**
+   * Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called at its start.
+   */
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
@@ -74,11 +78,16 @@ export interface Workload {
   probe?(client: Client, options: CallOptions): Promise<unknown>;
   /** Returns the names of the clients that faults should prefer now, for example because these clients hold a lock. */
   clientsAtRisk?(): readonly string[];
-  /** Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation. */
+  /**
+   * Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation.
+   */
   finish?(worker: Worker): Promise<void>;
   /** Returns how long `finish` has waited so far for something that may be slow. Its time limit grows by this time. */
   getExcusedMs?(): number;
-  /** Checks the answers that were collected, and throws an error if they are wrong. Not called in the `diverging` profile. */
+  /**
+   * Checks the answers that were collected, and throws an error if they are wrong. Not called in the `diverging`
+   * profile.
+   */
   check?(): void;
 }
 

@@ -31,7 +31,9 @@ export class Clocks {
     if (id === this.#reference) this.#referenceMs = this.#offsetOf(id);
   }
 
-  /** Returns how far the node's clock is ahead of the time axis; 0 if the requests were too slow to show a difference. */
+  /**
+   * Returns how far the node's clock is ahead of the time axis; 0 if the requests were too slow to show a difference.
+   */
   aheadMs(id: string): number {
     return this.#offsetOf(id) - this.#referenceMs;
   }

@@ -60,7 +60,10 @@ export function entryToShow(
   return best;
 }
 
-/** Returns how long an entry took to reach all disks and to be committed; infinite if it seems to be committed before a majority had it. */
+/**
+ * Returns how long an entry took to reach all disks and to be committed; infinite if it seems to be committed before a
+ * majority had it.
+ */
 function durationOf({ appendedMs, committedMs, diskMs }: EntryTimes, majority: number): number {
   const times = [...diskMs.values()].sort((a, b) => a - b);
   const majorityMs = times[majority - 1];

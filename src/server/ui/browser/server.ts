@@ -1,4 +1,6 @@
-/** Requests to the server of the page, if that is `conclave ui` or `conclave start`. Nodes serve no data and no actions. */
+/**
+ * Requests to the server of the page, if that is `conclave ui` or `conclave start`. Nodes serve no data and no actions.
+ */
 
 import type { CommandWords, Listing } from "../../../transport/protocol/listing.ts";
 import type { Access, LiveData, PageAction } from "../../../transport/protocol/live-data.ts";

@@ -34,7 +34,9 @@ export function verdictOf(moment: Moment, processes: Access["processes"] = null)
   return { ...found, advice: demoAdvice(nodes, processes) };
 }
 
-/** Returns the command that undoes an experiment of the demo. Returns null if none is needed, as while a node restarts. */
+/**
+ * Returns the command that undoes an experiment of the demo. Returns null if none is needed, as while a node restarts.
+ */
 function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<Access["processes"]>): Advice | null {
   for (const { id } of nodes) {
     const { isRunning = true, isPaused, isIsolated } = processes[id] ?? {};

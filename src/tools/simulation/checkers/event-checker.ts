@@ -110,7 +110,10 @@ export class EventChecker {
   }
 }
 
-/** Returns the version of a state machine that an entry creates or upgrades to, or null. All simulated nodes have the same protocol. */
+/**
+ * Returns the version of a state machine that an entry creates or upgrades to, or null. All simulated nodes have the
+ * same protocol.
+ */
 function getActivation({ kind, payload }: Entry): MachineVersion | null {
   if (kind !== EntryKind.command) return null;
   const decoded = decodePayload(payload);

@@ -92,7 +92,9 @@ export class ReplicaChecker {
     }
   }
 
-  /** Returns true if the state of a replica should be compared before it applies a command of the entry at `nextIndex`. */
+  /**
+   * Returns true if the state of a replica should be compared before it applies a command of the entry at `nextIndex`.
+   */
   needsState(id: string, nextIndex: number): boolean {
     const progress = this.#progress.get(id);
     if (progress === undefined || progress.commands === null || nextIndex <= progress.index) return false;

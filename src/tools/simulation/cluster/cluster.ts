@@ -1,4 +1,7 @@
-/** A simulated cluster: its hosts, the nodes and the directory that run on them, and the faults that concern whole hosts. */
+/**
+ * A simulated cluster: its hosts, the nodes and the directory that run on them, and the faults that concern whole
+ * hosts.
+ */
 
 import { hasCode } from "../../../platform/errors.ts";
 import { type CrashOptions, MemoryDisk } from "../../../platform/runtime/memory-disk.ts";

@@ -1,4 +1,6 @@
-/** A simulated TCP connection: one stream of packets in each direction, and what the operating systems at its ends do. */
+/**
+ * A simulated TCP connection: one stream of packets in each direction, and what the operating systems at its ends do.
+ */
 
 import type { AcceptedSocket, Socket, SocketHandlers, Timer } from "../../../platform/runtime/environment.ts";
 import { NOTHING_LISTENS } from "../../../platform/runtime/environment.ts";
@@ -347,7 +349,10 @@ export class Connection {
     end.outgoing.send(0, () => this.#closed(peer, ABNORMAL_CLOSURE, ""));
   }
 
-  /** The operating system closes the connections of a process that has exited. If the host is down, the peer hears nothing. */
+  /**
+   * The operating system closes the connections of a process that has exited. If the host is down, the peer hears
+   * nothing.
+   */
   #processExited(end: ConnectionEnd, isHostUp: boolean): void {
     if (end.state === "closed") return;
     end.state = "closed";

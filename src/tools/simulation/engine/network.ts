@@ -74,7 +74,9 @@ export class SimulatedNetwork implements Routing {
     };
   }
 
-  /** Breaks the connections between two hosts, and sends new ones from the first through a proxy that ends them early. */
+  /**
+   * Breaks the connections between two hosts, and sends new ones from the first through a proxy that ends them early.
+   */
   addBrokenProxy(from: string, to: string, proxy: BrokenProxy): Undo {
     const { proxies } = this.route(from, to);
     proxies.add(proxy);

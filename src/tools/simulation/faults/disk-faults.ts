@@ -61,7 +61,9 @@ export class DiskFaults {
     return { bytesKept: prng.below(unsyncedBytes + 1), namesKept: prng.below(unsyncedNames + 1), tail };
   }
 
-  /** Flips a bit on the disk of a host that is down. Returns false if there is no file in which the node must notice it. */
+  /**
+   * Flips a bit on the disk of a host that is down. Returns false if there is no file in which the node must notice it.
+   */
   corrupt(id: string, prng: Prng): boolean {
     const host = this.#getHost(id);
     const { disk } = host;
