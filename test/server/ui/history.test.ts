@@ -166,6 +166,18 @@ test("a node that recorded states while it did not answer was running", () => {
   assert.is(momentAt(history, START_MS + 3_000).nodes[2]?.contact, "up");
 });
 
+test("the end of an outage and a change of the members are on the time axis, also if the node's clock is ahead", () => {
+  const aheadMs = 60_000;
+  const history = healthyCluster();
+  history.addSilence("n3", false);
+  history.add(recording("n3", []), aheadMs, START_MS + 5_000);
+  assert.is(momentAt(history, START_MS + 4_000).nodes[2]?.contact, "silent");
+
+  const newest = recording("n3", [state(6_000 + aheadMs, { commitIndex: 1_000 })]);
+  history.add({ ...newest, members: newest.members.slice(1) }, aheadMs, START_MS + 6_100);
+  assert.is(history.members.at(-1)?.atMs, START_MS + 6_000);
+});
+
 test("old configurations that a node reports when it starts do not change the members", () => {
   const history = healthyCluster();
   const change = (atMs: number, index: number, ids: readonly string[]) =>

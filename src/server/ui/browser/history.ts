@@ -152,7 +152,8 @@ export class History {
     this.#endOutage(node, recording, aheadMs, answeredMs);
     node.answeredMs = answeredMs;
     node.linked = new Set(recording.members.flatMap(({ id, isLinked }) => (isLinked ? [id] : [])));
-    this.#noteMembers(recording, answeredMs);
+    const lastRecord = recording.records.at(-1);
+    this.#noteMembers(recording, lastRecord === undefined ? answeredMs : lastRecord.atMs - aheadMs);
     if (recording.endMs === null) this.#prune(answeredMs - HISTORY_MS);
   }
 
@@ -199,7 +200,8 @@ export class History {
     const last = node.outages.at(-1);
     if (last?.toMs !== null) return;
     node.outages.pop();
-    const resumedMs = (records.find(({ atMs }) => atMs - aheadMs > last.fromMs + 1_000)?.atMs ?? answeredMs) - aheadMs;
+    const resumedMs =
+      records.map(({ atMs }) => atMs - aheadMs).find((atMs) => atMs > last.fromMs + 1_000) ?? answeredMs;
     const wasRunning = resumedMs < last.fromMs + 2_500 && resumedMs < answeredMs - 1_000;
     if (!wasRunning) node.outages.push({ ...last, toMs: Math.min(resumedMs, answeredMs) });
   }
@@ -289,11 +291,11 @@ export class History {
   }
 
   /** Takes the members only from a node with the highest commit index, because other nodes may know older members. */
-  #noteMembers({ records, members, id }: Recording, answeredMs: number): void {
+  #noteMembers({ members, id }: Recording, notedMs: number): void {
     const commitIndex = this.node(id).states.at(-1)?.commitIndex ?? 0;
     if (commitIndex < this.#commitIndex) return;
     this.#commitIndex = commitIndex;
-    const atMs = this.members.length === 0 ? 0 : (records.at(-1)?.atMs ?? answeredMs);
+    const atMs = this.members.length === 0 ? 0 : notedMs;
     this.#addMembers({ atMs, members: members.map(({ id, url, role }) => ({ id, url, role })) });
   }
 
