@@ -35,7 +35,7 @@ export interface BackupPart {
 /** The default time without progress after which a backup fails. It is long because a large snapshot takes long. */
 const MAX_STALL_MS = 60_000;
 const PART_TIMEOUT_MS = 10_000;
-/** After this many failures of one part, another node takes over. */
+/** After this many failures of one part, the download starts over with another node. */
 const MAX_PART_FAILURES = 6;
 
 /** A snapshot that the node at `url` keeps for this client. */

@@ -21,13 +21,13 @@ export interface CallStart<T> {
   onEnd(call: OpenCall<never>): void;
 }
 
-/** A pending call. It is a single object without closures, because a client may have many thousands of calls. */
+/** A pending call. It is a single object without closures, because a client can have many thousands of calls. */
 export abstract class OpenCall<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
   readonly hasDefaultTimeout: boolean;
-  /** The entry in the list of open calls. */
+  /** This call's node in the linked list of open calls. */
   openEntry: ListNode<OpenCall<never>> | null = null;
   readonly #start: CallStart<T>;
   #hasEnded = false;
@@ -70,7 +70,7 @@ export abstract class OpenCall<T> {
 
 export interface CallsOptions {
   readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
-  /** For calls without a timeout of their own. */
+  /** The timeout of calls that have none of their own. If undefined, `DEFAULT_TIMEOUT_MS` applies. */
   readonly timeoutMs: number | undefined;
   readonly maxCalls: number;
 }

@@ -44,17 +44,20 @@ type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEven
 
 const DEFAULT_MAX_CALLS = 100_000;
 /**
- * A link is closed if nothing was received for this long. This is shorter than the default timeout of calls, so that a
- * call can still reach another address. A host that has lost power does not close its connections, and its node may
- * have returned at a new address.
+ * A connection is closed if nothing was received for this long. This is shorter than the default timeout of calls, so
+ * that a call can still reach another address. A host that has lost power does not close its connections, and its node
+ * might have returned at a new address.
  */
 const SILENCE_MAX_MS = 4_000;
 /**
- * A silent link is pinged after this time. A node that is blocked for 2 s can then still answer within
+ * A silent connection is pinged after this time. A node that is blocked for 2 s can then still answer within
  * `SILENCE_MAX_MS`.
  */
 const PING_AFTER_MS = 1_500;
-/** The mailbox is large enough for all small topic messages that can arrive in one tick, so that none is dropped. */
+/**
+ * The mailbox, which buffers incoming messages, is large enough for all small topic messages that can arrive in one
+ * tick, so that none is dropped.
+ */
 const MAX_MAILBOX_SIZE = 1_000_000;
 
 export class ClientActor implements StateMachineClient {
@@ -75,7 +78,10 @@ export class ClientActor implements StateMachineClient {
   readonly #machines = new WeakMap<object, unknown>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
-  /** The cluster id of the last connected leader. If a later generation of the cluster appears, all leases are lost. */
+  /**
+   * The cluster id of the most recently connected leader. If it changes because the cluster was restored or forced, all
+   * leases are lost.
+   */
   #clusterId = "";
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */

@@ -174,8 +174,8 @@ export class ClusterAdmin {
    * lost.**
    *
    * Use this only if the nodes' warnings ask for it. They do so when the states of the voters have diverged, and the
-   * last leader can't return. While the cluster has a leader, only the leader's state can be adopted. The default
-   * `timeoutMs` is 60,000.
+   * most recent leader can't return. While the cluster has a leader, only the leader's state can be adopted. The
+   * default `timeoutMs` is 60,000.
    *
    * @example
    * ```ts
@@ -201,7 +201,7 @@ export class ClusterAdmin {
 
   /**
    * Revokes a secret or token that was derived from the cluster's secret. Its connections are closed, and it can't be
-   * used again. If the call fails, repeat it, because only some nodes may reject the secret so far.
+   * used again. If the call fails, repeat it, because some nodes might still accept the secret.
    *
    * @example
    * ```ts
@@ -331,7 +331,7 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns what the node at a URL has recorded for the live page, as JSON.
+   * Returns what the node at a URL has recorded for the live web page, as JSON.
    *
    * @internal
    */

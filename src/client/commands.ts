@@ -166,7 +166,7 @@ export class Commands {
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;
     for (const { from } of this.#holds) if (command.position >= from) return false;
-    // The leader accepts at most this many unanswered commands of one client.
+    // The leader accepts at most `MAX_CLIENT_WINDOW` unanswered commands of one client.
     if (this.#nextNumber - this.#floor >= MAX_CLIENT_WINDOW) return false;
     command.number = this.#nextNumber++;
     return true;
@@ -198,8 +198,8 @@ export class Commands {
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = answer.index;
       lastSeen.advanceFromLeader(answer.index, seenBefore);
-      // Progress restarts the default timeouts. In a large burst, later commands would otherwise time out with
-      // `UNKNOWN_OUTCOME` while they only wait for their turn.
+      // Each answer that shows progress restarts the default timeouts. In a large burst, later commands would otherwise
+      // time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();
       for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);
     } catch (error) {
@@ -233,7 +233,7 @@ export class Commands {
   }
 
   /**
-   * Handles an expired session. Commands that may have been applied in that session fail with `UNKNOWN_OUTCOME`, and
+   * Handles an expired session. Commands that might have been applied in that session fail with `UNKNOWN_OUTCOME`, and
    * all other commands move to a new session. Commands that were sent after the rejected attempt are safe to move,
    * because the leader rejects them too.
    */

@@ -1,8 +1,8 @@
 /**
  * Binds a client to one cluster: the cluster of the node in its process, or else of the first leader that it finds. The
  * client rejects any other cluster at the same addresses, because that cluster knows nothing of its sessions and locks.
- * It does accept a later generation of its own cluster, after a restore or a forced new cluster. There its sessions and
- * locks end with a clear error.
+ * It does accept the successor of its own cluster, which has a new id after a restore or a forced new cluster. There
+ * its sessions and locks end with a clear error.
  */
 
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
@@ -33,10 +33,12 @@ export class KnownCluster {
   }
 
   /**
-   * Returns a rejection for a peer of another cluster. Peers without a cluster id, such as directories, are accepted.
+   * Returns a rejection for a peer of another cluster. Peers without a cluster id, such as directories (name servers),
+   * are accepted.
    */
   verify(hello: Hello, dialedUrl: string | null): LinkRejection | null {
-    // Follows the own node until there has been a leader, because during its first start a node may switch clusters.
+    // Takes the cluster id from the node in this process until there has been a leader, because during its first start
+    // a node can switch clusters.
     if (!this.#hadLeader && dialedUrl !== null && dialedUrl === this.#ownNode) this.#setId(hello.clusterId);
     return this.isForeign(hello) ? OTHER_CLUSTER : null;
   }
@@ -46,7 +48,7 @@ export class KnownCluster {
     return own !== null && clusterId !== null && clusterId !== own && !isSuccessor(clusterId, own);
   }
 
-  /** Sets the id of the client's cluster, and closes the links to nodes of other clusters. */
+  /** Sets the id of the client's cluster, and closes the connections to nodes of other clusters. */
   #setId(id: string | null): void {
     if (id === null || id === this.#id) return;
     this.#id = id;

@@ -1,7 +1,8 @@
 /**
  * The search for the leader, as a pure state machine: events in, effects out. The client subscribes to *sources*, which
- * are directories and nodes, and each source reports every change of leader. Nodes are asked only if no directory knows
- * a leader. While no leader is connected, the search asks all sources again in *rounds*, with growing delays.
+ * are nodes and directories (optional name servers), and each source reports every change of leader. A *link* is a
+ * connection to a source. If there are directories, they are asked first. While no leader is connected, the search asks
+ * all sources again in *rounds*, with growing delays.
  */
 
 import type { Closing } from "../transport/link/index.ts";
@@ -10,13 +11,13 @@ import type { Member } from "../transport/protocol/node.ts";
 
 /** The leader of the cluster. */
 export interface LeaderInfo {
-  /** The Raft term that it leads. */
+  /** The Raft term in which this node is the leader. */
   readonly term: number;
   readonly id: string;
   readonly url: string;
 }
 
-/** A failed attempt to connect to a directory or a node. */
+/** A failed attempt to connect to a node or a directory (name server). */
 export interface LinkFailure {
   readonly url: string;
   readonly reason: string;
@@ -35,7 +36,7 @@ export interface Source {
    * The name of the process that answers at this URL, or null without a link. Behind a load balancer, it can change.
    */
   linkedTo: string | null;
-  /** The reason why the last attempt to connect has failed. Null if it has not failed. */
+  /** The reason why the most recent attempt to connect has failed. Null if it has not failed. */
   failure: Closing | null;
 }
 
@@ -60,9 +61,9 @@ export interface Search {
   distrustedTerm: number;
   /** The leader, if there is a link to it. */
   connected: LeaderInfo | null;
-  /** The leader that the program's listeners were last told of, whether or not it is connected. */
+  /** The leader that the program's listeners were most recently told of, whether or not it is connected. */
   announced: LeaderInfo | null;
-  /** The number of rounds since a leader was last connected. */
+  /** The number of rounds since the client was most recently connected to a leader. */
   rounds: number;
   hadLeader: boolean;
   /** True while a call to the leader has been open for longer than `HANG_MS`. */
@@ -96,7 +97,7 @@ export type SearchEffect =
   | { readonly type: "fetch-members" }
   /** A leader is connected: a new one, or the same one in a new term or over a new link. */
   | { readonly type: "connected"; readonly leader: LeaderInfo }
-  /** The connected leader is no longer trusted. Its link may stay open, but its answers may never come. */
+  /** The connected leader is no longer trusted. Its link might stay open, but its answers might never come. */
   | { readonly type: "lost" }
   | { readonly type: "announce"; readonly leader: LeaderInfo | null }
   /** Emitted once for each URL and reason, until the URL can be reached again. */
@@ -130,12 +131,12 @@ const MAX_ROUND_MS = 1_000;
 const MIN_IDLE_CONNECT_MS = 2_000;
 const MAX_IDLE_CONNECT_MS = 10_000;
 /**
- * If a call is open for this long, the client asks all nodes for the leader. The leader may be cut off, together with
+ * If a call is open for this long, the client asks all nodes for the leader. The leader might be cut off, together with
  * the sources that would report its successor. This time is not shorter than `maxProposalWaitMs`, because a busy leader
- * may take that long to answer.
+ * can take that long to answer.
  */
 const HANG_MS = 2_000;
-/** The most sources that are remembered. */
+/** The maximum number of sources that are remembered. */
 const MAX_SOURCES = 128;
 
 export function createSearch(directories: readonly string[], nodes: readonly string[], ownNode: string | null): Search {
@@ -218,7 +219,8 @@ function handle(step: Step, event: SearchEvent): void {
       const { url, closing } = event;
       const source = sources.get(url);
       if (source?.isWanted !== true) return;
-      // The code may differ for the same reason: an expired token first ends its link, and is then rejected.
+      // Compares the reasons, because one cause can have two close codes: an expired token first ends its link, and is
+      // then rejected.
       const isRepeated = source.failure?.reason === closing.reason;
       source.failure = closing;
       if (!isRepeated) step.effects.push({ type: "link-failed", failure: { url, reason: closing.reason } });
@@ -243,19 +245,20 @@ function handleLinkLost(step: Step, url: string): void {
     disconnect(step);
     announce(step, null);
     resume(step);
-    // The lost node may have been replaced.
+    // Fetches the members, because another node might have replaced the lost node.
   } else if (!hasDirectories(step.search)) step.effects.push({ type: "fetch-members" });
 }
 
 function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory: boolean): void {
   const { search } = step;
   if (leader === null) {
-    // The election in the newer term may fail, and the old leader may continue. It is therefore only suspected.
+    // The election in the newer term might fail, and the old leader might continue. The old leader is therefore only
+    // suspected.
     if (search.announced !== null && term > search.announced.term) suspect(step);
     return;
   }
   if (!weighReport(search, term, leader.id, isFromDirectory)) {
-    // The earlier report for this term may have had an outdated URL. Remembers this URL, so the next round tries it
+    // The earlier report for this term might have had an outdated URL. Remembers this URL, so the next round tries it
     // too.
     if (search.connected === null && term === search.report.term) addNode(search, leader.url, leader.id);
     return;
@@ -263,7 +266,7 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
   const isOlder = term < search.report.term;
   search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
   const source = addNode(search, leader.url, leader.id);
-  // This report may be outdated, and its leader may have reported a successor already. A source does not repeat a
+  // This report might be outdated, and its leader might have reported a successor already. A source does not repeat a
   // report by itself, so asks that node again.
   if (isOlder && source.linkedTo !== null)
     step.effects.push({ type: "subscribe", url: leader.url, isDirectory: false });
@@ -331,7 +334,7 @@ function subscribe(step: Step, url: string, { isDirectory, linkedTo }: Source): 
   const { report } = search;
   step.effects.push({ type: "subscribe", url, isDirectory });
   if (isDirectory) return;
-  // The client may be unable to reach the leader at its own URL, but reach it at this one, such as a forwarded port.
+  // The client might be unable to reach the leader at its own URL, but reach it at this one, such as a forwarded port.
   const { leader, isSuspect } = report;
   const isLeader = search.connected === null && !isSuspect && leader !== null && leader.id === linkedTo;
   if (isLeader && !isLinked(search, leader)) search.report = { ...report, leader: { ...leader, url } };

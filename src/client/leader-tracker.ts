@@ -1,4 +1,7 @@
-/** Drives the search for the leader with real links and timers, and keeps the links that requests use. */
+/**
+ * Drives the search for the leader with real timers and links, which are connections. Also keeps the links open that
+ * requests use.
+ */
 
 import { ConclaveError } from "../platform/errors.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
@@ -101,7 +104,7 @@ export class LeaderTracker {
     return this.#leader;
   }
 
-  /** The leader that was reported last, connected or not. */
+  /** The most recently reported leader, connected or not. */
   get known(): LeaderInfo | null {
     return this.#search.announced;
   }
@@ -125,7 +128,7 @@ export class LeaderTracker {
 
   /**
    * The URLs of all nodes, in the order in which to try them: the leader, the linked nodes, and then the rest. Among
-   * equals, the most recently reported node comes first, because older nodes may have been replaced.
+   * equals, the most recently reported node comes first, because older nodes might have been replaced.
    */
   get candidates(): string[] {
     const rank = (url: string): number => (url === this.#leader?.url ? 0 : this.#links.get(url)?.peer ? 1 : 2);
@@ -145,7 +148,7 @@ export class LeaderTracker {
     return urls;
   }
 
-  /** The actor of the node at a URL. */
+  /** Returns the reference through which messages are sent to the node at a URL. */
   node(url: string): NodeRef {
     if (url === this.#leader?.url) return this.#leader.node;
     return this.#options.context.ref(`${url}/${NODE_ACTOR}`, nodeProtocol);
@@ -184,7 +187,9 @@ export class LeaderTracker {
     return noLeaderError(timeoutMs, this.#search, { wasAccepted: this.#hadLink, canChange }, reason);
   }
 
-  /** Returns the error for a call whose last attempt was rejected. For `BUSY`, uses the message of `explainBusy`. */
+  /**
+   * Returns the error for a call whose most recent attempt was rejected. For `BUSY`, uses the message of `explainBusy`.
+   */
   explainRejection(error: ConclaveError): ConclaveError {
     const explanation = error.code === "BUSY" ? this.#options.explainBusy?.() : undefined;
     return explanation === undefined ? error : new ConclaveError("BUSY", explanation, { details: error.details });
@@ -216,7 +221,7 @@ export class LeaderTracker {
     if (from === null || knownCluster.isForeign(from.hello)) return;
     const isFromDirectory = this.#search.sources.get(from.url ?? "")?.isDirectory === true;
     // Binds the client to a cluster only when its leader reports itself. An open link is not proof enough, because it
-    // may still lead to a dead process of another cluster.
+    // might still lead to a dead process of another cluster.
     if (!isFromDirectory && from.hello.name === leader?.id) knownCluster.remember(from);
     const view = { term, leader: leader && { id: leader.id, url: normalUrl(leader.url) } };
     this.#step({ type: "report", from: from.url, view });
@@ -341,7 +346,7 @@ export class LeaderTracker {
 
   /**
    * Asks the node in this process for the members. After that node has left the cluster, it learns of no leader, but it
-   * may know newer members than this client does.
+   * might know newer members than this client does.
    */
   #fetchOwnMembers(url: string): void {
     if (this.#options.directories.length > 0 || this.#search.rounds <= 1) return;

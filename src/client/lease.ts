@@ -1,13 +1,13 @@
 /**
  * A lease of this client in the cluster, and the handles that share it.
  *
- * Each lock, registration or `client.lease()` has its own `LeaseHandle`. Handles with the same time to live share one
- * `SharedLease`, so that one renewal serves all of them. An *attachment* is anything in the cluster that ends with a
- * handle, such as a held lock or a key.
+ * Each lock, registration or `client.lease()` has its own `LeaseHandle`. With a Conclave cluster, handles with the same
+ * time to live share one `SharedLease`, so that one renewal serves all of them. An *attachment* is anything in the
+ * cluster that ends with a handle, such as a held lock or a key.
  *
- * The client counts the time to live from before it sent the last renewal. The cluster counts from when the leader
- * received that renewal. The handles' signals are therefore aborted before the cluster ends the lease, unless the
- * client's clock is slower than `MAX_CLOCK_DRIFT` allows.
+ * The client counts the time to live from before it sent the most recent confirmed renewal. The cluster counts from
+ * when the leader received that renewal. The handles' signals are therefore aborted before the cluster ends the lease,
+ * unless the client's clock is slower than `MAX_CLOCK_DRIFT` allows.
  */
 
 /// <reference lib="esnext.disposable" preserve="true" />
@@ -94,7 +94,7 @@ export class SharedLease {
   #opened: Promise<void> | null = null;
   /** The time at which the client considers the lease lost. Infinity until the cluster has confirmed the opening. */
   #expiresAtMs = Number.POSITIVE_INFINITY;
-  /** The time at which the last renewal was sent. */
+  /** The time at which the most recent renewal was sent. */
   #sentMs = Number.NEGATIVE_INFINITY;
   /** The timer for the next renewal, check or expiry. `#dueMs` is the time at which it should fire. */
   #timer: Timer | null = null;
@@ -161,8 +161,8 @@ export class SharedLease {
     this.#endReason = reason;
     if (reason === expired) this.#warnOfBlock(true);
     this.#timer?.cancel();
-    // Decides whether the lease can have attachments. With an ordered backend, calls may have been sent right after
-    // `open`. With other backends, calls are sent only after `open` was confirmed.
+    // Decides whether the lease can have attachments. With a backend that applies calls in order, calls might have been
+    // sent right after `open`. With other backends, calls are sent only after `open` was confirmed.
     const isUsed = backend.release === undefined ? this.isConfirmed : this.#opened !== null;
     if (isUsed) this.#ended = repeat(() => backend.end(this.id)).catch(() => {});
     onEnd(this, this.#ended);
@@ -260,7 +260,7 @@ export class LeaseHandle implements Lease {
   readonly #what: string;
   #controller: AbortController | null = null;
   #abortReason: Reason | null = null;
-  /** The number of calls that may have attached something. While it is 0, `release` needs no command. */
+  /** The number of calls that might have attached something. While it is 0, `release` needs no command. */
   #attachingCalls = 0;
   #isForgotten = false;
   #work: Promise<unknown> | null = null;
@@ -306,7 +306,7 @@ export class LeaseHandle implements Lease {
   }
 
   /**
-   * Makes a call that may attach something to this handle. Opens the lease first if necessary.
+   * Makes a call that might attach something to this handle. Opens the lease first if necessary.
    *
    * @param send sends the call. It calls `isEmpty` if the answer shows that nothing was attached
    * @throws ConclaveError `LOST` if the handle has ended; the error with which the lease could not be opened

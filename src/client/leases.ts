@@ -1,5 +1,6 @@
 /**
- * Manages the leases of a client. It has one lease for each time to live in use, however many locks or keys it holds.
+ * Manages the leases of a client. With a Conclave cluster, the client has one lease for each time to live in use,
+ * however many locks or keys it holds.
  */
 
 import { ByteReader } from "../platform/codec/bytes.ts";
@@ -32,7 +33,7 @@ export const MAX_CLOSE_MS = 500;
 const REOPEN_MS = 1_000;
 /**
  * After a restore or a forced new cluster, the cluster opens no lease for up to a minute, until old leases have
- * expired. Callers retry after this message even if they do not otherwise wait.
+ * expired. A call that is rejected with this message is retried even if its `wait` is false.
  */
 const TOO_EARLY = "The cluster was just restored or forced, and waits until earlier locks and leases have expired.";
 
@@ -166,7 +167,7 @@ export class Leases {
         void lease.release();
         if (isAborted(signal)) throw abortedError(signal);
         if (this.#isClosing) throw closedError();
-        // Even a caller that does not wait gets one retry, because it may have joined a shared lease just before its
+        // Even a caller that does not wait gets one retry, because it might have joined a shared lease just before its
         // end.
         if (hasEnded && hasCode(error, "LOST") && (wait || count === 1)) continue;
         const isEarly = hasCode(error, "BUSY") && error.message === TOO_EARLY;
@@ -191,7 +192,7 @@ export class Leases {
     return waitAtMost(this.#context.environment, ttlMs, Promise.all(this.#ending));
   }
 
-  /** Returns the handle that a caller has passed. @throws ConclaveError `INVALID_ARGUMENT` */
+  /** Returns the handle for the option `lease` of a call. @throws ConclaveError `INVALID_ARGUMENT` */
   handleOf(lease: Lease): LeaseHandle {
     if (lease instanceof LeaseHandle && lease.belongsTo(this.#context)) return lease;
     throw invalidArgument("The option `lease` must be a result of `lease()` of the same client.");

@@ -18,7 +18,10 @@ const FETCH_TIMEOUT_MS = 2_000;
 class WaitingCall extends OpenCall<void> {
   /** The name of the command or query. */
   readonly method: string;
-  /** The reason why the cluster could not run the call at the last check. The caller gets this error on a timeout. */
+  /**
+   * The reason why the cluster could not run the call at the most recent check. The caller gets this error on a
+   * timeout.
+   */
   rejection: ConclaveError | null = null;
   protected readonly onEnd: () => void;
 
@@ -49,7 +52,7 @@ export class MachineGate {
    */
   #calls: Calls | null = null;
   readonly #waiting = new Set<WaitingCall>();
-  /** Aborted when the last waiting call has ended. */
+  /** Stops `#poll`. Aborted when no call waits any longer. */
   #polling: AbortController | null = null;
   #canRun: (method: string) => boolean = () => false;
 

@@ -8,11 +8,11 @@ import type { Search, Source } from "./leader-search.ts";
 export interface SecretState {
   /** True if the cluster has accepted this client before. */
   readonly wasAccepted: boolean;
-  /** True if the client fetches a new token for each connection, so that a rejection may not last. */
+  /** True if the client fetches a new token for each connection, so that a rejection might be temporary. */
   readonly canChange: boolean;
 }
 
-/** The most addresses that an error lists. */
+/** The maximum number of addresses that an error lists. */
 const MAX_LISTED = 10;
 
 /**
@@ -42,7 +42,7 @@ export function noLeaderError(
   const tried = `Tried ${listed.join("; ")}.`;
   const code = findRejection(all, secret);
   if (code === undefined) {
-    // Warns too, because workers and watches retry silently, so that no caller may ever see the error.
+    // Warns too, because workers and watches retry silently, so a caller might never see the error.
     if (all.some((source) => CODES.some((one) => hasRejected(source, one))))
       warn(
         "client-rejected",
@@ -54,8 +54,8 @@ export function noLeaderError(
     const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
     return new ConclaveError("NO_LEADER", message, { details: { attempts } });
   }
-  // One report of a revocation is proof. An expiry is certain only if all sources report it, because a single node may
-  // have a wrong clock.
+  // One report of a revocation is proof. An expiry is certain only if all sources report it, because a single node
+  // might have a wrong clock.
   const isCertain = all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
   // A client that was accepted before keeps trying after a "wrong secret", because any process can answer that, such as
   // a node that was started with the wrong secret. Only the real cluster can report an expired secret.
@@ -77,7 +77,8 @@ const reportsRevocation = (source: Source): boolean =>
   hasRejected(source, "SECRET_EXPIRED") && source.failure?.reason === REVOKED;
 
 function findRejection(all: readonly Source[], { canChange }: SecretState): RejectionCode | undefined {
-  // One report of a revocation is enough, because directories and cut-off nodes do not know of revocations.
+  // One report of a revocation is enough, because directories (name servers) and cut-off nodes do not know of
+  // revocations.
   if (!canChange && all.some(reportsRevocation)) return "SECRET_EXPIRED";
   const isAccepted = all.some(({ isDirectory, linkedTo }) => !isDirectory && linkedTo !== null);
   if (!isAccepted && all.some((source) => hasRejected(source, "SECRET_EXPIRED"))) return "SECRET_EXPIRED";

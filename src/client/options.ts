@@ -7,14 +7,17 @@ import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TlsFiles } from "../platform/security/encryption.ts";
 import type { Consistency } from "../transport/protocol/node.ts";
 
-/** Options of `connect`. At least one directory or node is needed. */
+/** Options of `connect`. At least one URL in `nodes` or `directories` is needed. */
 export interface ConnectOptions {
   /**
    * The URLs of directories, as `ws://host:port`. A directory is an optional name server that knows the leader. It is
    * enough if one of them answers.
    */
   readonly directories?: readonly string[];
-  /** The URLs of nodes. If there are `directories`, the nodes are asked only while no directory knows the leader. */
+  /**
+   * The URLs of nodes. If there are `directories`, these nodes are asked only while the directories know no leader that
+   * answers.
+   */
   readonly nodes?: readonly string[];
   /** @internal The URL of the node in this process. */
   readonly ownNode?: string;
@@ -42,7 +45,9 @@ export interface ConnectOptions {
   readonly tls?: TlsFiles;
   /** If true, a client with a secret also connects to servers that do not use TLS. Default: false. */
   readonly insecure?: boolean;
-  /** The name of the cluster. Links to other clusters are rejected. Default: any. */
+  /**
+   * The name of the cluster. Connections to clusters with another name are rejected. By default, any name is accepted.
+   */
   readonly cluster?: string;
   /**
    * The timeout of calls that have no `timeoutMs` of their own, counted from the start of each call.
@@ -61,9 +66,12 @@ export interface ConnectOptions {
   readonly maxKeyBytes?: number;
   /** Larger values are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 MiB. */
   readonly maxValueBytes?: number;
-  /** The largest message on a link. Must be the same as on the nodes. Default 8 MiB. */
+  /** The largest message on a connection. Must be the same as on the nodes. Default 8 MiB. */
   readonly maxMessageBytes?: number;
-  /** The most open calls; more are rejected with `BUSY`. Default 100,000. */
+  /**
+   * The maximum number of open calls of each kind, such as reads or writes. Calls beyond that fail with `BUSY`. Default
+   * 100,000.
+   */
   readonly maxCalls?: number;
   /** Clock, randomness and network. Default: those of the runtime. */
   readonly environment?: ClientEnvironment;
@@ -85,7 +93,8 @@ export const CALL_OPTIONS: OptionTypes<CallOptions> = { timeoutMs: "number?", si
 /** Options of `lease`. */
 export interface LeaseOptions {
   /**
-   * The time to live: the lease ends this long after its client has failed. From 10 ms to 24 hours; default 10,000 ms.
+   * The time to live: the lease ends at most this long after its client has failed. From 10 ms to 24 hours. Default:
+   * the `ttlMs` of the client, normally 10,000 ms.
    */
   readonly ttlMs?: number;
   /** Cancels the request, with `ABORTED`. */
@@ -107,7 +116,7 @@ export interface Lease {
    * process, when the `abort` event has not fired yet.
    */
   readonly signal: AbortSignal;
-  /** False as soon as the lease may have ended. */
+  /** False as soon as the lease might have ended. */
   readonly isHeld: boolean;
   /**
    * Ends the lease, and removes everything that is attached to it, even by calls whose outcome is unknown. Resolves
@@ -130,7 +139,7 @@ export const COMMAND_OPTIONS: OptionTypes<CommandOptions> = { ...CALL_OPTIONS, l
 export interface ReadOptions extends CallOptions {
   /**
    * How fresh the result must be. `linearizable`, the default, returns the latest acknowledged value. `lease` does so
-   * too, and can be faster, but relies on the nodes' clocks. `stale` may return an older value, from any node.
+   * too, and can be faster, but relies on the nodes' clocks. `stale` can return an older value, from any node.
    */
   readonly consistency?: Consistency;
   /** The id of the node that answers. Default: the leader; for `stale`, any node. */
@@ -145,7 +154,7 @@ export const READ_OPTIONS: OptionTypes<ReadOptions> = {
 
 /** Options of `list`. */
 export interface ListOptions extends ReadOptions {
-  /** The most entries to return, from 1 to 10,000. Default 100. */
+  /** The maximum number of entries to return, from 1 to 10,000. Default 100. */
   readonly limit?: number;
   /** Continues a list: pass the last key of the previous page. */
   readonly after?: string;

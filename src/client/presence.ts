@@ -79,7 +79,7 @@ interface MemberList {
   unconfirmed: Set<string>;
   /** Removes the unconfirmed members. */
   readonly alarm: Alarm;
-  /** Until this time, unconfirmed members are kept, because they may still be connecting to the new leader. */
+  /** Until this time, unconfirmed members are kept, because they might still be connecting to the new leader. */
   rejoinUntilMs: number;
 }
 
@@ -134,7 +134,7 @@ export class MemberLists {
     };
   }
 
-  /** Called when the leader is lost or has begun a new term. A list that is being loaded may then be incomplete. */
+  /** Called when the leader is lost or has begun a new term. A list that is being loaded might then be incomplete. */
   leaderLost(): void {
     this.#leadersLost++;
   }
@@ -212,8 +212,8 @@ export class MemberLists {
       try {
         await ask({ type: "join", topic, ...own });
       } finally {
-        // If the participant has left in the meantime, its "leave" may have overtaken this "join". Leaves again, even
-        // after an abort, because the request may have been sent.
+        // If the participant has left in the meantime, its "leave" might have overtaken this "join". Leaves again, even
+        // after an abort, because the request might have been sent.
         if (!list.participants.has(participant)) this.#requests.tell("leave", topic, own.id);
       }
     });

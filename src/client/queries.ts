@@ -15,7 +15,7 @@ import { type Attempt, Request, type RequestKind, type RequestQueue } from "./re
 import type { Requests } from "./requests.ts";
 
 const READ: RequestKind = { isRepeatable: true, isWrite: false };
-/** The most request queues that are cached for reuse. */
+/** The maximum number of request queues that are cached for reuse. */
 const MAX_QUEUES = 100;
 
 class Query extends Request<Uint8Array> {

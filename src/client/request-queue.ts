@@ -1,7 +1,7 @@
 /**
  * The queue through which every request of a client is sent. It sends requests in order, finds a node for them, retries
- * with back-off, and tracks whether a request may have taken effect. The creator of a queue only supplies the function
- * that sends a batch.
+ * with back-off, and tracks whether a request might have taken effect. The creator of a queue only supplies the
+ * function that sends a batch.
  *
  * An *attempt* is one message with a batch of requests. A *round* tries each possible node once.
  */
@@ -23,15 +23,15 @@ import type { ConnectedLeader, LeaderTracker, NodeRef } from "./leader-tracker.t
 type Destination = "leader" | "any" | { readonly id: string } | { readonly url: string };
 
 export interface RequestKind {
-  /** True if the request may be sent again after an attempt that may have taken effect. */
+  /** True if the request may be sent again even after an attempt that might have taken effect. */
   readonly isRepeatable: boolean;
-  /** True if the request changes something. Once it may have taken effect, any failure becomes `UNKNOWN_OUTCOME`. */
+  /** True if the request changes something. Once it might have taken effect, any failure becomes `UNKNOWN_OUTCOME`. */
   readonly isWrite: boolean;
 }
 
 /** An attempt counts as lost if it has no answer after this time. */
 const ATTEMPT_MS = 60_000;
-/** The shorter timeout of an attempt if there is another node to try. */
+/** Replaces `ATTEMPT_MS` if the request can go to any node, or if there is another URL to try. */
 const NODE_ATTEMPT_MS = 500;
 
 /** A call that is sent to a node. Only its `RequestQueue` changes its fields. */
@@ -42,7 +42,7 @@ export class Request<T = never> extends OpenCall<T> {
   entry: ListNode<Request> | null = null;
   /** The attempt in which the request is currently being sent, or null. */
   attempt: Attempt | null = null;
-  /** True if the request is a write, and an earlier attempt may have taken effect. */
+  /** True if the request is a write, and an earlier attempt might have taken effect. */
   isUncertain = false;
   /** Set after a batch with this request has failed: the error, and the halved batch size for the retry. */
   split: { readonly error: ConclaveError; readonly maxBatchSize: number } | null = null;
@@ -53,12 +53,15 @@ export class Request<T = never> extends OpenCall<T> {
     this.byteLength = byteLength;
   }
 
-  /** True if the request is a write, and an earlier or the current attempt may take effect or have done so. */
+  /**
+   * True if the request is a write, and an earlier or the current attempt might have taken effect, or might still do
+   * so.
+   */
   get mayHaveEffect(): boolean {
     return this.isUncertain || (this.kind.isWrite && this.attempt?.hasEffect === true);
   }
 
-  /** Ends the request with an error. The error becomes `UNKNOWN_OUTCOME` if the request may have taken effect. */
+  /** Ends the request with an error. The error becomes `UNKNOWN_OUTCOME` if the request might have taken effect. */
   cancel(reason: ConclaveError | "expired"): void {
     if (this.hasEnded || this.queue === null) return;
     const error = reason === "expired" ? this.queue.expiryError(this.timeoutMs) : reason;
@@ -80,7 +83,10 @@ export class Attempt {
   readonly batch: readonly Request[];
   /** The number of requests in the batch that still wait for the answer. */
   waiting: number;
-  /** The sender sets this to false if the message only prepares the requests, as opening a session does. */
+  /**
+   * False if the message can't execute the requests, because it only opens a session for them. Losing such a message
+   * causes no `UNKNOWN_OUTCOME`.
+   */
   hasEffect = true;
   entry: ListNode<Attempt> | null = null;
   releaseLink: (() => void) | null = null;
@@ -122,16 +128,16 @@ export interface RouteOptions {
   readonly preferred?: () => string | null;
   /** If true, a permanent error that is one node's fault fails the request only after all nodes have been tried. */
   readonly asksAllNodes?: boolean;
-  /** After this many failures, a request ends with the last error. */
+  /** After this many failures, a request ends with the most recent error. */
   readonly maxFailures?: number;
   /** Overrides `ATTEMPT_MS`, for a request whose long work would start over with each attempt. */
   readonly attemptMs?: number;
 }
 
 export interface QueueOptions<R> extends RouteOptions {
-  /** The most requests in one attempt. Default 1. */
+  /** The maximum number of requests in one attempt. Default 1. */
   readonly maxBatchSize?: number;
-  /** The most unanswered attempts. */
+  /** The maximum number of unanswered attempts. By default there is no limit. */
   readonly maxWindow?: number;
   /** Returns true to add a request to the batch. False means that it has to wait, or needs a batch of its own. */
   admit?(request: R, batch: readonly R[], batchBytes: number): boolean;
@@ -184,7 +190,7 @@ export class RequestQueue<R extends Request> {
     return this.#attempts;
   }
 
-  /** The errors that caused the last back-off. Empty once a node has answered. */
+  /** The errors that caused the most recent back-off. Empty once a node has answered. */
   get lastErrors(): readonly ConclaveError[] {
     return this.#lastErrors;
   }
@@ -248,7 +254,7 @@ export class RequestQueue<R extends Request> {
   }
 
   /**
-   * Takes back the attempts that were sent to a former leader, which may never answer, so that the next leader gets
+   * Takes back the attempts that were sent to a former leader, which might never answer, so that the next leader gets
    * them. Requests that can't be repeated, or that are meant for a specific node, keep waiting for their answers.
    */
   handleLeaderChange(leader: ConnectedLeader | null): void {
@@ -308,7 +314,7 @@ export class RequestQueue<R extends Request> {
       if (request.attempt !== null) continue;
       if (request.split !== null) {
         maxBatchSize = Math.min(maxBatchSize, request.split.maxBatchSize);
-        // After an answer was too large, sends one batch at a time, so that large answers do not fill the link.
+        // After an answer was too large, sends one batch at a time, so that large answers do not fill the connection.
         if (this.#attempts.size > 0 && hasCode(request.split.error, "ANSWER_TOO_LARGE")) break;
       }
       const isTooLarge = batch.length > 0 && bytes + request.byteLength > MAX_CLIENT_BATCH_BYTES;
@@ -323,7 +329,8 @@ export class RequestQueue<R extends Request> {
     const { leaderTracker } = this.#context;
     const isRepeatable = batch.every(({ kind }) => kind.isRepeatable);
     const attempt = new Attempt(leaderTracker, url, isRepeatable ? timeoutMs : Number.POSITIVE_INFINITY, batch);
-    // A repeatable request to the leader needs no hold, because the tracker keeps that link while the node leads.
+    // A repeatable request to the leader needs no `holdLink`, because the tracker keeps that connection open while the
+    // node leads.
     if (this.#options.to !== "leader" || !isRepeatable) attempt.releaseLink = leaderTracker.holdLink(url);
     attempt.entry = this.#attempts.add(attempt);
     for (const request of batch) {
@@ -357,7 +364,7 @@ export class RequestQueue<R extends Request> {
     const { to, asksAllNodes = false, maxFailures = Number.POSITIVE_INFINITY } = this.#options;
     const open = this.recall(attempt, mayHaveEffect(error));
     if (!isRetryable(error) && !(asksAllNodes && isNodeFault(error))) {
-      // Any request in the batch may be the cause, so retries with halved batches until the failing request is alone.
+      // Any request in the batch might be the cause, so retries with halved batches until the failing request is alone.
       const split = attempt.batch.length === 1 ? null : { error, maxBatchSize: Math.ceil(attempt.batch.length / 2) };
       for (const request of open) {
         if (split === null) request.cancel(error);
@@ -398,7 +405,9 @@ export class RequestQueue<R extends Request> {
     if (this.#lastErrors.length > 0 && this.#backoff.remainingMs === 0) this.#lastErrors = [];
   }
 
-  /** Returns the error for a request whose deadline has passed: the last meaningful rejection, or else a timeout. */
+  /**
+   * Returns the error for a request whose deadline has passed: the most recent meaningful rejection, or else a timeout.
+   */
   expiryError(timeoutMs: number): ConclaveError {
     const { to } = this.#options;
     const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(

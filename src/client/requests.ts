@@ -44,8 +44,9 @@ export class Requests {
   /**
    * Sends a message, with retries, until a node has answered it. The message never waits behind other requests.
    *
-   * @throws ConclaveError a permanent error of the node; `UNKNOWN_OUTCOME` if the request may have taken effect.
-   * Otherwise `ABORTED` or `CLOSED`, and at the deadline `TIMEOUT`, `NO_LEADER` or the last rejection, such as `BUSY`
+   * @throws ConclaveError a permanent error of the node; `UNKNOWN_OUTCOME` if the request might have taken effect.
+   * Otherwise `ABORTED` or `CLOSED`, and at the deadline `TIMEOUT`, `NO_LEADER` or the most recent rejection, such as
+   * `BUSY`
    */
   request<Message extends NodeRequest>(message: Message, options: RequestOptions): Promise<AnswerTo<Message>> {
     return this.run(options, (attempt) => attempt.ask(message));
@@ -78,7 +79,7 @@ export class Requests {
     return sinceMs;
   }
 
-  /** @param leader null if it is lost */
+  /** @param leader null if the client has lost its leader */
   handleLeaderChange(leader: ConnectedLeader | null): void {
     for (const queue of [...this.#context.active]) queue.handleLeaderChange(leader);
   }

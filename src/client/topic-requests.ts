@@ -81,9 +81,9 @@ export class TopicRequests {
   }
 
   /**
-   * Ends a subscription or membership at every linked node, not only at the leader. A former leader may lead again when
-   * an earlier request reaches it, and would then keep the subscription. Nodes without a link keep nothing for this
-   * client.
+   * Ends a subscription or membership at every connected node, not only at the leader. A former leader might lead again
+   * when an earlier request reaches it, and would then keep the subscription. Nodes without a connection keep nothing
+   * for this client.
    */
   tell(type: "unsubscribe" | "unwatch-members" | "leave", topic: string, id = ""): void {
     const message = { type, topic, id, value: NO_VALUE };

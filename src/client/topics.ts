@@ -31,7 +31,7 @@ export interface SubscribeOptions extends CallOptions {
   /** Ends the subscription. If it is not active yet, `subscribe` fails with `ABORTED`. */
   readonly signal?: AbortSignal;
   /**
-   * Called when messages may have been lost, because the leader has changed, the connection was lost, or this client
+   * Called when messages might have been lost, because the leader has changed, the connection was lost, or this client
    * has read too slowly. The subscription is already active again by then. If you read the current state now, you
    * therefore miss nothing that comes later.
    */
@@ -155,7 +155,7 @@ export class Topics {
     return this.#memberLists.open(topic, value === undefined ? null : encodeMessage(value, MAX_MEMBER_BYTES), options);
   }
 
-  /** Called when a leader is connected. It may be the same node as before, in a new term or over a new link. */
+  /** Called when a leader is connected. It can be the same node as before, in a new term or over a new connection. */
   leaderFound(): void {
     if (this.#hasLeader) this.#memberLists.leaderLost();
     if (this.#hasLeader || this.#restoreTimer !== null) this.#restore();
@@ -198,7 +198,7 @@ export class Topics {
   #receive(notification: TopicNotification, peer: Peer | null): void {
     const { type, topic, value } = notification;
     const { leader } = this.#options.leaderTracker;
-    // Ignores a former leader, which may not know yet that this client has moved on.
+    // Ignores a former leader, which might not know yet that this client has moved on.
     if (leader === null || peer?.url !== leader.url) return;
     switch (type) {
       case "message":

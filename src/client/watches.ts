@@ -27,14 +27,14 @@ export interface WatchesOptions {
 }
 
 /**
- * The time for which a node may wait for changes before it answers. The first poll of a node is short, so that a dead
- * node is noticed soon.
+ * The time for which a node may wait for changes before it answers. The first poll that goes to a node is short, so
+ * that a dead node is noticed soon.
  */
 const POLL_MS = 10_000;
 const FIRST_POLL_MS = 500;
 /** The extra time that the client waits for the answer to a poll. */
 const POLL_GRACE_MS = 1_000;
-/** The most changes in one answer, which also bounds the client's memory. */
+/** The maximum number of changes in one answer, which also bounds the client's memory. */
 const MAX_PAGE_SIZE = 1_000;
 /** The timeout of each attempt to find the first revision of a watch. A rejected secret is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
@@ -59,7 +59,8 @@ interface Watch<Change> {
   readonly node: string | null;
   readonly signal: AbortSignal;
   /**
-   * The node that answered last, and the leader at that time. The watch stays with that node until the leader changes.
+   * The node that answered most recently, and the leader at that time. The watch stays with that node until the leader
+   * changes.
    */
   last: { readonly url: string; readonly leader: ConnectedLeader | null } | null;
   maxPageSize: number;
@@ -137,7 +138,7 @@ export class Watches {
     }
   }
 
-  /** Fetches the next page of changes. Tries all nodes before it fails, because one node may run an old version. */
+  /** Fetches the next page of changes. Tries all nodes before it fails, because one node might run an old version. */
   async #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change> & { readonly type: "changes" }> {
     const { requests, leaderTracker } = this.#options;
     const { node, signal } = watch;

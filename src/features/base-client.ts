@@ -144,7 +144,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Deletes all keys with a prefix in one atomic step, at most 10,000. Watches receive a change for each key.
+   * Deletes all keys with a prefix in one atomic step, up to 10,000 keys. Watches receive a change for each key.
    *
    * @example
    * ```ts
@@ -154,15 +154,15 @@ export abstract class BaseClient implements KeyValueStore {
    * console.log(deleted); // 2
    * ```
    *
-   * @throws ConclaveError `TOO_LARGE` if there are more keys. Then none is deleted.
+   * @throws ConclaveError `TOO_LARGE` if more than 10,000 keys have the prefix. Then none is deleted.
    */
   deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
     return rejectInvalid("deletePrefix", options, CALL_OPTIONS) ?? this.#store.deletePrefix(prefix, options);
   }
 
   /**
-   * Compare-and-swap: sets a key like `put`, but only if the key has the expected value or revision. A revision is the
-   * number of the key's last change. Expect revision 0 to set a key only if it does not exist.
+   * Compare-and-swap: sets a key like `put`, but only if the key has the expected value or revision. A key's revision
+   * is the number of its most recent change. Expect revision 0 to set a key only if it does not exist.
    *
    * @example
    * ```ts
@@ -291,8 +291,8 @@ export abstract class BaseClient implements KeyValueStore {
 
   /**
    * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. The
-   * client renews the lock by itself. If the holder dies or is disconnected, the next client gets the lock after
-   * `ttlMs`.
+   * client renews the lock by itself. If the holder dies or is disconnected, the next client gets the lock after at
+   * most `ttlMs`.
    *
    * @example
    * ```ts

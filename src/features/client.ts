@@ -1,4 +1,4 @@
-/** The client of a Conclave cluster, composed of the client actor and the features. */
+/** The client of a Conclave cluster, composed of its core, `ClientActor`, and the features. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -161,7 +161,8 @@ export class Client extends BaseClient {
    * Calls a listener on every event, and returns a function that removes it.
    *
    * - `leader`: the leader has changed; null if none is known. Also called now if a leader is known.
-   * - `link-failed`: a directory or a node can't be reached, with the reason. Repeated failures are reported once.
+   * - `link-failed`: a node or a directory (name server) can't be reached, with the reason. Repeated failures are
+   * reported once.
    *
    * @example
    * ```ts
@@ -229,8 +230,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Inspects actors: which actors exist, which processes run them, and which scheduled calls were set aside after
-   * failures.
+   * Inspects actors: which actors exist, which processes run them, and which scheduled and one-way calls were set aside
+   * after failures.
    *
    * @example
    * ```ts
@@ -248,7 +249,7 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns the machines that the cluster runs, for programs without their definitions.
+   * Returns the machines that the cluster runs, for programs that lack the definitions of these machines.
    *
    * @internal
    */
@@ -294,9 +295,8 @@ export class Client extends BaseClient {
    * ```
    *
    * @param message plain data: primitives, objects, arrays, Maps, Sets, Dates and binary data
-   * @throws ConclaveError `UNKNOWN_OUTCOME` if the connection was lost, so that the message may have been sent or not;
-   * `TOO_LARGE`,
-   * `INVALID_ARGUMENT`
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if the connection was lost, so that it is unknown whether the message was
+   * sent; `TOO_LARGE`, `INVALID_ARGUMENT`
    */
   publish(topic: string, message: unknown, options: CallOptions = {}): Promise<number> {
     return rejectInvalid("publish", options, CALL_OPTIONS) ?? this.#actor.topics.publish(topic, message, options);
@@ -304,7 +304,7 @@ export class Client extends BaseClient {
 
   /**
    * Calls a function for each message that any client publishes to a topic. When this resolves, the subscription is
-   * active, and receives all later messages in order. If messages may have been lost, `onGap` is called.
+   * active, and receives all later messages in order. If messages might have been lost, `onGap` is called.
    *
    * @example
    * ```ts

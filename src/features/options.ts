@@ -41,7 +41,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
 export interface AccessTokenOptions extends Omit<Grant, "right" | "expiresAt"> {
   /** Default: `write`. */
   readonly right?: Grant["right"];
-  /** The token expires after this time. Its user then needs a new token. */
+  /** The token expires this many milliseconds after its creation. Its user then needs a new token. */
   readonly expiresInMs: number;
 }
 

@@ -34,7 +34,7 @@ export interface ActorStoreOptions {
   readonly definition: AnyActor;
   /** The type and the id, as in `room/lobby`. */
   readonly name: string;
-  /** The fencing token of its slot. */
+  /** The fencing token of the actor's slot, see `machine.ts`. */
   readonly token: number;
   /** Aborted before another process can run the actor. */
   readonly lease: AbortSignal;
@@ -44,7 +44,7 @@ export interface ActorStoreOptions {
 }
 
 interface StoreOwner {
-  /** Whether the actor has stopped, or the host's lease has ended. */
+  /** Whether the actor has stopped, or the lease under which this process runs actors has ended. */
   isLost(): boolean;
   /** Stops the actor, because its state in memory may differ from the saved state. */
   stop(): void;
@@ -57,7 +57,7 @@ interface StoreOwner {
 
 /** A call that has ended, and whose answer waits until its changes and those of all earlier calls are saved. */
 export interface PendingAnswer {
-  /** Null if the save stores no result: for a scheduled or one-way call, and within a stream. */
+  /** Null if the save stores no result, which is the case for a scheduled call, a one-way call, and a stream. */
   readonly call: ActorCall | null;
   readonly answer: ActorAnswer;
   readonly broadcasts: readonly Uint8Array[];
@@ -66,9 +66,9 @@ export interface PendingAnswer {
 
 /** The largest encoded result of a call that changes the state. */
 const MAX_RESULT_BYTES = 256 * 1024;
-/** While more bytes of results and one-way calls wait for a save, the actor handles no other calls. */
+/** While more than this many bytes of results and one-way calls wait for a save, the actor starts no further call. */
 const MAX_UNSAVED_BYTES = 256 * 1024;
-/** About the size of an overtaken call in a save, without its answer. */
+/** The approximate size of an `OvertakenCall` in a save, without its answer. */
 const OVERTAKEN_BYTES = 200;
 const OVERTAKEN_MESSAGE =
   "The call has changed nothing. Its answer was lost, and it can't run again after later calls. Make a new call.";
@@ -78,38 +78,41 @@ const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failur
 export class ActorStore {
   readonly #options: ActorStoreOptions;
   readonly #owner: StoreOwner;
-  /** The state after the last call, saved or not. Null if the next call has to decode it from `#bytes`. */
+  /** The state after the most recent call, saved or not. Null if the next call has to decode it from `#bytes`. */
   #state: object | null = null;
   #bytes: Uint8Array = new Uint8Array();
   timers: readonly ActorTimer[] = [];
   #revision = 0;
-  /** The state as it was saved last, for methods that interleave. Null if the actor has none. */
+  /** The most recently saved state, which methods that interleave read. Null if the actor has no saved state. */
   #savedBytes: Uint8Array | null = null;
   /**
-   * The actor as the cluster stores it. The next save is a patch to this. Its state differs from `#savedBytes` if
-   * another version has saved it.
+   * The actor as the cluster stores it. The next save is a patch to it. Its state differs from `#savedBytes` if another
+   * version of the actor's type has saved it.
    */
   #stored: SavedActor | null = null;
   #hasChanged = false;
   /**
-   * The account of the calls that are not saved yet. A save has the calls of only one account, so that one user's full
-   * quota can't fail the calls of another user.
+   * The user whose calls are not saved yet, see `ActorCall`. A save has the calls of only one user, so that one user's
+   * full quota can't fail the calls of another user.
    */
   account: string | null = null;
-  /** The actor has no state: no call has changed it, or the last change was `destroy`. */
+  /** True if the actor has no state, because no call has changed it yet, or the most recent change was `destroy`. */
   #isDestroyed = true;
   #pendingAnswers: PendingAnswer[] = [];
-  /** The one-way calls that the actor has sent since its last save began. The next three lists cover the same time. */
+  /** This list and the next three collect the content of the next save. See their fields in `SaveRequest`. */
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
   readonly #overtaken: OvertakenCall[] = [];
   readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
-  /** The ids by which the secrets can be revoked whose calls have made changes since the last save began. */
+  /**
+   * The `secretIds` of the calls that have made changes since the previous save began. If one of these ids is revoked,
+   * the cluster rejects the next save.
+   */
   readonly #secretIds = new Set<string>();
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
   hasLoaded = false;
-  /** A save was rejected. Until `rollBack`, the state has changes that will never be saved. */
+  /** True after a save was rejected. Until `rollBack`, the state has changes that will never be saved. */
   isRejected = false;
 
   constructor(options: ActorStoreOptions, owner: StoreOwner) {
@@ -127,7 +130,7 @@ export class ActorStore {
     return this.#savedBytes ?? this.#encodeState(this.#options.definition.state());
   }
 
-  /** Whether the next call has to wait for the save. */
+  /** Whether so much is unsaved that the next call has to wait for the save. */
   get isFull(): boolean {
     return this.#unsavedBytes > MAX_UNSAVED_BYTES;
   }
@@ -209,7 +212,7 @@ export class ActorStore {
     this.#hasChanged = true;
   }
 
-  /** Keeps a call that has just failed from being repeated. */
+  /** Asks the cluster, with the next save, not to repeat a scheduled or one-way call that has just failed. */
   setAside({ id, failures }: ActorTimer): void {
     this.#setAside.push({ id, failures: failures + 1 });
   }
@@ -223,7 +226,10 @@ export class ActorStore {
     this.answer({ call: null, answer, broadcasts: [], resolve });
   }
 
-  /** Answers a call that has ended, as soon as everything before it is saved. @param accepted the calls of its caller */
+  /**
+   * Answers a call that has ended, as soon as everything before it is saved. @param accepted the series of calls to
+   * which it belongs
+   */
   answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {
     if (this.isRejected) {
       ended.resolve(MOVED);
@@ -242,7 +248,7 @@ export class ActorStore {
     for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
   }
 
-  /** Whether a state has this encoding. @throws ConclaveError `TOO_LARGE` */
+  /** Whether encoding `state` gives `bytes`. @throws ConclaveError `TOO_LARGE` */
   isEqual(state: object, bytes: Uint8Array): boolean {
     return isSame(this.#encodeState(state), bytes);
   }
@@ -281,8 +287,8 @@ export class ActorStore {
           return;
         }
       }
-      // The answer of a call that only read is dropped if the actor is lost, because another process may have changed
-      // the state.
+      // If this process has lost the actor, a call that has only read gets `MOVED` instead of its answer, because
+      // another process may have changed the state.
       const isValid = !this.#owner.isLost();
       for (const { answer, broadcasts, resolve } of ended) {
         const isFinal = isValid || (answer.type === "done" && answer.isSaved);

@@ -18,7 +18,7 @@ export interface ActorStreamsOptions {
   readonly store: ActorStore;
   isLost(): boolean;
   broadcast(message: Uint8Array): void;
-  /** Called when the caller of a stream has everything, or is gone. */
+  /** Called when the caller of a stream has received all items, or is gone. */
   onClose(): void;
 }
 
@@ -26,7 +26,7 @@ export interface ActorStreamsOptions {
 interface StreamingMethod {
   readonly from: MethodRun;
   readonly context: CallContext;
-  /** Answers its call. */
+  /** Sends the answer to the method's call. */
   resolve(answer: ActorAnswer): void;
 }
 
@@ -34,7 +34,7 @@ export class ActorStreams {
   readonly #options: ActorStreamsOptions;
   /** The streams whose callers still read, even if their methods have ended. */
   readonly open = new Set<Stream>();
-  /** Null unless the process closes. */
+  /** The time at which this process began to close; null before that. */
   #closingSince: number | null = null;
 
   constructor(options: ActorStreamsOptions) {
@@ -64,7 +64,7 @@ export class ActorStreams {
     });
   }
 
-  /** Runs a method that interleaves. */
+  /** Runs a streaming method that interleaves, and so can't change the state. */
   produceBeside(items: AsyncIterable<unknown>, { from, context, resolve }: StreamingMethod): Promise<void> {
     const stream = this.#open(from, false);
     resolve(STREAM);

@@ -21,7 +21,7 @@ import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
 import { type ActorTimer, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;
-/** The most scheduled calls of one actor. */
+/** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
 export const MAX_TIME_MS = 8_640_000_000_000_000;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
@@ -46,7 +46,8 @@ const RELEASED_SLOT = fields({
 const TIME = number(0, MAX_TIME_MS);
 
 /**
- * A host also checks this before it runs a call, because an invalid value would fail a save that includes other calls.
+ * The process that runs an actor also checks this schema before it runs a call, because an invalid value would fail a
+ * save that includes other calls.
  */
 export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
 
@@ -60,7 +61,7 @@ const CALL = fields({
 });
 const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
-/** A host checks this in `send`, for the same reason as `CALLING_TIMER`. */
+/** The process that runs an actor also checks this schema in `send`, for the same reason as `CALLING_TIMER`. */
 export const SENT_CALL = v.strictTuple([ACTOR, NAME, BYTES], "must be an actor, a method and its arguments");
 const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
 

@@ -1,7 +1,8 @@
 /**
- * Decides which attempts of calls a host runs. The state machine already guarantees that a call is saved at most once.
- * This class avoids running the method of a repeated call again. It also ensures that a late attempt can't change the
- * state after the caller was told that its call has changed nothing.
+ * Decides which attempts of calls a host runs. A host is a process that runs actors, and each sending of a call is an
+ * attempt. The state machine already guarantees that a call is saved at most once. This class avoids running the method
+ * of a repeated call again. It also ensures that a late attempt can't change the state after the caller was told that
+ * its call has changed nothing.
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -25,14 +26,14 @@ export interface AttemptsOptions {
 
 /** A call that waits or runs. */
 interface OpenAttempt {
-  /** The attempt that has arrived last. Only that one gets the answer. */
+  /** The attempt that has arrived most recently. Earlier attempts are answered with `MOVED`. */
   call: ActorCall;
   resolve(answer: ActorAnswer): void;
   /** Resolves when the call has been passed to its actor. Null after that. */
   starting: Promise<void> | null;
-  /** Whether the call was already open at the last sweep. */
+  /** Whether the call was already open at the previous sweep. */
   isOld: boolean;
-  /** The sweeps since its last attempt. */
+  /** The number of sweeps since the most recent attempt of the call arrived. */
   silentSweeps: number;
 }
 
@@ -41,10 +42,10 @@ interface OpenAttempt {
  * callers.
  */
 const SWEEP_MS = GENERATION_MS / 8;
-/** A caller that has not repeated its call for about a minute is gone. */
+/** A call is cancelled if its caller has not repeated it for this many sweeps, which is about a minute. */
 const MAX_SILENT_SWEEPS = 4;
 
-/** The most repeated calls that a host knows by their ids. */
+/** The maximum size of `#repeated`. */
 export const MAX_REPEATED = 10_000;
 
 export class Attempts {
@@ -56,10 +57,13 @@ export class Attempts {
   readonly #recentAnswers: RecentAnswers;
   /**
    * The `sinceMs` of each call for which a repeated attempt has arrived, by id, oldest first. If the first attempt of
-   * such a call arrives late, the call may already have run.
+   * such a call arrives late, the call might already have run, so the host asks the cluster for its status first.
    */
   readonly #repeated = new Map<string, number>();
-  /** The highest `sinceMs` that was removed from `#repeated`. */
+  /**
+   * The highest `sinceMs` that was evicted from `#repeated`. A call that is not newer is treated as if it were listed
+   * there.
+   */
   #forgottenMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: AttemptsOptions) {
@@ -70,8 +74,9 @@ export class Attempts {
   /** Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     if (call.attempt === 1) return this.#answer(call);
-    // Calls that come from scheduled methods or users need no entry, because the host never takes them for first
-    // attempts.
+    // `#repeated` makes the host read the status of a late first attempt before it runs the method. Two kinds of calls
+    // need no entry in it, because their status is always read: calls made by a scheduled or one-way method, which
+    // start at attempt 2, and calls that a user with a limited secret has caused.
     if (call.timer === null && rootAccountOf(call) === null) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
   }
@@ -90,8 +95,8 @@ export class Attempts {
     const present = this.#running.get(id);
     if (present !== undefined) return this.#join(present, call);
     if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
-    // A user's call never counts as a first attempt, because a user can send any `attempt` and reuse an id. The method
-    // would then make calls with the same ids as before.
+    // A call caused by a user with a limited secret never counts as a first attempt, because such a user can send any
+    // `attempt` and reuse an id. The method would then call other actors with the same ids as before.
     const isFirst = call.attempt === 1 && rootAccountOf(call) === null;
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
     // The call must not reach the actor before its caller's previous call, whose status may still be being read.
@@ -119,7 +124,7 @@ export class Attempts {
     });
   }
 
-  /** @param mayHaveRun another attempt may have been saved, by this process or by another one */
+  /** @param mayHaveRun true if another attempt might have been saved, by this process or by another one */
   async #start(
     open: OpenAttempt,
     mayHaveRun: boolean,
@@ -148,14 +153,14 @@ export class Attempts {
       const { call, isOld } = open;
       open.isOld = true;
       if (++open.silentSweeps > MAX_SILENT_SWEEPS) cancel(call);
-      // A failure is ignored, because the next sweep is still early enough.
+      // A failure of `keepCall` is ignored, because the next sweep repeats it early enough.
       if (isOld && call.root !== undefined) void orNull(machine().keepCall({ name: call.name, call: attemptOf(call) }));
     }
   }
 
   /**
-   * Closes a repeated call in the cluster before the caller learns that it has changed nothing, so that no earlier
-   * attempt can still be saved.
+   * Sends `closeCall` for a repeated call that has changed nothing, before the caller gets that answer. Otherwise an
+   * earlier attempt could still be saved afterwards.
    */
   async #close(call: ActorCall, answer: ActorAnswer): Promise<ActorAnswer> {
     const status = this.#options.machine().closeCall({ name: call.name, call: attemptOf(call) });

@@ -41,7 +41,7 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly getMachine: GetMachine;
   readonly turns: Turns;
   readonly revocations: Revocations;
-  /** Returns another actor, so that a method of this actor can call it. */
+  /** Returns the client through which a method of this actor calls another actor. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** Called when the actor has stopped, because it was idle, has moved, or this process has lost it. */
   onStopped(): void;
@@ -82,7 +82,7 @@ export class AwakeActor {
   #controller: AbortController | null = null;
   #signal: AbortSignal | null = null;
   #hasStopped = false;
-  /** Resolves when the actor has stopped after its last call. Null until `drain` is called. */
+  /** Resolves when the actor has stopped after its final call. Null until `drain` is called. */
   #drained: Promise<void> | null = null;
   /** The methods that were running when this process began to close; null before that. */
   #lastRuns: readonly MethodRun[] | null = null;
@@ -116,7 +116,10 @@ export class AwakeActor {
     this.#checkIdle();
   }
 
-  /** Whether this object may no longer act for the actor, because it has stopped or the host's lease has ended. */
+  /**
+   * Whether this object may no longer act for the actor, because it has stopped or the lease under which this process
+   * runs actors has ended.
+   */
   get #isLost(): boolean {
     return this.#hasStopped || this.#options.lease.aborted;
   }
@@ -183,7 +186,9 @@ export class AwakeActor {
     return answer;
   }
 
-  /** Runs scheduled and one-way calls. Resolves with false if some may not have run, or may not be saved. */
+  /**
+   * Runs scheduled and one-way calls. Resolves with false if some of them might not have run, or might not be saved.
+   */
   async handleDue(due: QueuedDue["due"]): Promise<boolean> {
     this.#usedMs = this.#options.environment.clock.nowMs();
     const identity = this.#identity;
@@ -191,7 +196,7 @@ export class AwakeActor {
       this.#waiting.push({ due, resolve });
       this.#work();
     });
-    // Waits for the save, so that the host does not take the finished calls again.
+    // Waits for the save, so that this process does not fetch the finished calls from the cluster as due calls again.
     if (answer === MOVED) await this.#store.saving;
     return answer !== MOVED && !this.#isLost && identity === this.#identity;
   }
@@ -222,7 +227,8 @@ export class AwakeActor {
    * Stops the actor as soon as no method runs and all changes are saved, so that another process can run it. Until
    * then, the actor still answers the calls that do not delay the stop.
    *
-   * @param isClosing the process closes. Overlapping methods that interleave must then not keep the actor here forever
+   * @param isClosing true if the process is closing. New calls of methods that interleave are then refused once the
+   * methods that run now have ended. Otherwise overlapping calls could keep the actor here forever
    */
   drain(isClosing: boolean): Promise<void> {
     if (isClosing) this.#lastRuns ??= [...this.#runs];
@@ -242,7 +248,9 @@ export class AwakeActor {
     this.stop();
   }
 
-  /** Whether a new call is left to the actor's next owner, because running it here would delay the move. */
+  /**
+   * Whether a new call is left to the next process that runs the actor, because running it here would delay the move.
+   */
   #isMovingFor(interleaves: boolean): boolean {
     if (interleaves && this.#lastRuns !== null) return !this.#lastRuns.some((run) => this.#runs.has(run));
     return this.#drained !== null && this.#runs.size === 0 && !this.#hasStreams;
@@ -327,14 +335,18 @@ export class AwakeActor {
     }
   }
 
-  /** Returns null if a call can start now. Otherwise returns a promise, after which the caller has to ask again. */
+  /**
+   * Returns null if a call can start now. Otherwise returns a promise, after which this function has to be called
+   * again.
+   */
   #waitToStart(call: ActorCall): Promise<void> | null {
     return this.#options.revocations.wait(call) ?? this.#options.turns.wait("call");
   }
 
   /**
-   * Returns whether a call may run. It may not if its secret is revoked, or if its user has used up their share of this
-   * host's processor time. Otherwise charges that user for the time that encoding the state will take.
+   * Returns whether a call may run. It must not run if its caller's secret is revoked, or if its caller is a user who
+   * has used up their share of this process's CPU time. Otherwise charges that user for the time that encoding the
+   * state will take.
    */
   #admit(call: ActorCall): boolean {
     const { time } = call;
@@ -366,8 +378,9 @@ export class AwakeActor {
         sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
       const outcome = await callMethod(this.#options, from, context, produce);
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
-      // A due call is always saved, because the save deletes it. A user's call is saved if it has called other actors.
-      // Otherwise the user could repeat it, and only some of the method's calls would take effect again.
+      // A scheduled or one-way call is always saved, because the save deletes it. A call from a user with a limited
+      // secret is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
+      // method's calls would take effect again.
       const mustSave = timer !== null || (call.account !== null && from.hasCalled && from.stream === null);
       answer = {
         type: "done",
@@ -381,7 +394,8 @@ export class AwakeActor {
       if (from.stream?.hasLeft !== true) this.#lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       if (timer !== null) warnOfFailure(this.#options, call, error);
-      // The method's call of another actor crashes processes, and each further repetition would crash more of them.
+      // A call that this method makes to another actor seems to crash processes. Each repetition would crash more of
+      // them.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
       answer = failed(error, `${this.#options.name}.${call.method}`);
     } finally {
@@ -452,8 +466,8 @@ export class AwakeActor {
   }
 
   /**
-   * Runs the first call of a batch of due calls, unless it was cancelled. The rest of the batch goes to the end of the
-   * queue, so that the calls of clients get their turn.
+   * Runs the first of a batch of scheduled and one-way calls, unless it was cancelled. The rest of the batch goes to
+   * the end of the queue, so that the calls of clients get their turn.
    */
   async #runDue({ due: [first, ...due] }: QueuedDue, resolve: PendingAnswer["resolve"]): Promise<void> {
     if (first === undefined) return resolve(MOVED);
@@ -462,7 +476,8 @@ export class AwakeActor {
       sent === null
         ? this.#store.timers.find((timer) => timer.id === id && timer.failures === failures)
         : { ...sent, id, failures, atMs: 0 };
-    // The call seems cancelled. Waits until that is saved, because the call is still due if the save fails.
+    // A method seems to have cancelled the call. Waits until the cancellation is saved, because the call is still due
+    // if the save fails.
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
     if (this.#isStale) return resolve(MOVED);
     const timer = find();
@@ -477,7 +492,7 @@ export class AwakeActor {
   async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {
     const { id, method, args, failures } = timer;
     const { name, token, definition } = this.#options;
-    // Counts as a second attempt, because the call may have run before in a process that has crashed.
+    // Counts as a second attempt, because the call might have run before in a process that has crashed.
     const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
     const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null, caller: null, account: null };
     const deadlineMs = Number.POSITIVE_INFINITY;

@@ -28,7 +28,7 @@ export interface CallContextOptions {
   readonly token: number;
   readonly now: number;
   readonly state: object;
-  /** Null if the method can't schedule calls. */
+  /** The actor's scheduled calls. Null if the method interleaves, and so can't schedule calls. */
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
   readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
@@ -53,7 +53,10 @@ type Receiver = Pick<AnyActor, "name" | "args">;
 
 /** The largest encoded arguments of a scheduled or one-way call. */
 const MAX_ARGS_BYTES = 32 * 1024;
-/** The largest size of the one-way calls of one method. They have to fit into its save, beside the state. */
+/**
+ * The maximum total size of the one-way calls that one run of a method sends. They have to fit into its save, beside
+ * the state.
+ */
 const MAX_SENT_BYTES = 256 * 1024;
 /** An upper bound for the bytes that a one-way call takes in a save, apart from its names and arguments. */
 const SENT_OVERHEAD_BYTES = 32;
@@ -108,7 +111,8 @@ export class CallContext implements ActorContext<object> {
   }
 
   /**
-   * Returns and clears the effects since the last item of a stream. `destroy` takes effect only when the stream ends.
+   * Returns and clears the effects since the previous item of a stream. `destroy` takes effect only when the stream
+   * ends.
    */
   takeEffects(): CallEffects {
     const { hasTimers, sentBytes } = this.effects;
@@ -197,8 +201,8 @@ export class CallContext implements ActorContext<object> {
   }
 
   /**
-   * Returns false if the method has ended. It does not throw, because a late use comes from a callback, where an error
-   * would crash the process.
+   * Returns false if the method has ended or was aborted. It does not throw, because a late use comes from a callback,
+   * where an error would crash the process.
    */
   #checkRunning(): boolean {
     if (this.#options.run.isAborted) return false;

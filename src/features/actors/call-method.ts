@@ -17,7 +17,7 @@ import { isSentCall } from "./state.ts";
 
 /** The outcome of a method that has returned. */
 export interface MethodOutcome {
-  /** Encoded. */
+  /** The encoded return value. */
   readonly result: Uint8Array;
   readonly state: object;
   readonly effects: CallEffects;

@@ -1,7 +1,7 @@
 /**
- * The host's side of the order of calls. Each call names the previous call of its caller. An actor accepts a call only
- * directly after that previous call, and drops it if it has dropped the previous call. The caller then sends both
- * again. See `sequences.ts` for the caller's side.
+ * Keeps calls in order in the process that runs the actor. Each call names the previous call of its caller. An actor
+ * accepts a call only directly after that previous call, and drops it if it has dropped the previous call. The caller
+ * then sends both again. See `sequences.ts` for the caller's side.
  *
  * A call that has changed nothing is not saved. If its answer is lost, the call could run again, and this time take
  * effect after a later call. To prevent that, the save of the later call includes such answers, unless the caller is
@@ -18,17 +18,20 @@ import type { CallAttempt, OvertakenCall } from "./saved-calls.ts";
 interface UnsavedAnswer {
   readonly position: number;
   readonly call: CallAttempt;
-  /** Null if it is too large. */
+  /** Null if the result is larger than `MAX_RESULT_BYTES`. */
   readonly answer: ActorAnswer | null;
 }
 
 /**
- * The largest result of an overtaken call that is saved. If the result is larger, a repetition runs the method again,
+ * The largest result that is saved for an `OvertakenCall`. If the result is larger, a repetition runs the method again,
  * but can't change anything.
  */
 const MAX_RESULT_BYTES = 1_024;
 const MAX_MESSAGE_LENGTH = 200;
-/** The most unsaved answers that a sweep keeps for one account. A malicious user might never acknowledge an answer. */
+/**
+ * The maximum number of unsaved answers that `#sweep` keeps for one user with a limited secret. A malicious user might
+ * never acknowledge an answer.
+ */
 const MAX_ACCOUNT_UNSAVED = 16 * SEQUENCE_WINDOW;
 const NONE: readonly OvertakenCall[] = [];
 
@@ -36,11 +39,13 @@ const NONE: readonly OvertakenCall[] = [];
 export class AcceptedCalls {
   readonly actor: symbol;
   readonly account: string | null;
-  /** The number of its calls that have no answer yet. */
+  /** The number of calls in this series that have no answer yet. */
   open = 0;
-  /** The actor has dropped one of the calls, so the later calls must not run. */
+  /**
+   * True if the actor has dropped one of the calls, or too many answers are unsaved. The later calls must then not run.
+   */
   isBroken = false;
-  /** No call was answered since the last sweep. */
+  /** True if no call was answered since the previous sweep. */
   isIdle = false;
   readonly #unsaved: UnsavedAnswer[] = [];
   /** The calls up to this position have run. */
@@ -70,7 +75,7 @@ export class AcceptedCalls {
   /**
    * Records that a call has run. If it is saved, returns the earlier unsaved calls that have to be saved with it.
    *
-   * @param call null within a stream
+   * @param call null for an item or the end of a stream
    */
   end(call: ActorCall | null, answer: ActorAnswer): readonly OvertakenCall[] {
     if (call === null) return answer.type === "done" && answer.isSaved ? this.#takeUnsaved() : NONE;
@@ -101,7 +106,7 @@ export class AcceptedCalls {
 
 export class CallOrder {
   readonly #clock: Clock;
-  /** By the id of their last call. */
+  /** The series of accepted calls, each by the id of its most recent call. */
   readonly #accepted = new Map<string, AcceptedCalls>();
   #sweptMs = 0;
 
@@ -124,8 +129,8 @@ export class CallOrder {
   }
 
   /**
-   * Forgets idle series. A series is kept for a moment after its last answer, because the caller may send a call that
-   * names the last call before that answer arrives.
+   * Forgets idle series. A series is kept for a moment after all its calls are answered, because the caller might send
+   * another call of the series before the final answer reaches it.
    */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();

@@ -5,28 +5,34 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { type ActorCall, idOf } from "./messages.ts";
 import type { CallAttempt, CallingTimer } from "./saved-calls.ts";
 
-/** 160 bits, so that a user can't find two calls with the same hash. */
+/** 40 hex digits are 160 bits, so that a user can't find two calls with the same hash. */
 const HASH_LENGTH = 40;
 
 const hashOf = (...parts: readonly unknown[]): string => sha256(encodeValue(parts)).slice(0, HASH_LENGTH);
 
 /**
- * A running method, as the caller of other actors. The method may run again, for example because its process has
+ * A running method, as the caller of other actors. The method might run again, for example because its process has
  * crashed before the save. If it then makes the same calls, they get the same ids, so that each call takes effect once.
  */
 export class CallingMethod {
   /** The `chain` for the calls that this method makes: the chain of its own call, and then the id of its own call. */
   readonly chain: readonly string[];
-  /** The number of the attempt that runs this method. Above 1, the method may have run before. */
+  /** The number of the attempt that runs this method. Above 1, the method might have run before. */
   attempt: number;
-  /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
+  /**
+   * The `sinceMs` for the calls that this method makes. Null for a scheduled or one-way method, whose calls the cluster
+   * keeps in `timerCalls`, and for a stream.
+   */
   sinceMs: number | null;
   timer: CallingTimer | null;
   root: string | undefined;
   /** Returns the signal that is aborted before another process can run this method again, and repeat its calls. */
   readonly getLostSignal: () => AbortSignal;
   readonly call: ActorCall;
-  /** The names of the actors whose answers it waits for, by the id of the call. Null before its first call. */
+  /**
+   * The names of the actors whose answers it waits for, by the id of the call. Null until the method makes its first
+   * call.
+   */
   openCalls: Map<string, string> | null = null;
   /** Whether the method has begun to stream. */
   isStreaming = false;
@@ -36,13 +42,14 @@ export class CallingMethod {
    * id.
    */
   #hash: string | null = null;
-  /** How often this method has made each call, by its content. */
+  /** How often this method has made each call, by the hash of the call's actor, method and arguments. */
   readonly #counts = new Map<string, number>();
 
   constructor(call: ActorCall, sinceMs: number | null, getLostSignal: () => AbortSignal) {
     this.call = call;
     this.chain = [...call.chain, idOf(call)];
-    // A user can send any number as `attempt`, so it is reduced to 1 for a first attempt, or 2 for any other.
+    // A user with a limited secret can send any number as `attempt`, so it is reduced to 1 for a first attempt, or 2
+    // for any other.
     this.attempt = call.account === null || call.attempt === 1 ? call.attempt : 2;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
@@ -63,8 +70,9 @@ export class CallingMethod {
   }
 
   /**
-   * Returns the lane for a call that this method makes, or null if the method streams. Each call has a lane of its own,
-   * because a lane keeps only its last result, and a second run of the method needs all results.
+   * Returns the lane (see `saved-calls.ts`) for a call that this method makes, or null if the method streams. Each call
+   * has a lane of its own, because a lane keeps only its most recent result, and a second run of the method needs all
+   * results.
    */
   placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> | null {
     this.hasCalled = true;

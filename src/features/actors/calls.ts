@@ -56,9 +56,12 @@ interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method">
   readonly isOrdered: boolean;
 }
 
-/** A call with a longer timeout is a long call: it may still be open when its generation is deleted. */
+/**
+ * A call with a longer timeout is a long call: it might still be open when the cluster deletes the generation in which
+ * it began. See `saved-calls.ts`.
+ */
 const LONG_MS = GENERATION_MS / 2;
-/** Calls that are due within this time are repeated together. */
+/** The minimum delay of the timer that repeats calls, so that one timer serves many calls. */
 const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
 
@@ -76,18 +79,18 @@ export class ActorCalls implements CallOwner {
    * not say so.
    */
   readonly #interleaving = new Set<string>();
-  /** By the id of the call. */
+  /** The open streams, by the id of their call. */
   readonly #readers = new Map<string, StreamReader>();
   #isClosed = false;
   #isSubscribed = false;
   /**
-   * The requests that have to finish before calls can be sent, by their purpose. They are aborted when the last call
-   * has ended.
+   * The requests that have to finish before calls can be sent, by their purpose. They are aborted when no call is open
+   * any longer.
    */
   readonly #preparations = new Map<string, AbortController>();
   /**
-   * For each unreachable host, the one call that is repeated soon to test it. The host's other calls are sent when that
-   * call arrives.
+   * For each unreachable host, which is a process that runs actors, the one call that is repeated soon to test it. The
+   * other calls to that host are sent when the test call has reached it.
    */
   readonly #probes = new Map<string, Call>();
 
@@ -100,7 +103,7 @@ export class ActorCalls implements CallOwner {
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
   }
 
-  /** Runs a method of an actor, wherever that is. */
+  /** Calls a method of an actor, in whichever process the actor runs. */
   call(called: Method, args: readonly unknown[], options: CallOptions): Promise<unknown> {
     const { name, method, from } = called;
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
@@ -175,7 +178,7 @@ export class ActorCalls implements CallOwner {
     if (next !== null && this.#options.environment.clock.nowMs() < next.deadlineMs) this.#send(next);
   }
 
-  /** Ends the calls that wait for an owner of this type of actors. */
+  /** Fails the calls to actors of this type that wait to be sent. */
   cancelWaiting(type: string, error: ConclaveError): void {
     for (const call of [...this.#open.values()]) {
       if (call.isWaiting && splitName(call.fields.name)[0] === type) call.cancel(error);
@@ -245,8 +248,8 @@ export class ActorCalls implements CallOwner {
   }
 
   /**
-   * Runs a request that calls wait for, and then sends these calls. If the request fails for good, only the call that
-   * has started it fails.
+   * Runs a request that has to finish before calls can be sent, and then sends these calls. If the request fails for
+   * good, only the call that has started it fails.
    */
   async #prepare(purpose: string, call: Call, request: (signal: AbortSignal) => Promise<void>): Promise<void> {
     if (this.#preparations.has(purpose)) return;
@@ -304,7 +307,7 @@ export class ActorCalls implements CallOwner {
       if (call.attempt === message.attempt) this.#notReceived(call, host);
     } catch (error) {
       if (outcomeOf(error) !== "unknown") markUnsent();
-      // The outcome may be unknown because the host was also the leader, and this call crashed it.
+      // Counts the call as received, because the host might also be the leader, and this call might have crashed it.
       else this.#markReceived(call, message.token);
       if (error === WITHDRAWN || call.attempt !== message.attempt) return;
       if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
@@ -338,7 +341,7 @@ export class ActorCalls implements CallOwner {
     const call = this.#open.get(id);
     if (call === undefined) return;
     if (answer.type === "moved" && answer.isLost !== true) call.receivedBy = null;
-    // Ignores the answer to an earlier attempt, because the latest attempt may still take effect. A saved result is
+    // Ignores the answer to an earlier attempt, because the latest attempt might still take effect. A saved result is
     // final, because every attempt gets the same result.
     const isSaved = answer.type === "done" && answer.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
@@ -400,7 +403,7 @@ export class ActorCalls implements CallOwner {
     reader.repeat();
   }
 
-  /** Sends a call again if its actor has a new owner. */
+  /** Sends each open call again whose actor has a new owner. */
   #ownersChanged(isAfterCrash: boolean): void {
     for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
@@ -443,7 +446,7 @@ export class ActorCalls implements CallOwner {
 const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
 /**
- * Whether a call has a lane from `Lanes`. Otherwise a method has made it, and its lane has only that call, with the
- * number 0.
+ * Whether a call has a lane from `Lanes`. Otherwise its lane is from `CallingMethod.placeOf`, and has only this call,
+ * with the number 0.
  */
 const isOwnLane = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;

@@ -1,6 +1,7 @@
 /**
  * The content of a save, which is only what has changed since the previous save. The previous save is called the base.
- * The host describes the change, and the machine rebuilds the whole actor from the change and the base.
+ * The process that runs the actor describes the change, and the state machine rebuilds the whole actor from the change
+ * and the base.
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
@@ -8,13 +9,13 @@ import { applyPatch, createPatch } from "./patch.ts";
 import { type ActorContent, type ActorTimer, MAX_STATE_BYTES, type SavedActor } from "./state.ts";
 
 export interface ActorChange extends Omit<ActorContent, "timers"> {
-  /** The `saveId` of the base. With it, `state` and `previous` are patches to those of the base. */
+  /** The `saveId` of the base. If it is set, `state` and `previous` are patches to the same fields of the base. */
   readonly baseId?: number | undefined;
   /** The scheduled calls. A number stands for the unchanged timer at that position in the base. */
   readonly timers: readonly (ActorTimer | number)[];
 }
 
-/** An actor up to this size is saved whole. */
+/** An actor up to this size is saved without a patch, unless it has scheduled calls. */
 const SMALL_BYTES = 128;
 const EMPTY = new Uint8Array();
 
@@ -22,7 +23,7 @@ const EMPTY = new Uint8Array();
 export const sizeOfActor = ({ state, previous, timers }: ActorContent): number =>
   timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + state.byteLength + (previous?.byteLength ?? 0));
 
-/** @param base the actor as the cluster has it; null if it has none */
+/** @param base the actor as the cluster stores it; null if the actor is not stored */
 export function describeChange(base: SavedActor | null, actor: ActorContent): ActorChange {
   const { version, state, previous, timers } = actor;
   if (base === null || (timers.length === 0 && sizeOfActor(actor) <= SMALL_BYTES)) return actor;

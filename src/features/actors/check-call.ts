@@ -8,7 +8,7 @@ import type { AnyActor } from "./definition.ts";
 import { type ActorCall, InvalidCall } from "./messages.ts";
 import { isSentCall } from "./state.ts";
 
-/** The most arguments of a call. Spreading a very long list into a function would overflow the stack. */
+/** The maximum number of arguments of a call. Spreading a very long list into a function would overflow the stack. */
 const MAX_ARGS = 1_000;
 
 /** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN`, `MACHINE_INACTIVE` */

@@ -69,7 +69,7 @@ export class Actors {
     this.#calls = new ActorCalls({ ...shared, machine, getHost: () => this.#host });
   }
 
-  /** Runs these types of actors in this process, in place of those that it has run so far. */
+  /** Runs these types of actors in this process, in place of the types that it has run so far. */
   run(definitions: readonly AnyActor[]): void {
     if (this.#host === null) this.#host = new ActorHost({ ...this.#hostOptions, definitions });
     else this.#host.replace(definitions);
@@ -114,7 +114,8 @@ export class Actors {
   }
 
   /**
-   * Sends a deadlock probe to the owner of an actor. If the probe is lost, the method that started it sends another.
+   * Sends a deadlock probe to the process that runs an actor. If the probe is lost, the method that started it sends
+   * another.
    */
   #sendProbe(name: string, probe: Probe): void {
     const id = this.#placement.find(name)?.owner ?? null;
@@ -124,8 +125,8 @@ export class Actors {
   }
 
   /**
-   * Subscribes to the broadcasts of an actor. Also calls `onGap` when the actor gets a new owner, because the last
-   * messages of the old owner may be lost.
+   * Subscribes to the broadcasts of an actor. Also calls `onGap` when the actor moves to another process, because the
+   * final messages from the old process might be lost.
    */
   async #subscribe(
     name: string,
@@ -167,8 +168,8 @@ export class Actors {
   }
 
   /**
-   * Hands the actors of this process over to other processes. Returns null if it runs no actors, so that nothing has to
-   * be awaited.
+   * Hands the actors of this process over to other processes. Returns null if this process runs no actors, so that
+   * nothing has to be awaited.
    */
   close(): Promise<void> | null {
     const end = (): void => {

@@ -1,10 +1,10 @@
 /**
  * Finds methods that wait for each other, by edge chasing (Chandy, Misra and Haas, 1983).
  *
- * If the call of another method has to wait for a running method, the running method sends a probe along each of its
- * own open calls. Each actor passes the probe to the method that handles that call, or that makes the call wait. If the
- * probe returns to its origin along a waiting call, the methods form a cycle, and that waiting call is rejected before
- * it starts.
+ * If a call from another actor's method has to wait for a running method, the running method sends a probe along each
+ * of its own open calls. Each actor passes the probe to the method that handles that call, or that makes the call wait.
+ * If the probe returns to its origin along a waiting call, the methods form a cycle, and that waiting call is rejected
+ * before it starts.
  *
  * Only the method with the highest id in a cycle gets its probe back (Chang and Roberts, 1979), so only one call of the
  * cycle is rejected. Probes can get lost, and are repeated at growing intervals.
@@ -21,11 +21,11 @@ import type { CallingMethod } from "./calling-method.ts";
 import { type ActorCall, idOf, REPEAT_MS } from "./messages.ts";
 
 export interface Probe {
-  /** The id of the method that has started the probe. */
+  /** The `Marks.id` of the method that has started the probe. */
   readonly origin: string;
-  /** Larger for each probe of the origin. */
+  /** Counts the probes that the origin has started. */
   readonly round: number;
-  /** The ids of the first and the last call that the probe has followed. */
+  /** The ids of the first and the most recent call that the probe has followed. */
   readonly first: string;
   readonly last: string;
   /** The first methods that the probe has passed, such as `account/1.transfer`, for the error message. */
@@ -35,7 +35,7 @@ export interface Probe {
 /** The actor whose deadlocks are detected. */
 export interface DetectorOwner {
   readonly environment: ClientEnvironment;
-  /** The method that runs, and those that interleave. */
+  /** All running methods, including the methods that interleave. */
   readonly runs: Iterable<CallingMethod>;
   /** Returns the running call that does not interleave. The waiting calls of the actor wait for this call. */
   getRunning(): ActorCall | null;
@@ -50,7 +50,7 @@ interface Marks {
   /** A random id, which is the `origin` of the method's own probes. */
   readonly id: string;
   rounds: number;
-  /** The last round that the method has forwarded, by origin, so that it forwards each probe only once. */
+  /** The highest `round` that the method has forwarded, by origin, so that it forwards each probe only once. */
   readonly passed: Map<string, number>;
 }
 
@@ -63,7 +63,7 @@ const marks = new WeakMap<CallingMethod, Marks>();
 
 export class DeadlockDetector {
   readonly #owner: DetectorOwner;
-  /** The calls of other methods that wait, by id. */
+  /** The calls from other actors' methods that wait at this actor, by id. */
   readonly #waiting = new Map<string, ActorCall>();
   readonly #alarm: Alarm;
 

@@ -9,7 +9,8 @@ import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { GetMachine } from "./machine-calls.ts";
 
 /**
- * Defines a type of virtual actors. Each actor of the type has an id and a state of its own. It runs in one process at a time.
+ * Defines a type of virtual actors. Each actor of the type has an id and a state of its own. It runs in one process at
+ * a time.
  *
  * @example
  * ```ts
@@ -98,7 +99,7 @@ export interface ActorOptions<State, M> {
   /** A whole number. Increase it when the structure of the state changes, and add an `upgrade`. Default 1. */
   readonly version?: number;
   /**
-   * Returns the state of a new actor: an object, array, `Map` or `Set`. The state may contain such containers, text,
+   * Returns the state of a new actor: an object, array, `Map` or `Set`. The state can contain such containers, text,
    * numbers, `bigint`, `Date` and typed arrays. This function runs again for each call, until a call changes the state.
    */
   readonly state: () => State;
@@ -110,37 +111,38 @@ export interface ActorOptions<State, M> {
    */
   readonly downgrade?: (state: NoInfer<State>) => object;
   /**
-   * The methods. Each gets a context, and then the arguments of the call. Methods may be asynchronous and do I/O. An
+   * The methods. Each gets a context, and then the arguments of the call. Methods can be asynchronous and do I/O. An
    * `async *` method streams its items to the caller. Any other method runs again if its process crashes, or loses the
-   * actor, before the changes are saved.
+   * actor, before the changes are saved. A call that seems to cause such crashes is not repeated forever.
    *
    * To refuse a call, throw a `Rejection`, which the caller gets with its code and details. For an ordinary error, the
    * caller gets `ACTOR_FAILED`. In both cases, the changes of the method are undone.
    */
   readonly methods: M;
   /**
-   * The names of methods that start at once, even while another call of the actor runs. They get a copy of the last
-   * saved state, and can't change it.
+   * The names of methods that start at once, even while another call of the actor runs. They get a copy of the most
+   * recently saved state, and can't change it.
    */
   readonly interleave?: readonly (keyof NoInfer<M> & string)[];
   /** Methods that only `schedule` and other actors can call. Clients get `FORBIDDEN`. */
   readonly private?: readonly (keyof NoInfer<M> & string)[];
   /**
-   * Schemas for the lists of arguments, by the name of the method, such as `{ say: v.tuple([v.string()]) }`. The process
-   * that runs the actor checks each call that is not scheduled, and passes the output of the schema to the method.
+   * Schemas for the lists of arguments, by the name of the method, such as `{ say: v.tuple([v.string()]) }`. The
+   * process that runs the actor checks each call that is not scheduled, and passes the output of the schema to the
+   * method.
    */
   readonly args?: { readonly [_ in keyof NoInfer<M>]?: StandardSchema<unknown, readonly unknown[]> };
   /** After this time without calls, an actor is unloaded from its process until its next call. Default 60,000 ms. */
   readonly idleAfterMs?: number;
   /**
-   * A method that runs for longer is aborted, and its call fails with `TIMEOUT`. A streaming method has this time for
-   * each item. Default: 30,000 ms, or the `timeoutMs` of the call if that is longer. The `timeoutMs` of a user with an
-   * access token counts up to 5 minutes.
+   * A method that runs for longer than this is aborted, and its call fails with `TIMEOUT`. A streaming method has this
+   * time for each item. Default: 30,000 ms, or the `timeoutMs` of the call if that is longer. A user with an access
+   * token can raise the default to at most 5 minutes that way.
    */
   readonly maxRunMs?: number;
   /**
-   * `close()` waits this long for the methods that run. Then they are aborted, and run again in another process.
-   * Default: it waits until they end.
+   * `close()` of the client waits this long for running methods. Then they are aborted, and run again in another
+   * process. Default: it waits until they end.
    */
   readonly maxCloseMs?: number;
   /** The name of a zone. These actors run only in processes with that `zone`, as long as any such process exists. */
@@ -166,8 +168,9 @@ export interface ActorContext<State = unknown> {
   /**
    * Aborted when the method should stop: if the caller cancels or times out, after `maxRunMs`, by
    * `client.actors.abort`, and before another process can run this actor. The method's changes are then undone, and the
-   * actor starts its next call. Check `signal.aborted` before each step, because that reads the clock. The `abort`
-   * event can be late after a pause of the process.
+   * actor starts its next call. Once the method has called another actor, it is no longer aborted by a caller's
+   * timeout, or by a user with an access token who cancels. Check `signal.aborted` before each step, because that
+   * property reads the clock. The `abort` event can be late after a pause of the process.
    */
   readonly signal: AbortSignal;
   /**
@@ -176,8 +179,8 @@ export interface ActorContext<State = unknown> {
    */
   readonly fencingToken: number;
   /**
-   * The time of day at which this call has started, in milliseconds since 1970. Use it in place of `Date.now()`, because
-   * it follows `advanceTime` of a test cluster.
+   * The time of day at which this call has started, in milliseconds since 1970. Use it in place of `Date.now()`,
+   * because it follows `advanceTime` of a test cluster.
    */
   readonly now: number;
   /** Sends a message to the subscribers of this actor, once the state is saved. */
@@ -194,21 +197,22 @@ export interface ActorContext<State = unknown> {
   destroy(): void;
   /**
    * Returns another actor, for calls with a result. Such a call is not undone if this method fails afterwards, so use
-   * `send` for a transfer. If this method runs again and repeats a call, that call takes effect once. A call that would
-   * deadlock fails with `CALL_CYCLE`, and open calls are cancelled when this method is aborted.
+   * `send` to move money or the like between actors. If this method runs again and repeats a call, that call takes
+   * effect once. A call that would deadlock fails with `CALL_CYCLE`, and open calls are cancelled when this method is
+   * aborted.
    */
   actor<OtherState, M>(definition: Actor<OtherState, M>, id: string, options?: CallOptions): ActorClient<M>;
   /**
    * Returns an actor for one-way calls, as in `send(account, to).add(10)`. A one-way call is saved with the state, so
    * it is not sent if this method throws. It takes effect once, after this actor's earlier one-way calls to the same
    * receiver. If the receiver's method throws, it is called again after a growing delay, and later calls do not wait
-   * for that.
+   * for that. After about a day of failures, the call is set aside: see `client.actors.listSetAside`.
    */
   send<OtherState, M>(definition: Actor<OtherState, M>, id: string): OneWayClient<M>;
   /**
-   * Returns a state machine, as `client.machine` does. Its calls wait until `signal` is aborted. A command is not
-   * undone if this method fails, and is applied again if this method runs again. Pass the command an id, so that it can
-   * recognize a repetition.
+   * Returns a state machine, as `client.machine` does. Its calls have no timeout by default, and are aborted with this
+   * method's `signal`. A command is not undone if this method fails, and is applied again if this method runs again.
+   * Pass the command an id, so that it can recognize a repetition.
    */
   readonly machine: GetMachine;
 }
@@ -228,7 +232,7 @@ export interface Actor<State, M> extends ActorOptions<State, M> {
   readonly stateType?: State;
 }
 
-/** Any type of actors. */
+/** A type of actors whose state and methods TypeScript does not need to know. */
 export type AnyActor = Omit<
   Actor<never, Readonly<Record<string, unknown>>>,
   "state" | "upgrade" | "downgrade" | "stateType" | "interleave" | "private"

@@ -1,7 +1,8 @@
 /**
- * The part of the state machine that hands due calls to hosts. A call is due if it is a one-way call, or a scheduled
- * call whose time has come. A host takes due calls in batches, and they count as taken until the actor saves their
- * outcomes. When a host crashes, the cluster therefore knows which calls were running, and counts a crash for each.
+ * The part of the state machine that hands due calls to hosts, which are the processes that run actors. A call is due
+ * if it is a one-way call, or a scheduled call whose time has come. A host takes due calls in batches, and they count
+ * as taken until the actor saves their outcomes. When a host crashes, the cluster therefore knows which calls were
+ * running, and counts a crash for each.
  *
  * The first crash changes nothing, because most crashes are not caused by a call. After its second crash, a call is a
  * suspect, and each host runs only one suspect at a time. From its third crash on, a call is set aside if it was the
@@ -23,12 +24,13 @@ import {
 
 type Context = CommandContext<DueNotice>;
 
-/** The most actors whose scheduled calls one host runs at a time. */
+/** The maximum number of actors whose due calls one host runs at a time. */
 export const MAX_TAKEN_ACTORS = 256;
-/** Once an answer has about this size, the calls of no further actor are added to it. */
+/** Once the answer to `takeCalls` has about this size, no further batch of calls is added to it. */
 const MAX_TAKEN_BYTES = 1024 * 1024;
 /**
- * The most calls of one actor in a batch. This many calls fit into one answer even if all have the largest arguments.
+ * The maximum number of calls in one actor's batch. This many calls fit into one answer even if all have the largest
+ * arguments.
  */
 export const MAX_TAKEN_CALLS = 100;
 const TAKEN_CALL_BYTES = 200;
@@ -46,8 +48,8 @@ export interface TakenCalls {
   /** For each actor, its calls in their order. */
   readonly actors: readonly (readonly TakenCall[])[];
   /**
-   * Whether calls are left, for which the host gets no notice. It can take them `now`, or `later` when one of its calls
-   * has ended.
+   * Null if no due call is left. Otherwise the host gets no notice for the remaining calls, and has to ask again:
+   * `now`, or `later` when one of its running calls has ended.
    */
   readonly more: "now" | "later" | null;
 }
@@ -58,7 +60,7 @@ export function addDueCall(state: State, call: Pick<DueCall, "name" | "id" | "fa
   updateActor(state, call.name, context);
 }
 
-/** Removes calls of an actor that are due or set aside. Ignores the ids of any other calls. */
+/** Removes calls of an actor that are due or set aside. Ignores ids that belong to neither kind. */
 export function removeDueCalls(state: State, name: string, ids: readonly string[], context: Context): void {
   for (const id of ids) state.setAside.delete(id);
   const calls = state.due.get(name);
@@ -163,15 +165,16 @@ export function resumeSetAside(state: State, id: string, isDiscarded: boolean, c
   const call = state.setAside.get(id)?.call;
   if (call === undefined) return false;
   state.setAside.delete(id);
-  // Lowers the count, so that the call need not run alone. That would hold up all other due calls of its host until the
-  // longest running call has ended.
+  // Lowers the crash count, so that the call need not run alone. Running alone would hold up all other due calls of its
+  // host until the longest running call has ended.
   const resumed: DueCall = { ...call, crashes: Math.min(call.crashes, CRASHES_OF_SUSPECT), isDiscarded };
   addDueCall(state, resumed, context);
   return true;
 }
 
 /**
- * Takes back the due calls of the actors that a host has released. If the host has ended, takes back all of its calls.
+ * Makes the calls that a host has taken available again, for each actor that the host no longer owns. If the host has
+ * ended, does so for all of its calls.
  */
 export function takeBackCalls(state: State, host: string): void {
   const taken = state.taken.get(host);
@@ -185,8 +188,8 @@ export function takeBackCalls(state: State, host: string): void {
 }
 
 /**
- * Files the waiting actors of a slot under their present slots. An actor's slot changes when a former owner keeps or
- * releases that actor.
+ * Moves each actor that `ready` lists under this key to the key of its present slot. An actor's slot changes when a
+ * former owner keeps or releases that actor.
  */
 export function regroupWaiting(state: State, key: string): void {
   for (const name of [...(state.ready.get(key) ?? [])]) {
@@ -256,8 +259,9 @@ function mostCrashes({ due }: State, taken: ReadonlyMap<string, ReadonlySet<stri
 }
 
 /**
- * Whether a host may take the due calls of an actor. A host that is releasing the slot may not. A host that keeps the
- * actor may, because a long method that interleaves could otherwise delay these calls.
+ * Whether a host may take the due calls of an actor. A host that is closing, or is releasing the actor's slot, must
+ * not. A host that has the actor in `TypeState.kept` may, because a long method that interleaves could otherwise delay
+ * these calls.
  */
 function mayTake(state: State, host: string, name: string): boolean {
   const { slot, owner, isMoving } = findOwner(state, name);

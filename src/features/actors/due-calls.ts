@@ -1,4 +1,7 @@
-/** Takes the scheduled calls that are due for a host, and runs them. See `due-actors.ts` for the machine's side. */
+/**
+ * Fetches the due scheduled and one-way calls for the actors of this process, and runs them. See `due-actors.ts` for
+ * the machine's side.
+ */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { Backoff, mayHaveEffect } from "../../platform/retry.ts";
@@ -14,16 +17,16 @@ import type { TakenCall } from "./state.ts";
 export interface DueCallsOptions {
   readonly environment: ClientEnvironment;
   readonly host: string;
-  /** Its end takes back all calls of the host. */
+  /** When this lease ends, the cluster takes back all calls that this process has fetched. */
   readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
   machine(): ClientOf<typeof actors>;
-  /** Returns an actor, or null if this host may not run it. */
+  /** Returns an actor, or null if this process must not run it. */
   wake(name: string): AwakeActor | null;
 }
 
 /**
- * `Turns` does not help if methods compute after they have waited. So the number of actors that run at a time starts
- * low, grows by a step in each interval, and falls if the event loop is blocked.
+ * `Turns` can't keep methods from blocking the event loop if they compute after an `await`. So the number of actors
+ * that run at a time starts low, grows by a step in each interval, and falls if the event loop is blocked.
  */
 const FIRST_ACTORS = 32;
 const ACTORS_STEP = 8;
@@ -33,13 +36,13 @@ const MAX_WARNED = 5;
 
 export class DueCalls {
   readonly #options: DueCallsOptions;
-  /** The number of actors whose calls run. */
+  /** The number of actors whose due calls are running. */
   #running = 0;
   #maxActors = FIRST_ACTORS;
-  /** Calls are left that the last batch had no room for. */
+  /** True if the most recent answer to `takeCalls` has left due calls in the cluster. */
   #hasMore = false;
   #isAdjusting = false;
-  /** Aborted when the calls of an actor have ended, or there is room for more. */
+  /** Wakes `#waitForCalls`. Aborted when the calls of an actor have ended, or `#maxActors` has grown. */
   #ended = new AbortController();
   #setAsideCount = 0;
 
@@ -70,7 +73,7 @@ export class DueCalls {
     }
   }
 
-  /** Adjusts `#maxActors` as long as calls are left. */
+  /** Adjusts `#maxActors` as long as due calls are left in the cluster. */
   async #adjust(): Promise<void> {
     const { environment, lease } = this.#options;
     this.#isAdjusting = true;
@@ -102,7 +105,10 @@ export class DueCalls {
     }
   }
 
-  /** An actor does not run its calls if it moves, or if it can't load or save its state. */
+  /**
+   * Runs the due calls of one actor. Gives them back to the cluster if the actor moves, or can't load or save its
+   * state.
+   */
   async #runCalls(calls: readonly TakenCall[]): Promise<void> {
     const { environment, host, lease, machine, wake } = this.#options;
     const name = calls[0]?.name ?? "";
@@ -121,7 +127,10 @@ export class DueCalls {
     this.#ended.abort();
   }
 
-  /** Sends a command that the host needs the outcome of. Only the end of a session leaves that unknown. */
+  /**
+   * Sends a command without a timeout. If its outcome is unknown, for example because the client's session has expired,
+   * releases the lease, so that the cluster takes back all calls of this host.
+   */
   async #send<T>(command: (options: { signal: AbortSignal; timeoutMs: number }) => Promise<T>): Promise<T> {
     const { lease } = this.#options;
     try {

@@ -1,4 +1,6 @@
-/** Runs the actors in the slots that the state machine has assigned to this process. */
+/**
+ * Runs the actors that the state machine has assigned to this process. Such a process is a *host*, see `machine.ts`.
+ */
 
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
@@ -54,7 +56,7 @@ export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "
   machine(): ClientOf<typeof actors>;
 }
 
-/** Runs the actors of this process. Joins the hosts again whenever it has lost its lease. */
+/** Runs the actors of this process. Registers the process as a host again whenever it has lost its lease. */
 export class ActorHost {
   #options: ActorHostOptions;
   /** Aborted by `replace` and `close`. */
@@ -71,12 +73,12 @@ export class ActorHost {
     this.#start();
   }
 
-  /** The id under which this process owns slots now, if it owns any. */
+  /** The present id of this process as a host. It changes with each new lease. */
   get id(): string | null {
     return this.#membership?.id ?? null;
   }
 
-  /** The streams of the actors that it owns now. */
+  /** The streams of the actors that this process runs now. */
   get streams(): Streams | null {
     return this.#membership?.streams ?? null;
   }
@@ -91,7 +93,10 @@ export class ActorHost {
     this.#membership?.receiveProbe(name, probe);
   }
 
-  /** Joins the hosts again with other types, and hands the actors over as it would to another process. */
+  /**
+   * Registers this process again with other types of actors. The running actors are handed over to the new registration
+   * as they would be to another process.
+   */
   replace(definitions: readonly AnyActor[]): void {
     if (this.#isClosed) return;
     this.#options = { ...this.#options, definitions };
@@ -138,8 +143,8 @@ export class ActorHost {
 }
 
 /**
- * This process as a host, from joining the hosts until its lease ends. Each membership has a new id, so it owns none of
- * the slots of an earlier membership.
+ * One registration of this process as a host, from the command `join` until its lease ends. Each membership has a new
+ * id, so it owns none of the slots of an earlier membership.
  */
 class Membership {
   readonly id: string;
@@ -184,7 +189,10 @@ class Membership {
     return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, MAX_BUSIEST) };
   }
 
-  /** Joins the hosts, and runs actors until the lease ends. @throws the reason if the cluster rejects this process */
+  /**
+   * Registers this process as a host, and runs actors until the lease ends. @throws the reason if the cluster rejects
+   * this process
+   */
   async run(): Promise<void> {
     const { environment, definitions, messenger, placement } = this.#options;
     const { signal } = this.#lease;
@@ -305,7 +313,7 @@ class Membership {
     if (isUnsaved(answer)) await sleep(this.#options.environment.clock, REPEAT_MS, this.#lease.signal);
   }
 
-  /** Returns an actor, and loads it first if it sleeps. */
+  /** Returns an actor, and loads it first if it is not in memory. */
   #wake(name: string, slot: RunningSlot): AwakeActor {
     const { actors, token } = slot;
     const [type, id] = splitName(name);
@@ -336,7 +344,10 @@ class Membership {
     return actor;
   }
 
-  /** Sends a message of an actor. If it may be lost, subscribers get `GAP` as soon as the cluster answers. */
+  /**
+   * Sends an actor's message to its subscribers. If the message might be lost, they get `GAP` as soon as the cluster
+   * answers again.
+   */
   async #broadcast(name: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {

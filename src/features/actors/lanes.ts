@@ -1,6 +1,6 @@
 /**
- * Gives each call of a client a lane, a number and a generation. The cluster recognizes repeated attempts by these: see
- * `features/actors/saved-calls.ts`.
+ * Gives each call that a client makes a lane, a number and a generation. The cluster recognizes repeated attempts by
+ * these: see `features/actors/saved-calls.ts`.
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -32,7 +32,7 @@ export class Lanes {
     if (this.#generation === null) return null;
     const { clock } = this.#environment;
     const { sinceMs, nowMs, timeMs } = this.#generation;
-    // The monotonic clock may stand still while the host sleeps.
+    // The monotonic clock might stand still while the computer sleeps, so the time of day is checked too.
     return Math.max(clock.nowMs() - nowMs, clock.timeMs() - timeMs) < READ_AGAIN_MS ? sinceMs : null;
   }
 
@@ -51,7 +51,7 @@ export class Lanes {
 
   /**
    * Lets a later call reuse the lane of a call that has its answer. The lane of a call without an answer is not reused,
-   * because that call may still run, and saving a higher number in its lane would reject it.
+   * because that call might still run, and saving a higher number in its lane would reject it.
    */
   free(lane: string): void {
     this.#free.push(lane);

@@ -73,15 +73,15 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly name: string;
   /** The fencing token of the actor's slot. */
   readonly token: number;
-  /** The revision that the host has loaded or saved last; 0 if there is none. */
+  /** The actor's revision that the host has most recently loaded or saved; 0 if there is none. */
   readonly revision: number;
   /** The changes of the state and the scheduled calls. Null deletes the actor. */
   readonly actor: ActorChange | null;
   /** The time of day at the host. The delay of a new scheduled call is its `atMs` minus this time. */
   readonly timeMs: number;
   /**
-   * The account of the user whose calls have made the changes, or null. The growth of the state counts for this
-   * account.
+   * The user with a limited secret whose calls have made the changes, or null. The growth of the state counts toward
+   * that user's share of the quota.
    */
   readonly account: string | null;
   /** The ids by which the secrets of these calls can be revoked. The save is rejected if one of the ids is revoked. */
@@ -97,7 +97,7 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly sent?: readonly SentCall[] | undefined;
   /** The one-way calls that the actor has run. */
   readonly receipts?: readonly Receipt[] | undefined;
-  /** The scheduled and one-way calls to set aside, because their calls of other actors crash processes. */
+  /** The scheduled and one-way calls to set aside, because the calls that they make to other actors crash processes. */
   readonly setAside?: readonly Pick<DueCall, "id" | "failures">[] | undefined;
 }
 
@@ -108,7 +108,10 @@ interface CallRequest extends Pick<SaveRequest, "name"> {
 const MAX_HOSTS = 1_000;
 const MAX_PAGE_SIZE = 1_000;
 
-/** A client that may use any actor of a type, named `room/`, may know which processes run the type. */
+/**
+ * A client that has a right to at least one actor of a type may ask which processes run the type, by a name such as
+ * `room/`.
+ */
 const placementAccess = (name: string): Access =>
   /^[^/]+\/$/.test(name) ? { verb: ["read", "write", "host"], touches: "any" } : HOSTING;
 
@@ -164,8 +167,8 @@ export const actors = defineMachine({
   args: ACTOR_ARGS,
   commands: {
     /**
-     * Adds a host until the lease of the call ends, or changes the host's types. The host gets its share of the slots.
-     * Returns the types for which this host will save states that earlier versions can't read.
+     * Adds a host until the lease that was sent with this command ends, or changes the host's types. The host gets its
+     * share of the slots. Returns the types for which this host will save states that earlier versions can't read.
      */
     join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
       context.useReserve();
@@ -213,7 +216,10 @@ export const actors = defineMachine({
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
     },
 
-    /** Stops waiting for a host with an older version to restart, so that newer hosts can take over. */
+    /**
+     * Stops waiting for a host with an older version of a type to restart, so that hosts with newer versions can take
+     * over.
+     */
     forgetHost(state, { host }: Pick<HostRequest, "host">, context): void {
       state.outdatedHosts.delete(host);
       placeSlots(state, context);
@@ -248,7 +254,7 @@ export const actors = defineMachine({
       context.chargeTo(request.account);
       makeRoomForCalls(state, context);
       const before = slot.actors.get(id);
-      // If no last save is known, any revision is accepted, because a destroyed actor can stay awake for longer than
+      // If no earlier save is known, any revision is accepted, because a destroyed actor can stay awake for longer than
       // its deletion is remembered.
       const last = before ?? findDeleted(state, name);
       // The host has sent the same save again.
@@ -303,10 +309,10 @@ export const actors = defineMachine({
       returnDueCalls(state, request, context);
     },
 
-    /** Lets the host take the calls again that it has returned with `returnCalls`. */
+    /** Runs when the delay of `returnCalls` has passed, and lets the host take the returned calls again. */
     resumeCalls: (state, { name }: Pick<DueCall, "name">, context) => updateActor(state, name, context),
 
-    /** Retries or discards a call that is set aside. Returns false if there is none. */
+    /** Retries or discards a call that is set aside. Returns false if no such call has this id. */
     resumeSetAside(state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean {
       context.useReserve();
       return resumeSetAside(state, id, isDiscarded, context);
@@ -346,7 +352,7 @@ export const actors = defineMachine({
       return { ...(type === undefined ? { hosts: [], slots: [] } : encodeSlots(type)), revision };
     },
 
-    /** Returns what an actor has saved last. If it has saved nothing, `actor` is null. */
+    /** Returns the most recent save of an actor. If it has saved nothing, `actor` is null. */
     load(state, { name }: Pick<SaveRequest, "name">): { readonly actor: SavedActor | null; readonly revision: number } {
       const actor = findActor(state, name) ?? null;
       return { actor, revision: (actor ?? findDeleted(state, name))?.revision ?? 0 };
@@ -357,7 +363,7 @@ export const actors = defineMachine({
      */
     generation: (state, _: Pick<SaveRequest, "name">): number => state.young.sinceMs,
 
-    /** Returns whether an attempt of a call may run. */
+    /** Returns the status of an attempt of a call. The host decides by it whether to run the method. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
     /** Returns a page of the ids of the revoked secrets, oldest first. */
@@ -456,7 +462,7 @@ function deleteIfUnused({ types, hosts }: State, type: string): void {
   if (!isRun && [...slots.values()].every(({ actors }) => actors.size === 0)) types.delete(type);
 }
 
-/** Returns the last save of an actor that was deleted recently. */
+/** Returns the final save of an actor that was deleted recently. */
 function findDeleted({ young, old }: State, name: string): LastSave | undefined {
   const [type, id] = splitName(name);
   return young.deleted.get(type)?.get(id) ?? old.deleted.get(type)?.get(id);

@@ -30,7 +30,10 @@ export interface Sending {
   cancel(reason: ConclaveError): void;
 }
 
-/** A call as its host runs it. */
+/**
+ * A call as its host runs it. `account` identifies a *user*, which is a caller with a limited secret, such as an access
+ * token. It is null for trusted callers.
+ */
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
@@ -39,9 +42,9 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "acco
    */
   readonly secretIds?: readonly string[];
   readonly receivedAtMs?: number;
-  /** Measures the processor time that the host spends on the caller's account. Missing if the caller has no account. */
+  /** Measures the processor time that the host spends on this user's calls. Missing if `account` is null. */
   readonly time?: Pick<TimeShare, "waitMs" | "charge">;
-  /** A later call of the same caller has already taken effect, so this call may only read the state. */
+  /** True if a later call from the same caller has already taken effect. This call must then only read the state. */
   readonly isOvertaken?: boolean;
 }
 
@@ -51,14 +54,14 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "acco
  */
 export type CallPlace = readonly [position: number, first: number, after: string | null];
 
-/** The most calls that one caller sends to one actor before the first of them has its answer. */
+/** The maximum number of calls that one caller sends to one actor before the first of them has its answer. */
 export const SEQUENCE_WINDOW = 256;
 
-/** The fields of a call that the caller sends. The leader adds the others, which the host can trust. */
+/** The fields of a call that the caller sends. The leader adds the fields of `Forwarded`, which the host can trust. */
 export interface CallMessage extends CallAttempt {
-  /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the methods that the actor runs. */
+  /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the actor's running methods. */
   readonly kind: "call" | "cancel" | "abort";
-  /** Null if the call does not wait for earlier ones. */
+  /** Null if the call does not wait for earlier calls. */
   readonly place: CallPlace | null;
   /** The version of the caller's definition. */
   readonly version: number;
@@ -67,7 +70,7 @@ export interface CallMessage extends CallAttempt {
   readonly args: Uint8Array;
   /** The fencing token of the actor's slot, as the caller knows it. */
   readonly token: number;
-  /** The caller no longer waits after this time. */
+  /** The time for which the caller still waits, counted from the sending of this attempt. */
   readonly timeoutMs: number;
   /** If actors call each other: the ids of the calls that have led to this call, and that wait for its result. */
   readonly chain: readonly string[];
@@ -174,7 +177,7 @@ export interface AwakeActorStatus {
   readonly waiting: number;
   /** The number of calls that it has handled since it was loaded. */
   readonly calls: number;
-  /** The message of the last error; null without one. */
+  /** The message of the most recent error; null if there was none. */
   readonly lastError: string | null;
 }
 
@@ -188,7 +191,7 @@ const urgencyOf = ({ running, lastError }: AwakeActorStatus): number =>
 export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[] =>
   [...all].sort((a, b) => b.waiting - a.waiting || urgencyOf(b) - urgencyOf(a) || b.calls - a.calls);
 
-/** The answer to `ask-host`. */
+/** The answer of a host to the request `ask-host`, which `client.actors.status` sends. */
 export interface StatusAnswer {
   readonly host: string;
   readonly awake: number;
@@ -202,10 +205,10 @@ export const REPEAT_MS = 1_000;
 /** A call is repeated at least this often, so that its host knows that the caller still waits. */
 export const MAX_REPEAT_MS = 10 * REPEAT_MS;
 
-/** A host broadcasts this value after a broadcast may have been lost, so that subscribers get `onGap`. */
+/** A host broadcasts this value after a broadcast might have been lost, so that subscribers get `onGap`. */
 export const GAP = null;
 
-/** The most actors in a status. */
+/** The maximum length of `StatusAnswer.busiest`. */
 export const MAX_BUSIEST = 100;
 
 export const ANSWER = v.variant("type", [

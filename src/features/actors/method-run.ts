@@ -20,12 +20,12 @@ export interface RunOwner {
   getLostSignal(): AbortSignal;
 }
 
-/** A user's `timeoutMs` extends the default deadline of a method to at most this time. */
+/** The `timeoutMs` of a user with a limited secret extends the default deadline of a method to at most this time. */
 const MAX_USER_RUN_MS = 300_000;
 
 /**
  * Returns the error for a call whose caller no longer waits. Its code is `UNKNOWN_OUTCOME`, because the caller reports
- * the same at its own deadline, and because an earlier run of the method may have called other actors.
+ * the same at its own deadline, and because an earlier run of the method might have called other actors.
  */
 export const givenUpError = ({ name, method }: ActorCall): ConclaveError =>
   new InvalidCall("UNKNOWN_OUTCOME", `${name}.${method} was ended, because its caller has cancelled it or timed out.`);
@@ -95,7 +95,7 @@ export class MethodRun extends CallingMethod {
     this.#endsAtMs = Number.POSITIVE_INFINITY;
   }
 
-  /** Aborts a streaming method that may still be running after its stream has failed. */
+  /** Aborts a streaming method that might still be running after its stream has failed. */
   abandon(): void {
     this.abort(new ConclaveError("ABORTED", "The stream has failed."));
   }
@@ -119,7 +119,7 @@ export class MethodRun extends CallingMethod {
   }
 
   /**
-   * Aborts the run because its caller has cancelled or timed out. Calls of other actors can't be undone. So once the
+   * Aborts the run because its caller has cancelled or timed out. Calls to other actors can't be undone. So once the
    * method has made such a call, neither a timeout nor a user with an access token can abort it.
    */
   cancel(hasTimedOut = false): void {

@@ -1,7 +1,7 @@
 /**
- * One open call of an actor, on the caller's side. If the caller gives up after an attempt was sent, the call turns
- * into a request to cancel it. Once the host has answered that request, the method has ended, and no attempt can take
- * effect any longer.
+ * One open call to an actor, on the caller's side. If the caller gives up after an attempt was sent, the call turns
+ * into a request to cancel it. Once the host, which is the process that runs the actor, has answered that request, the
+ * method has ended, and no attempt can take effect any longer.
  */
 
 import { type CallStart, OpenCall } from "../../client/call.ts";
@@ -33,7 +33,7 @@ export interface CallOwner {
 /** A call is not repeated after this many hosts have crashed while they were handling it. */
 const MAX_CRASHES = 2;
 
-/** Whether an error, or its cause, comes from a call that was given up because it may have crashed its hosts. */
+/** Whether an error, or its cause, comes from a call that was given up because it might have crashed its hosts. */
 export const isCrashError = (error: unknown): boolean =>
   [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
@@ -46,29 +46,29 @@ export class Call extends OpenCall<unknown> {
   readonly #removeListeners: readonly (() => void)[] | null;
   /** Whether the call has ended, and not even a request to cancel it is sent any longer. */
   isReleased = false;
-  /** Null if it is not in a sequence. */
+  /** The call's node in its sequence. Null if the call need not be ordered. */
   link: SequenceLink | null = null;
   /** Whether the call waits until the previous call of its sequence is sent again, or has ended. */
   isHeldBack = false;
   attempt: number;
-  /** Null until the first attempt. */
+  /** See `CallAttempt.sinceMs`. Null until it is chosen for the first attempt. */
   sinceMs: number | null;
-  /** The fencing token with which the last attempt was sent; null while the call waits to be sent. */
+  /** The fencing token with which the latest attempt was sent; null while the call waits to be sent. */
   token: number | null = null;
-  /** The host of the last attempt. */
+  /** The id of the host to which the latest attempt was sent. */
   host = "";
-  /** When the call is sent again. */
+  /** The time at which the call is sent again. */
   repeatMs = Number.POSITIVE_INFINITY;
   /** Delays the attempts while the owner does not accept the call. It is reset when the owner or the leader changes. */
   backoff: Backoff | null = null;
-  /** The host that has not received the last attempt; otherwise null. */
+  /** The id of the host if the leader could not deliver the latest attempt to it; otherwise null. */
   deadHost: string | null = null;
-  /** The number of attempts that may have reached an actor. */
+  /** The number of attempts that might have reached an actor. */
   sent = 0;
   /** The fencing token of an owner that has received an attempt, and has not answered; otherwise null. */
   receivedBy: number | null = null;
   #crashes = 0;
-  /** Cancels the sending of the last attempt, if that is still in progress. */
+  /** Cancels the sending of the latest attempt, if that is still in progress. */
   withdraw: (() => void) | null = null;
 
   constructor(
@@ -106,8 +106,8 @@ export class Call extends OpenCall<unknown> {
   }
 
   /**
-   * Reads the signals instead of relying on their events, which are late after a pause of this process. Another process
-   * may have made the same call minutes ago.
+   * Whether another attempt may be sent. Reads the signals instead of relying on their events, which are late after a
+   * pause of this process. By then, another process might have run the calling method again, and made the same call.
    */
   get canBeSent(): boolean {
     if (this.isReleased || this.#isLost) return false;
@@ -115,7 +115,7 @@ export class Call extends OpenCall<unknown> {
   }
 
   /**
-   * Whether the calling method has lost its actor, so that another process may run that method and make this call
+   * Whether the calling method has lost its actor, so that another process might run that method and make this call
    * again.
    */
   get #isLost(): boolean {
@@ -139,7 +139,7 @@ export class Call extends OpenCall<unknown> {
   }
 
   /**
-   * Counts a crash of the owner that was handling the call. Returns false if the call is given up, because it may be
+   * Counts a crash of the owner that was handling the call. Returns false if the call is given up, because it might be
    * the cause of the crashes.
    */
   countCrash(): boolean {

@@ -5,7 +5,8 @@
  * As in rsync, a rolling hash finds blocks of the base in the target. Large blocks are searched first, because in
  * repetitive data a small block matches in many wrong places. Smaller blocks then fill the gaps around each change.
  *
- * A patch has the length of the target, and then pairs of new bytes (count, bytes) and a copy (count, offset in the base).
+ * A patch has the length of the target, and then pairs of new bytes (count, bytes) and a copy (count, offset in the
+ * base).
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
@@ -89,7 +90,10 @@ function fillGaps(base: Uint8Array, target: Uint8Array, copies: readonly Copy[],
   return filled;
 }
 
-/** A hash table of the blocks of a base. If several blocks fall into the same slot, it keeps only the first. */
+/**
+ * A hash table of the blocks of a base. If several blocks fall into the same slot of the table, it keeps only the
+ * first.
+ */
 class Blocks {
   readonly #base: Uint8Array;
   readonly #size: number;

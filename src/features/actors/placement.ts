@@ -1,4 +1,4 @@
-/** The owners of actors, as this client knows them from the log. */
+/** Tracks which process owns which actors, by watching the changes of the state machine. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -14,7 +14,7 @@ export interface PlacementOptions {
   readonly signal: AbortSignal;
   /**
    * Called each time the client's secret does not allow watching a type. The watch is retried, because a renewed token
-   * may allow it.
+   * might allow it.
    */
   onForbidden(type: string, error: ConclaveError): void;
 }
@@ -57,8 +57,8 @@ export class Placement {
   }
 
   /**
-   * Returns why the owners of a type are not known, or may be outdated: null before the first answer of the cluster,
-   * and undefined if they are watched.
+   * Returns the error because of which the owners of a type are unknown or might be outdated. Returns null before the
+   * cluster's first answer, and undefined while the watch works.
    */
   errorOf(type: string): unknown {
     return this.#errors.get(type);

@@ -1,6 +1,7 @@
 /**
  * The recent answers of calls that have changed nothing, and that are therefore not saved. If such an answer is late or
- * lost, the caller sends its call again. The host then repeats the answer, instead of running the method a second time.
+ * lost, the caller sends its call again. The process that runs the actor then repeats the answer, instead of running
+ * the method a second time.
  */
 
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -28,16 +29,16 @@ const sizeOf = (answer: ActorAnswer): number =>
   ANSWER_BYTES + (answer.type === "done" ? answer.result : encodeValue(answer)).byteLength;
 
 /**
- * The key includes the failures of a calling scheduled method, because its repetition must not get the answers of the
- * failed run.
+ * If a scheduled or one-way method has made the call, the key includes how often that method has failed. Its next run
+ * must not get the answers of the failed run.
  */
 const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `${lane}.${timer.failures}`);
 
 export class RecentAnswers {
   readonly #clock: Clock;
   /**
-   * The last answer of each lane, oldest first. That is enough, because a caller reuses a lane only after it has the
-   * answer.
+   * The most recent answer of each lane (see `saved-calls.ts`), oldest first. That is enough, because a caller reuses a
+   * lane only after it has the answer.
    */
   readonly #answers = new Map<string, RecentAnswer>();
   #bytes = 0;
@@ -49,8 +50,8 @@ export class RecentAnswers {
   }
 
   /**
-   * Returns the answer to an earlier attempt of this call, or null. An attempt that is not later comes from a second
-   * run of the calling method, and needs a new answer.
+   * Returns the answer to an earlier attempt of this call, or null. An attempt whose number is not higher than the
+   * answered one comes from a second run of the calling method, and needs a new answer.
    */
   get(call: ActorCall): ActorAnswer | null {
     const recent = this.#answers.get(keyOf(call));

@@ -1,7 +1,7 @@
 /**
- * The calls that a host gets from other processes. The host trusts only the fields that the leader has added, such as
- * the account. A caller with an account, which is a user with a limited secret, has its own lanes and a limited share
- * of the host. It does not get the messages of internal errors.
+ * The calls that a host, which is a process that runs actors, gets from other processes. The host trusts only the
+ * fields that the leader has added, such as the account. A caller with an account, which is a user with a limited
+ * secret, has its own lanes and a limited share of the host. It does not get the messages of internal errors.
  */
 
 import * as v from "valibot";
@@ -18,10 +18,13 @@ import { GENERATION_MS, laneOf } from "./saved-calls.ts";
 
 /** The longest chain of calls from actor to actor. */
 const MAX_CHAIN = 1_000;
-/** The most calls of one account that run or wait on a host, and their bytes. */
+/** The maximum number and total bytes of the calls from one account that run or wait on a host. */
 const MAX_OPEN_CALLS = 256;
 const MAX_OPEN_BYTES = 8 * 1024 * 1024;
-/** The most memory that the calls of one account can occupy in `WINDOW_MS`: with their results, and by waking actors. */
+/**
+ * The maximum memory that the calls from one account can occupy within `WINDOW_MS`: with their results, and by waking
+ * actors.
+ */
 const MAX_KEPT_BYTES = 16 * 1024 * 1024;
 const WINDOW_MS = GENERATION_MS / 2;
 const LANE_BYTES = 1_024;
@@ -54,10 +57,10 @@ export function readCall({ body }: Forwarded): CallMessage | null {
   }
 }
 
-/** The memory and time that the calls of one account have used in the present window. */
+/** The memory and time that the calls of one account have used in the present period of `WINDOW_MS`. */
 interface Kept {
   bytes: number;
-  /** The size of the last result of each lane. */
+  /** The size of the most recent result of each lane. */
   readonly lanes: Map<string, number>;
   readonly actors: Set<string>;
   readonly time: TimeShare;
@@ -89,16 +92,16 @@ export class RemoteCalls {
     const lane = laneOf(account, call.lane);
     const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
     const kept = this.#keptBy(account);
-    // Above its share, a user gets `MOVED`, and tries again. An error would wrongly tell it that its earlier attempts
-    // have changed nothing.
-    // Cancelling has twice the limit, so that it still works when the share is full.
+    // A user above their share gets `MOVED`, and tries again. An error would wrongly say that the call's earlier
+    // attempts have changed nothing. Cancelling has twice the limit, so that it still works when the share is full.
     const share = call.kind === "cancel" ? 2 : 1;
     const used = Math.max(open.count / MAX_OPEN_CALLS, open.bytes / MAX_OPEN_BYTES, kept.bytes / MAX_KEPT_BYTES);
     if (used >= share) return MOVED;
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
-    // The `chain` and `timer` that a user sends are ignored, because only calls from methods have them. Each call of a
-    // user gets a `root`, like a long call, because its method may run for longer than the user waits.
+    // The `chain` and `timer` that a user sends are ignored, because only calls from methods have them. Each call from
+    // a user gets a `root`, like a call with a long timeout, because its method might run for longer than the user
+    // waits.
     const root = idOf({ lane, number: call.number });
     const place =
       call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(account, call.place[2])] as const);
@@ -127,8 +130,8 @@ export class RemoteCalls {
   }
 
   /**
-   * Returns an object that always uses the account's time share of the present window, because a stream can outlast the
-   * window in which it began.
+   * Returns an object that always uses the account's time share of the present period of `WINDOW_MS`, because a stream
+   * can outlast the period in which it began.
    */
   #timeOf(account: string): NonNullable<ActorCall["time"]> {
     const getShare = (): TimeShare => this.#keptBy(account).time;

@@ -1,6 +1,7 @@
 /**
- * The revoked secrets, as a host knows them. A call can wait for minutes after the leader has checked its secret. So
- * the host checks the secret again before the method starts, and before each item of a stream.
+ * The revoked secrets, as a host knows them. A host is a process that runs actors. A call can wait for minutes after
+ * the leader has checked its secret. So the host checks the secret again before the method starts, and before each item
+ * of a stream.
  *
  * The host asks the cluster, because a notification could be lost. A secret can still be revoked just after the answer,
  * so the machine also checks each save.
@@ -34,9 +35,9 @@ export class Revocations {
   }
 
   /**
-   * Returns null if the list is fresh enough for `check`. Otherwise returns a promise, after which the caller has to
-   * ask again. A call waits for only one query, because on a busy host each answer could be outdated before the call
-   * has its turn.
+   * Returns null if the list is fresh enough for `check`. Otherwise returns a promise, after which this function has to
+   * be called again. A call waits for only one query, because on a busy host each answer could be outdated before the
+   * call has its turn.
    */
   wait(call: ActorCall): Promise<void> | null {
     const reading = this.refresh(call);
@@ -57,8 +58,8 @@ export class Revocations {
    */
   refresh({ secretIds, account, receivedAtMs = 0 }: ActorCall): Promise<void> | null {
     if (!secretIds?.length) return null;
-    // For a caller without an account, the leader's check counts too, so that a call that starts at once needs no
-    // query.
+    // For a trusted caller, whose `account` is null, the leader's check on arrival counts too, so that a call that
+    // starts at once needs no query.
     const checkedAtMs = account === null ? Math.max(this.#readAtMs, receivedAtMs) : this.#readAtMs;
     if (this.#options.environment.clock.nowMs() - checkedAtMs < VALID_MS) return null;
     this.#reading ??= this.#read();

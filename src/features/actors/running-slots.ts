@@ -1,8 +1,9 @@
 /**
- * The slots that a host owns, with their awake actors, and their handover to other hosts.
+ * The slots that this process owns, with their awake actors, and the handover of slots to other processes. `machine.ts`
+ * explains slots and hosts.
  *
- * A moving slot does not wait for long calls. The host releases the slot, but keeps each actor that is still in a call.
- * A kept actor gets a special slot of its own, which the host releases when the call has ended.
+ * A moving slot does not wait for calls that run for long. The host releases the slot, but keeps each actor that is
+ * still in a call. A kept actor gets a special slot of its own, which the host releases when the call has ended.
  */
 
 import { type LeaseHandle, waitAtMost } from "../../client/lease.ts";
@@ -62,12 +63,13 @@ export class RunningSlots {
     return kept ?? this.#slots.get(`${type}/${present?.slot}`);
   }
 
-  /** Returns the slot of an actor if this process may run it. @param chain the calls that wait for it */
+  /** Returns the slot of an actor if this process may run the actor. @param chain see `CallMessage.chain` */
   findOpen(name: string, chain: readonly string[] = []): RunningSlot | null {
     const slot = this.find(name);
     if (slot === undefined || !this.#options.lease.isHeld) return null;
     if ((slot.phase === "open" && !this.#isLeaving) || slot.actors.has(splitName(name)[1])) return slot;
-    // This process is closing, but still owns the slot. It accepts the call if one of its last methods waits for it.
+    // This process is closing, but still owns the slot. It accepts the call if one of the methods that still run here
+    // waits for it.
     return slot.phase === "open" && chain.length > 0 && this.actors.some((one) => one.isAwaiting(chain)) ? slot : null;
   }
 
@@ -89,7 +91,10 @@ export class RunningSlots {
     return reply;
   }
 
-  /** Takes the slots that the log has assigned to this process, and releases those that other processes should get. */
+  /**
+   * Takes the slots that the state machine has assigned to this process, and releases those that other processes should
+   * get.
+   */
   update(): void {
     const { definitions, placement, host } = this.#options;
     const idle: RunningSlot[] = [];

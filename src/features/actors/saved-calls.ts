@@ -2,19 +2,21 @@
  * The saved calls of actors. They make a call take effect at most once, however often and however late it arrives.
  *
  * A caller sends its calls in lanes. A lane has one open call at a time, and its calls have rising numbers. So the
- * machine stores only the last saved call of each lane, and rejects every call with a lower number.
+ * machine stores only the most recently saved call of each lane, and rejects every call with a lower number.
  *
  * Lanes are stored in two generations, young and old, and are forgotten when the old generation is deleted. Each call
- * names a generation that began before its first attempt. If that generation is deleted, the call may have been saved
+ * names a generation that began before its first attempt. If that generation is deleted, the call might have been saved
  * and forgotten, so it is rejected too.
  *
  * The method of a scheduled or one-way call can run again at any later time. So the calls that it makes are stored in
  * `timerCalls`, and enter a generation only when it can no longer run again.
  *
- * A long call stays valid after its generation is deleted, as long as its host reports in each generation that it is
- * still open. The calls that its method has made are kept too, because the method repeats them if it runs again.
+ * A *long call* has a long timeout, or comes from a user with a limited secret. It stays valid after its generation is
+ * deleted, as long as its host reports in each generation that it is still open. The calls that its method has made are
+ * kept too, because the method repeats them if it runs again.
  *
- * The calls and deletions of an account count for its share of the quota until their generation is forgotten.
+ * The calls and deletions of such a user, called an *account* here, count for that user's share of the quota until
+ * their generation is forgotten.
  */
 
 import { sizeOf, sizeOfKey } from "../../machine/size.ts";
@@ -29,7 +31,7 @@ import {
   splitName,
 } from "./state.ts";
 
-/** The scheduled method that has made a call, directly or through other actors. */
+/** The scheduled or one-way method that has made a call, directly or through other actors. */
 export interface CallingTimer {
   /** The type and the id of its actor. */
   readonly name: string;
@@ -42,7 +44,7 @@ export interface CallingTimer {
 export interface CallAttempt {
   /** Chosen by the caller. All attempts of a call have the same `lane` and `number`. */
   readonly lane: string;
-  /** Larger than that of every earlier call in the lane. */
+  /** Larger than the number of every earlier call in the lane. */
   readonly number: number;
   /** 1 for the first attempt. */
   readonly attempt: number;
@@ -56,18 +58,18 @@ export interface CallAttempt {
 }
 
 /**
- * A call that has changed nothing, with its encoded answer. The answer is saved because the caller may not have
- * received it.
+ * A call that has changed nothing, and after which a later call from the same caller is saved. Its encoded answer is
+ * saved too, because the caller might not have received it. See `call-order.ts`.
  */
 export type OvertakenCall = readonly [call: CallAttempt, answer: Uint8Array];
 
 export type CallStatus =
-  /** The call has not taken effect, and this attempt may. */
+  /** The call has not taken effect, so this attempt may run. */
   | { readonly type: "new" }
   | { readonly type: "saved"; readonly result: Uint8Array }
-  /** The call has changed nothing, and a later call of the same caller has taken effect. */
+  /** The call has changed nothing, and a later call from the same caller has taken effect. */
   | { readonly type: "overtaken"; readonly answer: Uint8Array }
-  /** This attempt was closed, or the caller has continued with its next call. */
+  /** This attempt can no longer be saved, because of `closeCall`, or because its lane already has a later call. */
   | { readonly type: "closed" }
   /** The call is too old to tell whether it has taken effect. */
   | { readonly type: "forgotten" };
@@ -87,8 +89,8 @@ export const newGeneration = (sinceMs: number): CallGeneration => ({
 export function forgetOldCalls(state: State, context: CommandContext<never>): void {
   const nowMs = context.elapsedMs;
   if (nowMs - state.young.sinceMs < GENERATION_MS) return;
-  // The first two generations have the same start, and therefore the same group of charges. The older one is empty, so
-  // nothing is cleared for it.
+  // The first two generations have the same start, and therefore the same `groupOf` for the quota. The older one is
+  // empty, so nothing is cleared for it.
   if (state.old.sinceMs !== state.young.sinceMs) context.clearCharges(groupOf(state.old));
   for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1), context);
   state.old = state.young;
@@ -167,7 +169,7 @@ export function statusOf(state: State, name: string, call: CallAttempt): CallSta
 }
 
 /**
- * Saves a new call as the last one of its lane.
+ * Saves a new call in place of the previous call of its lane.
  *
  * @param result null closes this attempt and the earlier ones, which have changed nothing
  */
@@ -191,7 +193,7 @@ export function saveCall(
   }
 }
 
-/** Remembers the last save of an actor that is deleted. */
+/** Remembers the final save of an actor that is deleted. */
 export function saveDeletion({ young }: State, name: string, save: LastSave, context: CommandContext<never>): void {
   const [type, id] = splitName(name);
   if (young.deleted.get(type)?.has(id) !== true) {

@@ -9,7 +9,7 @@ import { MAX_CRASHES, removeDueCalls } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
 import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
 
-/** The most calls in a page, so that their arguments fit into one answer. */
+/** The maximum number of calls in a page of `listSetAside`, so that their arguments fit into one answer. */
 const MAX_SET_ASIDE_PAGE = 100;
 
 export const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;
@@ -17,8 +17,8 @@ export const timerOf = (name: string, id: string): string => `call ${joinNames(n
 /**
  * Sets timers for the scheduled calls that a save adds or repeats, and clears the timers of the calls that it removes.
  *
- * @param timeMs the time of day at the saving host. Delays are measured from it, because that host's clock has also
- * chosen each `atMs`
+ * @param timeMs the time of day in the process that saves. Delays are measured from it, because that process's clock
+ * has also chosen each `atMs`
  */
 export function updateTimers(
   state: State,
@@ -47,7 +47,7 @@ export function updateTimers(
   removeDueCalls(state, name, ended, context);
 }
 
-/** Sets a call aside in place of repeating it, unless a later call has cancelled it. */
+/** Sets a call aside in place of repeating it, unless a later method has cancelled it. */
 export function setFailedAside(
   state: State,
   failed: Pick<DueCall, "name" | "id" | "failures">,

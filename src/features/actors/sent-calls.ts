@@ -6,8 +6,8 @@
  * method fails, a timer makes it due again. After too many failures it is set aside, because no method can cancel a
  * one-way call.
  *
- * A call counts in the quota for the sender's type and for the account of the sender's save. A flood of calls therefore
- * stops the sender, and not the receiver.
+ * A call counts in the quota for the sender's type and for the user, if any, whose call has made the sender save. A
+ * flood of calls therefore stops the sender, and not the receiver.
  */
 
 import { sizeOf, sizeOfKey } from "../../machine/size.ts";
@@ -26,7 +26,7 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
 
 /** The approximate memory of a call's entries in `due` and `ready`, without its names. */
 const DUE_BYTES = 200;
-/** The delays between this many runs add up to about a day. */
+/** A one-way call is set aside after this many failures. The delays between them add up to about a day. */
 export const MAX_FAILURES = 36;
 const CHARGES = "sent calls";
 

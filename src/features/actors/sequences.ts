@@ -1,7 +1,7 @@
 /**
- * The caller's side of the order of calls. The open calls of one client or method to one actor form a sequence. The
- * calls are sent without waiting for answers, and each call names the previous call. See `call-order.ts` for the host's
- * side.
+ * The caller's side of the order of calls. The open calls from one client or method to one actor form a sequence. The
+ * calls are sent without waiting for answers, and each call names the previous call. See `call-order.ts` for the
+ * actor's side.
  */
 
 import { type CallPlace, SEQUENCE_WINDOW } from "./messages.ts";
@@ -14,7 +14,7 @@ interface Sequence {
 }
 
 export class Sequences {
-  /** By the name of the actor. */
+  /** The sequences of the calls that no method has made, by the name of the called actor. */
   readonly #ofClient = new Map<string, Sequence>();
   readonly #ofMethods = new WeakMap<MethodRun, Map<string, Sequence>>();
 
@@ -58,7 +58,7 @@ export class Sequences {
     return link.previous.call.isWaiting || link.position - this.#firstPosition(call) >= SEQUENCE_WINDOW;
   }
 
-  /** Returns null for a call without an order. */
+  /** Returns the `place` to send with a call. Returns null if the call is not ordered, or has ended. */
   placeOf(call: Call): CallPlace | null {
     const { link } = call;
     if (link === null || call.hasEnded) return null;
@@ -83,9 +83,9 @@ export class Sequences {
 }
 
 /**
- * Handles a call that its host has not accepted. Holds back all later calls of its sequence, and also the call itself
- * unless it is the first. A call that is held back is sent when its previous call is sent again, or has ended. Returns
- * whether the call itself is held back.
+ * Handles a call that the actor's process has not accepted. Holds back all later calls of its sequence, and also the
+ * call itself unless it is the first. A call that is held back is sent when its previous call is sent again, or has
+ * ended. Returns whether the call itself is held back.
  */
 export function holdBack({ link, hasEnded }: Call): boolean {
   if (link === null || hasEnded) return false;

@@ -1,11 +1,11 @@
-/** Decides which host owns which slots. */
+/** Decides which host owns which slots. `machine.ts` explains both terms. */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { notifyOwners, regroupWaiting } from "./due-actors.ts";
 import { type DueNotice, encodeSlots, isKeptSlot, type OwnedSlot, type SlotChange, type State } from "./state.ts";
 import { selectByVersion } from "./versions.ts";
 
-/** The most slots of a type that move at a time, unless their owner closes or has ended. */
+/** The maximum number of slots of a type that move at a time, unless their owner closes or has ended. */
 const MAX_MOVES = 16;
 
 type Context = CommandContext<SlotChange | DueNotice>;
@@ -24,13 +24,13 @@ export function releaseSlot(state: State, host: string, released: OwnedSlot, con
     const added = kept.filter((own) => own.startsWith(`${slot}-`) && !present.kept.has(own));
     if (added.length === 0) return;
     for (const own of added) present.kept.set(own, { owner: host, token });
-    // Emitted before the slot's next owner, so that no caller sends a call of a kept actor to that owner.
+    // Emitted before the slot's next owner, so that no caller sends a call for a kept actor to that owner.
     context.emit(encodeSlots(present, added), `${type}/`);
   }
   regroupWaiting(state, `${type}/${slot}`);
 }
 
-/** Releases the actors that a host has kept. */
+/** Releases all actors that a host has in `TypeState.kept`. */
 export function releaseKept(state: State, host: string, context: Context): void {
   for (const [type, { kept }] of state.types) {
     for (const [slot, { owner, token }] of [...kept]) {

@@ -27,7 +27,7 @@ export interface Host {
 /** A method that an actor has scheduled. */
 export interface ActorTimer {
   readonly id: string;
-  /** The time of day at the host that has scheduled it, in milliseconds since 1970. */
+  /** The time at which the call is due, in milliseconds since 1970, by the clock of the host that has scheduled it. */
   readonly atMs: number;
   readonly method: string;
   /** The encoded arguments. */
@@ -73,7 +73,7 @@ export interface PendingCall extends Pick<ActorTimer, "method" | "args" | "failu
   readonly account: string | null;
 }
 
-/** The last save of an actor. */
+/** Identifies the most recent save of an actor. */
 export interface LastSave {
   /** Increases by one with each save. */
   readonly revision: number;
@@ -114,11 +114,11 @@ export interface TypeState {
   readonly kept: Map<string, { readonly owner: string; readonly token: number }>;
   /** The oldest version that can read everything that was ever saved; 0 before the first save. */
   neededVersion: number;
-  /** The highest version that a host has had. */
+  /** The highest version of this type with which any host has ever joined. */
   newestVersion: number;
 }
 
-/** The last call of a lane. */
+/** The most recently saved call of a lane. */
 export interface SavedCall {
   readonly number: number;
   /**
@@ -129,7 +129,7 @@ export interface SavedCall {
   readonly failures: number;
   readonly attempt: number;
   /**
-   * Set only if this call has changed nothing, and a later call of its caller was saved. It is the encoded answer, or
+   * Set only if this call has changed nothing, and a later call from its caller was saved. It is the encoded answer, or
    * an encoded null if the answer was too large.
    */
   readonly answer?: Uint8Array;
@@ -142,7 +142,7 @@ export interface SavedCall {
 export interface CallGeneration {
   /** By type and lane. Each type has lanes of its own, because a client may have access to only one type. */
   readonly calls: Map<string, Map<string, SavedCall>>;
-  /** The last saves of deleted actors, by type and id. */
+  /** The final saves of deleted actors, by type and id. */
   readonly deleted: Map<string, Map<string, LastSave>>;
   /**
    * The ids of long calls that were still open in this generation. An id with "/" at its end stands for the calls that
@@ -160,14 +160,14 @@ export interface State {
   readonly hosts: Map<string, Host>;
   /**
    * The hosts that are closing or have just ended, with those of their types for which a newer version exists. Such a
-   * host may restart, so newer hosts must not yet save states that it can't read.
+   * host might restart, so newer hosts must not yet save states that it can't read.
    */
   readonly outdatedHosts: Map<string, readonly HostedType[]>;
   readonly types: Map<string, TypeState>;
   young: CallGeneration;
   old: CallGeneration;
   /**
-   * The calls that scheduled and one-way methods have made, kept while these methods may run again. By the id of the
+   * The calls that scheduled and one-way methods have made, kept while these methods might run again. By the id of the
    * timer, and then by `type/lane`.
    */
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
@@ -223,8 +223,8 @@ export const MAX_STATE_BYTES = 1024 * 1024;
 /** The number of slots of each type. */
 export const SLOTS = 256;
 /**
- * The most actors that a host keeps when it releases a slot. One user can't reach this limit, because an account has at
- * most 320 open calls and streams on a host.
+ * The maximum number of actors that a host keeps when it releases a slot. One user can't reach this limit, because an
+ * account has at most 320 open calls and streams on a host.
  */
 export const MAX_KEPT = 10_000;
 

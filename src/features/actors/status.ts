@@ -1,6 +1,6 @@
 /**
- * Implements `client.actors`: lists saved actors and calls that are set aside, and asks the hosts what their actors are
- * doing.
+ * Implements `client.actors`: lists saved actors and calls that are set aside, and asks the processes that run actors
+ * what their actors are doing.
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -19,7 +19,7 @@ import { SLOTS } from "./state.ts";
 export interface ActorProcess {
   /** A random id, which is new after each start. */
   readonly id: string;
-  /** Its host, process id and program, such as `web-1, pid 4711, server.js`; null in a browser. */
+  /** Its host name, process id and program, such as `web-1, pid 4711, server.js`; null in a browser. */
   readonly name: string | null;
   readonly zone: string | null;
   /** The names of the types that it can run. */
@@ -66,8 +66,8 @@ export interface ActorsStatus {
   /** Deletes a call that is set aside, without running it. Returns false if no call with this id is set aside. */
   remove(id: string, options?: CallOptions): Promise<boolean>;
   /**
-   * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled
-   * call is repeated later. A limited secret needs the verb `host`.
+   * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled call is
+   * repeated later. A limited secret needs the verb `host`.
    */
   abort<State, M>(definition: Actor<State, M>, id: string, options?: CallOptions): Promise<number>;
 }
@@ -79,7 +79,7 @@ export interface ActorsStatusOptions {
   machine(): ClientOf<typeof actors>;
 }
 
-/** Processes that answer later count as unreachable. */
+/** A process that has not answered within this time counts as unreachable. */
 const MAX_ANSWER_MS = 1_000;
 
 export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsStatusOptions): ActorsStatus => ({

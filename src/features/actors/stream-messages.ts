@@ -1,7 +1,7 @@
 /**
- * The messages of streams. The host answers the call of a streaming method with `STREAM`, before the method's code
- * runs. The caller then asks that host for items, and the host sends them as they are produced. Both sides count the
- * items, so that lost items are sent again.
+ * The messages of streams. The host, which is the process that runs the actor, answers the call of a streaming method
+ * with `STREAM`, before the method's code runs. The caller then asks that host for items, and the host sends them as
+ * they are produced. Both sides count the items, so that lost items are sent again.
  */
 
 import * as v from "valibot";
@@ -16,7 +16,7 @@ export const STREAM: ActorAnswer = { type: "done", result: new Uint8Array(), isS
 export const WINDOW_ITEMS = 256;
 export const WINDOW_BYTES = 128 * 1024;
 
-/** The caller sends this whenever it has consumed a part of the window, and also once a second. */
+/** The caller sends this request whenever it has consumed a part of the window, and also once a second. */
 export interface StreamRequest {
   /** The id of the call. */
   readonly stream: string;
@@ -32,7 +32,7 @@ export interface StreamItems {
   readonly start: number;
   /** The encoded items. */
   readonly items: readonly Uint8Array[];
-  /** The outcome of the method, after the last item; `MOVED` if the stream is lost. */
+  /** The outcome of the method, after the final item; `MOVED` if the stream is lost. */
   readonly end: ActorAnswer | null;
 }
 

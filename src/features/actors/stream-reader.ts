@@ -1,4 +1,7 @@
-/** The caller's side of a stream. See `stream-messages.ts`, and `streams.ts` for the host's side. */
+/**
+ * The caller's side of a stream. See `stream-messages.ts`, and `streams.ts` for the side of the host, which is the
+ * process that runs the actor.
+ */
 
 import { abortedError, toConclaveError } from "../../client/errors.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
@@ -34,7 +37,8 @@ interface Waiter {
 
 const DONE: IteratorResult<unknown> = { done: true, value: undefined };
 /**
- * The reader reports to the host each time it has consumed this fraction of the window, so that the host sends more.
+ * The reader reports to the host each time it has consumed this fraction of `WINDOW_ITEMS` or `WINDOW_BYTES`, so that
+ * the host sends more.
  */
 const REPORTED_SHARE = 1 / 4;
 
@@ -45,12 +49,12 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
   readonly #items: Uint8Array[] = [];
   readonly #waiters: Waiter[] = [];
   #received = 0;
-  /** The share of the window that was consumed since the last request. */
+  /** The share of the window that was consumed since the previous `StreamRequest`. */
   #unreported = 0;
   #repeatsAtMs = 0;
-  /** No further items arrive. */
+  /** True once no further items will arrive. */
   #isClosed = false;
-  /** Thrown after the last item, once. */
+  /** Thrown once, after the final item. */
   #error: Error | null = null;
 
   constructor(options: StreamReaderOptions) {
@@ -65,7 +69,7 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
 
   next(): Promise<IteratorResult<unknown>> {
     const { clock, timeoutMs, signals } = this.#options;
-    // Checks the signals here, because their listeners are removed once the last item has arrived, while items may
+    // Checks the signals here, because their listeners are removed once the final item has arrived, while items might
     // still be unread.
     const aborted = this.#items.length > 0 ? signals.find((signal) => signal.aborted) : undefined;
     if (aborted !== undefined) this.cancel(abortedError(aborted));
@@ -174,8 +178,8 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
 }
 
 /**
- * Makes the promise of a call usable in `for await`. Every call gets this, because a caller may not know which methods
- * stream.
+ * Makes the promise of a call usable in `for await`. Every call gets this, because a caller might not know which
+ * methods stream.
  */
 export function asIterable(result: Promise<unknown>): Promise<unknown> {
   (result as Promise<unknown> & AsyncIterable<unknown>)[Symbol.asyncIterator] = iterate;

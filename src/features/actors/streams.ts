@@ -1,4 +1,7 @@
-/** The streams that a host produces. See `stream-messages.ts`, and `stream-reader.ts` for the caller's side. */
+/**
+ * The streams that the actors of this process produce. See `stream-messages.ts`, and `stream-reader.ts` for the
+ * caller's side.
+ */
 
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
@@ -26,19 +29,19 @@ export interface StreamsOptions {
 
 type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
-/** The most streams on one host, and the most streams of one account on that host. */
+/** The maximum number of streams in one process: in total, and for one user with a limited secret. */
 const MAX_STREAMS = 10_000;
 const MAX_ACCOUNT_STREAMS = 64;
-/** A stream counts as one more stream of its account for each this many bytes of its arguments. */
+/** Toward `MAX_ACCOUNT_STREAMS`, a stream counts once more for each `ARGS_BYTES` of its arguments. */
 const ARGS_BYTES = 128 * 1024;
-/** The largest encoded item. It has to fit into one message with the rest of the window. */
+/** The largest encoded item. It has to fit into one message together with up to `WINDOW_BYTES` of other items. */
 const MAX_ITEM_BYTES = 512 * 1024;
-/** A caller that sends nothing for this time is gone. */
+/** A stream ends if its caller sends nothing for this time. */
 const SILENT_MS = 10 * REPEAT_MS;
 
 export class Streams {
   readonly #options: StreamsOptions;
-  /** By the id of the call. */
+  /** The open streams, by the id of their call. */
   readonly #open = new Map<string, Stream>();
   readonly #shares = new Shares();
 
@@ -50,7 +53,7 @@ export class Streams {
     return this.#open.size > 0 && this.#open.has(idOf(call));
   }
 
-  /** @param onClose called when the caller has everything, or is gone. @throws ConclaveError `BUSY` */
+  /** @param onClose called when the caller has received all items, or is gone. @throws ConclaveError `BUSY` */
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
     const { account, args } = run.call;
     const weight = 1 + Math.floor(args.byteLength / ARGS_BYTES);
@@ -61,8 +64,8 @@ export class Streams {
     const id = idOf(run.call);
     const stream = new Stream(this.#options, run, isExclusive, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
-      // The stream counts for its account until its method has ended, because the method may continue without its
-      // reader.
+      // The stream counts toward its user's limit until its method has ended, because the method might continue without
+      // its reader.
       void stream.produced.then(() => this.#shares.add(account, -weight));
       onClose();
     });
@@ -93,7 +96,7 @@ export class Stream {
   readonly #isExclusive: boolean;
   readonly #onClose: () => void;
   readonly #alarm: Alarm;
-  /** Null until the caller reads. */
+  /** Null until the caller's first `StreamRequest`. */
   #reader: { readonly id: string; readonly send: SendItems } | null = null;
   /** The items that can be sent, from `#received` on. */
   readonly #items: Uint8Array[] = [];
@@ -179,7 +182,8 @@ export class Stream {
   }
 
   /**
-   * Returns null if the method can continue now. Otherwise returns a promise, after which the caller has to ask again.
+   * Returns null if the method can continue now. Otherwise returns a promise, after which this function has to be
+   * called again.
    */
   #waitToContinue(): Promise<void> | null {
     return this.#revocations.wait(this.run.call) ?? this.#turns.wait("item");
@@ -229,8 +233,8 @@ export class Stream {
   }
 
   /**
-   * Ends the stream for its caller. If the caller is a user who can no longer cancel the method, the method continues
-   * until its deadline.
+   * Ends the stream for its caller. If `MethodRun.cancel` refuses to abort the method, the method continues until its
+   * deadline.
    */
   leave(): void {
     if (this.hasLeft) return;

@@ -1,15 +1,15 @@
 /**
- * Decides which hosts may run a type of actors while the hosts have different versions of it. There are two rules. A
- * host that can't read all saved states gets no actors, if another host can read them. And a host gets no actors while
- * an older host exists that could not read its saves.
+ * Decides which hosts, the processes that run actors, may run a type of actors while they have different versions of
+ * it. There are two rules. A host that can't read all saved states gets no actors, if another host can read them. And a
+ * host gets no actors while an older host exists that could not read its saves.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import type { HostedType, SavedActor, State, TypeState } from "./state.ts";
 
 /**
- * An older host that has closed, or has lost its lease, still counts for these times, because it may only be restarting
- * or paused.
+ * An older host that has closed, or has lost its lease, still counts as existing for `CLOSED_MS` or `LOST_MS`, because
+ * it might only be restarting or paused.
  */
 const CLOSED_MS = 5_000;
 const LOST_MS = 10_000;
@@ -17,7 +17,7 @@ const LOST_MS = 10_000;
 /** Returns the oldest version that can read the saves of a host. */
 const readerOf = ({ version, hasDowngrade }: HostedType): number => (hasDowngrade === true ? version - 1 : version);
 
-/** Returns the hosts whose versions fit, newest first. */
+/** Returns the hosts that the two rules above allow, the newest version first. */
 export function selectByVersion<Hosted extends HostedType>(
   state: State,
   name: string,
@@ -46,7 +46,8 @@ function findOldest({ hosts, outdatedHosts }: State, type: string, needed: numbe
 }
 
 /**
- * Raises `neededVersion` after a save. Returns true if it has risen, so that some hosts may no longer read all actors.
+ * Raises `neededVersion` after a save. Returns true if it has risen, so that some hosts might no longer be able to read
+ * all actors.
  */
 export function raiseNeededVersion(type: TypeState, { version, previous }: Pick<SavedActor, "version" | "previous">) {
   const needed = previous === undefined ? version : version - 1;

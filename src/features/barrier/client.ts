@@ -15,7 +15,10 @@ import type { barriers, KnownParty } from "./machine.ts";
 export interface BarrierOptions {
   /** The number of clients that wait for each other, up to 10,000. All must pass the same number. */
   readonly parties: number;
-  /** A client that fails while it waits no longer counts after this time. From 10 ms to 24 hours; default 10,000 ms. */
+  /**
+   * A client that fails while it waits no longer counts after this time. From 10 ms to 24 hours. Default: the `ttlMs`
+   * of the client, normally 10,000 ms.
+   */
   readonly ttlMs?: number;
   /** Stops waiting after this time, with `TIMEOUT`. Default: no limit. */
   readonly timeoutMs?: number;
@@ -49,7 +52,10 @@ async function pass(
   callerSignal: AbortSignal | undefined,
 ): Promise<number> {
   const machine = client.machine();
-  /** This caller's entry from its previous attempt. It may have passed unnoticed, and must not enter a second round. */
+  /**
+   * The identity under which this caller entered the barrier in its previous attempt. The caller might have passed
+   * unnoticed, and must then not enter a second round.
+   */
   let party: KnownParty | null = null;
   const { result } = await client.leases.acquire({ ttlMs, signal: callerSignal, wait: true }, async (lease, signal) => {
     let token = party && (await translateRejections(machine.withdraw(party, { signal })));
@@ -60,7 +66,7 @@ async function pass(
       const entered = await translateRejections(machine.enter({ name, owner, parties }, { lease, signal }));
       token =
         entered.token ?? (await nextChange(machine, joinNames(name, owner), entered.revision, signal))?.token ?? null;
-      // The notification may have been missed, so asks the cluster whether this caller has passed.
+      // The notification might have been missed, so asks the cluster whether this caller has passed.
       token ??= await translateRejections(machine.withdraw(party, { signal }));
     }
     lease.forget();

@@ -42,7 +42,8 @@ interface Party {
 
 export interface KnownParty extends Party {
   /**
-   * The count `departures` of `inspect` before the client entered. It shows whether the client's record may be gone.
+   * The count `departures` of `inspect` before the client entered. It shows whether the client might have been dropped
+   * from `departed` by now.
    */
   readonly departures: number;
 }
@@ -90,7 +91,7 @@ export const barriers = defineMachine({
 
     /**
      * Stops waiting. Returns the round's token if the client has already passed, and otherwise null. Rejects with
-     * `LOST` if the client may have passed so long ago that its record is gone.
+     * `LOST` if the client might have passed so long ago that `departed` no longer lists it.
      */
     withdraw(state, { name, owner, departures }: KnownParty, context): number | null {
       context.useReserve();

@@ -1,4 +1,6 @@
-/** The verb that each command and query of a key space requires, and what it touches. */
+/**
+ * The rights that each command and query of a key space requires: a verb such as "write", for one key or for a prefix.
+ */
 
 import { undeclaredScope } from "../../machine/machine.ts";
 import { type Access, KEY_VALUE_STORE, type Scope, scopeOf } from "../../platform/security/rights.ts";

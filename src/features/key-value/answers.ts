@@ -14,7 +14,7 @@ import {
   writeValue,
 } from "./payloads.ts";
 
-/** A key with its value, and the revision of its last change. */
+/** A key with its value, and the revision of its most recent change. */
 export interface KeyValueEntry {
   readonly key: string;
   readonly value: Value;

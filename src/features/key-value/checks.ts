@@ -27,7 +27,7 @@ const MIN_VALUE_BYTES = 64 * 1024;
 
 /**
  * Returns the size limits of a key space. The spaces of features have minimum limits, because features add prefixes to
- * their keys, and must work even if the user's limits are low.
+ * their keys, and must work even if `maxKeyBytes` and `maxValueBytes` are set low.
  */
 const limitsOf = (space: string, limits: SizeLimits): SizeLimits =>
   space === ""
@@ -171,7 +171,7 @@ const SHORT_NAME = 3;
 /** Checks the keys and values of a command without decoding them. @throws ConclaveError `TOO_LARGE` */
 export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""): void {
   const limits = limitsOf(space, settings);
-  // A fast path for short `put` and `cas` commands. Other commands may carry a size limit for appends, which has to be
+  // A fast path for short `put` and `cas` commands. Other commands can carry a size limit for appends, which has to be
   // checked even if the command is short.
   if (command.byteLength <= Math.min(limits.maxKeyBytes, limits.maxValueBytes) && command[2] === SHORT_NAME) return;
   let decoded: Command;

@@ -100,8 +100,8 @@ export class KeyValueClient implements KeySpace {
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change> = {
-      // Uses `get` only for the store's revision in its answer. The key is the prefix, because the client's secret may
-      // allow no other key.
+      // Uses `get` only for the store's revision in its answer. The key is the prefix, because the client's secret
+      // might allow no other key.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
       newest: (answer) => decodePage(answer).revision,
       query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }, this.#space),

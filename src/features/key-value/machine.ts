@@ -57,12 +57,13 @@ const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const MAX_PAGE_BYTES = 2 * 1024 * 1024;
 /**
- * The most cached keys that are evicted after one log entry. More are evicted only to offset that entry's own growth.
+ * The maximum number of cached keys that are evicted after one log entry. The limit is exceeded only as far as
+ * necessary to offset the growth that this log entry has caused.
  */
 const MAX_EVICTED = 10_000;
-/** A service with about a hundred keys. */
+/** The size up to which a name counts as small for `#admit`. It fits a service with about a hundred keys. */
 const SMALL_NAME_BYTES = 64 * 1024;
-/** The limits of the change history that the user's store keeps for watches. */
+/** The limits of the change history that the program's own key-value store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 1024 };
 
 /**
@@ -71,13 +72,13 @@ export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 
  *
  * @param args come from a client, so the function has to check them
  * @returns the result for the client
- * @throws to reject the command with `INVALID_ARGUMENT`. It may throw only before its first write
+ * @throws to reject the command with `INVALID_ARGUMENT`. It must not throw after its first write
  */
 export type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
 
 /** The view of a key space that an `Update` function gets. */
 export interface UpdateContext {
-  /** The elapsed time of the cluster. */
+  /** The cluster's `elapsedMs`. */
   readonly nowMs: number;
   readonly quota: Pick<Quota, "bytes" | "room">;
   /** The group of the key. */
@@ -101,7 +102,7 @@ export class KeyValueMachine implements NamedMachine {
   readonly #space: Space;
   #state: KeyValueState;
   #work = new Work(0);
-  /** `cacheBytes` before the entry that is being applied. */
+  /** `cacheBytes` before the log entry that is being applied. */
   #cacheBytesBefore = 0;
   /** Notifies the node of each changed topic. Null if this space has no topics, see `onChange`. */
   #onChange: ChangeListener | null = null;
@@ -260,7 +261,7 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.entries;
   }
 
-  /** The revision of the last change of any key. */
+  /** The revision of the most recent change of any key. */
   get #revision(): number {
     return this.#state.changes.lastRevision;
   }
@@ -324,7 +325,11 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.measure(key, present, entry);
   }
 
-  /** Small names may use the reserve. One that floods would keep taking what the expiring keys of the others refill. */
+  /**
+   * Checks that the quota has room. By default, only a small name, such as a service with few instances, may use the
+   * quota's reserve. Otherwise a name that floods the space would take the room that the expiring keys of other names
+   * free.
+   */
   #admit(growth: number, key: string, { quota, account }: ApplyContext, mayUseReserve?: boolean): void {
     const { name: machine, isCache = false } = this.#space;
     if (growth <= 0) return;

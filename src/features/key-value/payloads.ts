@@ -59,7 +59,10 @@ export interface TransactionCommand {
   readonly failure: readonly Operation[];
   /** The largest size of a value after an `append`. */
   readonly maxValueBytes: number;
-  /** The most bytes of keys and values that the transaction may write. The same limit applies to what it reads. */
+  /**
+   * The maximum total size of the keys and values that the transaction may write. The same limit applies to what it
+   * reads.
+   */
   readonly maxBytes: number;
 }
 
@@ -71,11 +74,14 @@ export type KeyValueQuery =
   | { readonly op: "list"; readonly prefix: string; readonly after: string; readonly limit: number }
   | { readonly op: "changes"; readonly prefix: string; readonly fromRevision: number; readonly limit: number };
 
-/** The most keys that one command can delete. */
+/** The maximum number of keys that one command can delete. */
 export const MAX_DELETED_KEYS = 10_000;
-/** The most entries or changes of a page. */
+/** The maximum number of entries or changes in a page. */
 export const MAX_LIST_LIMIT = 10_000;
-/** The most items in each of a transaction's lists `compare`, `success` and `failure`. etcd has the same limit. */
+/**
+ * The maximum number of items in each of a transaction's lists `compare`, `success` and `failure`. etcd has the same
+ * limit.
+ */
 export const MAX_TRANSACTION_LENGTH = 128;
 /** The upper bound of `maxBytes`. */
 export const MAX_TRANSACTION_BYTES = 16 * 1024 * 1024;
@@ -99,7 +105,7 @@ export function readValue(reader: ByteReader, tag: number = reader.u8()): Value 
   throw new RangeError(`unknown kind of value: ${tag}`);
 }
 
-/** Writes a safe integer, which may be negative. */
+/** Writes a safe integer, which can be negative. */
 export function writeInteger(writer: ByteWriter, value: number): void {
   writer.u8(value < 0 ? 1 : 0).u53(Math.abs(value));
 }

@@ -268,7 +268,7 @@ function addToValue(key: string, value: Value | undefined, by: number): number |
 const parseValue = (value: Value): number =>
   typeof value === "string" && /^-?\d{1,100}$/.test(value) ? Number(value) : Number.NaN;
 
-/** The most bytes that the commands of one log entry may copy, because that blocks the node's event loop. */
+/** The maximum number of bytes that the commands of one log entry may copy, because copying blocks the event loop. */
 const MAX_WORK_BYTES = 64 * 1024 * 1024;
 
 /**

@@ -1,7 +1,8 @@
 /**
- * Key spaces. The store that users see is the space with the name "". Each feature that is built on keys has a space of
- * its own: another instance of `KeyValueMachine`, with its own keys, revisions and history of changes. Commands address
- * a space by its name, as they address a machine, so rights apply to each space separately.
+ * Key spaces. The store that `client.get` and `client.put` use is the space with the name "". Each feature that is
+ * built on keys has a space of its own: another instance of `KeyValueMachine`, with its own keys, revisions and history
+ * of changes. Commands address a space by its name, as they address a machine, so rights apply to each space
+ * separately.
  */
 
 import type { Leases } from "../../client/leases.ts";

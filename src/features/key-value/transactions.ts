@@ -28,7 +28,7 @@ export interface Comparison {
    * is never equal to, less than or greater than bytes. If the key does not exist, no relation holds, not even `not`.
    */
   readonly value?: Value | Relations<Value>;
-  /** The revision of the key's last change; 0 if the key does not exist. */
+  /** The revision of the key's most recent change; 0 if the key does not exist. */
   readonly revision?: number | Relations<number>;
   readonly exists?: boolean;
 }

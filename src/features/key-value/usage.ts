@@ -10,13 +10,13 @@ import { groupOf } from "./spaces.ts";
 
 /** The memory of an entry's object, and of its slot in the tree. */
 const ENTRY_BYTES = 96;
-/** Memory estimates: the record of a name, the eviction tree of a cache, and one entry's slot in that tree. */
+/** Memory estimates: a `Name` object, the eviction tree of a cache, and one entry's slot in that tree. */
 const NAME_BYTES = 192;
 const CACHE_BYTES = 384;
 const CACHE_ENTRY_BYTES = 40;
 
 export interface SpaceKind {
-  /** "" for the users' store. */
+  /** "" for the program's own key-value store. */
   readonly name: string;
   /** If true, old keys are evicted when there is no room, and new keys are never rejected. */
   readonly isCache?: boolean;
@@ -52,7 +52,9 @@ export class SpaceUsage {
   readonly #space: SpaceKind;
   #bytes = 0;
   #expiryBytes = 0;
-  /** The memory of each name, such as a service. Null in the user's store, whose keys do not start with names. */
+  /**
+   * The memory of each name, such as a service. Null in the program's own store, whose keys do not start with names.
+   */
   readonly #names: Map<string, Name> | null;
   /** The caches, sorted by size with the largest last. Null unless this is the space of caches. */
   readonly #caches: Tree<Name, undefined> | null;
@@ -91,7 +93,7 @@ export class SpaceUsage {
     return { key, before, after, growth, expiryGrowth };
   }
 
-  /** Returns the name that a key belongs to; null in the users' store. */
+  /** Returns the name that a key belongs to, such as a service, with its memory; null in the program's own store. */
   shareOf(key: string): Share | null {
     if (this.#names === null) return null;
     const name = nameOf(key);

@@ -22,9 +22,9 @@ import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 /** Options of `lock` and `tryLock`. */
 export interface LockOptions {
   /**
-   * If this client dies or is disconnected, the next client gets the lock after this time. A living client renews the
+   * If this client dies or is disconnected, the next client gets the lock after this time. A running client renews the
    * lock, so this does not limit how long you hold it. From 10 ms to 24 hours. Default: the `ttlMs` of the client,
-   * which is 10,000 ms.
+   * normally 10,000 ms.
    */
   readonly ttlMs?: number;
   /** Stops waiting after this time, with `TIMEOUT`, and leaves the queue. By default, `lock` waits without a limit. */
@@ -46,7 +46,7 @@ export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ...TRY_LOCK_OPTIONS, ree
 
 /** Options of `semaphore`. */
 export interface SemaphoreOptions extends Omit<LockOptions, "reentrant"> {
-  /** The most holders at the same time, up to 1,000,000. All clients must pass the same number. */
+  /** The maximum number of holders at the same time, up to 1,000,000. All clients must pass the same number. */
   readonly permits: number;
 }
 
@@ -71,7 +71,7 @@ export interface Lock {
    * a pause of the process, when the `abort` event has not fired yet.
    */
   readonly signal: AbortSignal;
-  /** False as soon as another client may hold the lock. */
+  /** False as soon as another client might hold the lock. */
   readonly isHeld: boolean;
   /** Resolves when the cluster has released the lock. See `Lease.release`. */
   release(): Promise<void>;
@@ -83,11 +83,14 @@ export interface ElectOptions {
   /** The value that `watchElection` shows while this client leads, such as its address. At most 16 KiB when encoded. */
   readonly value?: unknown;
   /**
-   * If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default: the `ttlMs`
-   * of the client, 10,000 ms.
+   * If this client fails, another leader is elected after this time. From 10 ms to 24 hours. Default: the `ttlMs` of
+   * the client, normally 10,000 ms.
    */
   readonly ttlMs?: number;
-  /** Leaves the election, with `ABORTED`. */
+  /**
+   * Stops waiting to be elected, with `ABORTED`. It also ends a `runSingleton` whose function runs. It does not release
+   * a leadership that `elect` has already returned.
+   */
   readonly signal?: AbortSignal;
 }
 
@@ -211,7 +214,7 @@ export class Locks {
       const signal = linkExpiringSignal(lease.signal, options.signal);
       try {
         const result = await lease.run(() => run({ signal, fencingToken: token }));
-        // After the leadership was lost, another process may run the function: this result does not count.
+        // After the leadership was lost, another process might run the function, so this result does not count.
         if (lease.isHeld) return result;
       } catch (error) {
         if (lease.isHeld && options.signal?.aborted !== true) throw error;
@@ -243,13 +246,13 @@ export class Locks {
     const attempt = (handle: LeaseHandle): Promise<GrantedLock | null> => {
       const ask = () => this.#backend.acquire({ name: key, permits, value, wait }, handle, signal);
       if (++attempts === 1) return ask();
-      // On a retry, the lock may still be held by this call's first attempt, whose lease has not ended in the cluster
+      // On a retry, the lock might still be held by this call's first attempt, whose lease has not ended in the cluster
       // yet. So if the lock is taken, waits for that end and asks once more.
       return ask().then((granted) => granted ?? this.#leases.waitForEnds(ttlMs).then(ask));
     };
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
       this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what }, (handle) =>
-        // The backend may be waiting for the lease to open, and that wait ignores the signal.
+        // The backend might be waiting for the lease to open, and that wait ignores the signal.
         translateRejections(rejectOnAbort(attempt(handle), signal)),
       ),
     );
@@ -273,7 +276,7 @@ export class Locks {
     const forget = (): void => {
       if (this.#reentrant.get(name) === own) this.#reentrant.delete(name);
     };
-    /** Counts this call out. Returns true if it was the last call that shared the lock. */
+    /** Removes this call from `count`. Returns true if no other call shares the lock. */
     const leave = (): boolean => {
       own.count--;
       if (own.count === 0) forget();

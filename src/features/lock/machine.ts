@@ -1,7 +1,7 @@
 /**
  * Locks, semaphores and elections as a replicated state machine. Each is a lock with a number of permits, and a queue
- * of owners that wait for one. An owner is attached to its client's lease: when that is released or expires, the lock
- * goes to the next owner in the queue.
+ * of owners that wait for a permit. An *owner* is one request for a lock, granted or not. An owner is attached to its
+ * client's lease: when that is released or expires, the lock goes to the next owner in the queue.
  */
 
 import { sizeOf } from "../../machine/size.ts";
@@ -51,7 +51,7 @@ export interface OwnerDescription {
 interface OwnerRow extends OwnerDescription {
   /** See `LockOwner.owner`. */
   readonly id: string;
-  /** The most holders at the same time. It is the same for all owners of a lock. */
+  /** The maximum number of holders at the same time. It is the same for all owners of a lock. */
   readonly permits: number;
 }
 
@@ -94,16 +94,16 @@ export interface TimedLock extends LockOwner {
 }
 
 const MAX_PERMITS = 1_000_000;
-/** The most owners in the queue of one lock. */
+/** The maximum number of owners in the queue of one lock. */
 const MAX_WAITING = 10_000;
 /**
  * The delay before a client asks again when a lock's queue is full. It is long because each retry is a log entry, and
  * thousands of clients are waiting.
  */
 const FULL_RETRY_MS = 2_000;
-/** The most holders of a lock in an answer. */
+/** The maximum number of a lock's holders that `inspect` and `list` return. */
 const MAX_HOLDERS_SHOWN = 10;
-/** The most holders, and the most waiting owners, of a lock in an answer to an operator. */
+/** The maximum number of a lock's holders, and of its waiting owners, that the query `owners` returns. */
 export const MAX_OWNERS_SHOWN = 1_000;
 /**
  * The largest value of a holder. It is so small that a client can always decode an answer with `MAX_HOLDERS_SHOWN`
@@ -255,7 +255,10 @@ function firstOf<R extends OwnerRow>(owners: Table<R>, name: string, count: numb
   return first;
 }
 
-/** Returns only tokens and values. Any user of a lock may read this, so it must not reveal who the holders are. */
+/**
+ * Returns only tokens and values. Any client with a right to the lock may read this, so it must not reveal who the
+ * holders are.
+ */
 const firstHolders = ({ holders }: State, name: string): Holder[] =>
   firstOf(holders, name, MAX_HOLDERS_SHOWN).map(({ token, value }) => ({ token, value }));
 
@@ -328,7 +331,8 @@ function grant({ holders }: State, name: string, row: OwnerRow, context: Context
  * even if a wall clock jumps.
  */
 function releaseLater({ name, owner, ttlMs }: TimedLock, context: Context): void {
-  // Bounds the time for users, because only the owner can release such a lock. Revoking the secret does not end it.
+  // Bounds the time for limited secrets, because only the owner can release such a lock. Revoking the secret does not
+  // end the lock.
   if (context.account !== null && ttlMs > MAX_TTL_MS) {
     throw invalid(`A limited secret can take a lock for at most ${MAX_TTL_MS} ms. Extend the lock to hold it longer.`);
   }

@@ -20,7 +20,10 @@ import { watchPrefix } from "../shared/watch-state.ts";
 export interface OnceOptions {
   /** After this time the cluster forgets that the job is done, and the name can be used again. Default: 48 hours. */
   readonly rememberMs?: number;
-  /** If this process fails, another caller runs the job after this time. From 10 ms to 24 hours; default 10,000 ms. */
+  /**
+   * If this process fails, another caller runs the job after this time. From 10 ms to 24 hours. Default: the `ttlMs` of
+   * the client, normally 10,000 ms.
+   */
   readonly ttlMs?: number;
   /** Stops waiting for another caller or the cluster after this time, with `TIMEOUT`. It does not limit the job. */
   readonly timeoutMs?: number;
@@ -36,14 +39,14 @@ export const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
 };
 
 /**
- * The default is longer than a day, because a process whose clock is behind may still use yesterday's name of a daily
+ * The default is longer than a day, because a process whose clock is behind might still use yesterday's name of a daily
  * job.
  */
 const REMEMBER_MS = 48 * 60 * 60 * 1_000;
 
 /**
  * The value of a key is one of these prefixes, followed by the id of the run. A mark is shorter than a claim, so it can
- * replace the claim even in a full cluster.
+ * replace the claim even if the cluster's memory quota is used up.
  */
 export const CLAIM = "running ";
 export const MARK = "done ";
@@ -93,7 +96,7 @@ export async function runOnce(
     } catch (error) {
       if (callerSignal?.aborted === true) throw abortedError(callerSignal);
       if (lease.isHeld) throw error;
-      // The lease is lost, so another process may be running the job. The next round of the loop waits for it.
+      // The lease is lost, so another process might be running the job. The next round of the loop waits for it.
     } finally {
       await lease.release();
     }

@@ -35,13 +35,14 @@ import {
 
 /** The maximum length of the stored message of a failed attempt, in UTF-16 code units. */
 export const MAX_REASON_LENGTH = 1_000;
-/** The most jobs in one command. */
+/** The maximum number of jobs in one command. */
 export const MAX_BULK_SIZE = 500;
-/** The most jobs that one command takes, or completes. */
+/** The maximum number of jobs that one command takes, or completes. */
 export const MAX_TAKE_COUNT = 100;
 /**
- * The most receipts that the cluster stores, see `receipts.ts`. A mover deletes the receipts of one batch before it
- * sends the next batch, so this limit is reached only if many movers fail in between.
+ * The maximum number of receipts that the cluster stores, see `receipts.ts`. A mover, which moves jobs from PostgreSQL
+ * into queues, deletes the receipts of one batch before it sends the next batch, so this limit is reached only if many
+ * movers fail in between.
  */
 export const MAX_RECEIPTS = 5_000;
 /** The period of a rate limit is at most a year. */

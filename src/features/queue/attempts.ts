@@ -29,7 +29,10 @@ import { checkBytes, emitChange, enqueue, finish, jobTimer, moveJob, storeJob } 
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };
 
-/** A parent stores the result of its child. Up to this size, that takes less memory than the child's end frees. */
+/**
+ * A parent stores the result of its child. Up to this size, the result takes less memory than finishing the child
+ * frees.
+ */
 const SMALL_RESULT_BYTES = 64;
 const STALLED = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
 
@@ -115,7 +118,7 @@ function ackAll(
 
 /**
  * Returns the queue, and the job if the taker still has it. The returned job is a copy with the reported progress,
- * which the caller has to store.
+ * which the calling function has to store.
  */
 function findReported(
   state: State,
@@ -240,8 +243,8 @@ function failAttempt(queue: QueueState, active: ActiveJob, failure: Failure, con
   const job = { ...active, reason, stack };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, isStalled === true);
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  // Attempts always count for the schedule of a limited secret. A user may have sent a cron expression that no taker
-  // can compute, and the job would then be retried forever.
+  // Attempts always count if a limited secret has created the schedule. Its user might have sent a cron expression that
+  // no taker can compute, and the job would then be retried forever.
   const isUnstarted = !isLimited(job) && isScheduleWaiting(queue, job, context);
   if (!hasAttempt && !isUnstarted) {
     context.skipQuota(); // Finishing a job must work in a full cluster, see `ackAll`.

@@ -109,7 +109,7 @@ export class WorkQueue<T> implements Queue<T> {
       }
       if (problem === null) return job.startTrace();
       warnOfQueue(this.#client.environment, "job-invalid", this.name, `Job "${job.id}" can't start. ${problem}`);
-      // Gives the job back, because another client may be able to run it.
+      // Gives the job back, because another client might be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
     }
   }
@@ -168,7 +168,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
     checkOptions("queue.subscribe", options, SUBSCRIBE_OPTIONS);
-    let isClosed = false; // The listener may close the subscription while one message still has further events.
+    let isClosed = false; // The listener can close the subscription while one message still has further events.
     const onMessage = (message: unknown): void => {
       for (const one of Array.isArray(message) ? message : [message]) {
         const event = toQueueEvent(one);
@@ -296,7 +296,7 @@ export class WorkQueue<T> implements Queue<T> {
       if (!(await retryUntilAvailable(this.#client.environment, ask, job.signal))) await job.release();
       return null;
     } catch (error) {
-      return messageOf(error); // This host may not know the time zone, or the job has expired.
+      return messageOf(error); // This computer might not know the time zone, or the job has expired.
     }
   }
 

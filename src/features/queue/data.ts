@@ -6,7 +6,7 @@
  * values that JSON can't express. Within the text, a string that starts with `MARK` is a placeholder. It gives the
  * index of such a value, or marks its array as a Map or Set.
  *
- * Decoding does not trust the bytes, because any client may have written them. It never returns cycles or shared
+ * Decoding does not trust the bytes, because any client could have written them. It never returns cycles or shared
  * references, so a small input can't become huge when a program copies or prints it.
  */
 

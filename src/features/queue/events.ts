@@ -9,7 +9,7 @@ export type QueueEvent = {
   readonly attempt: number;
 } /** `hasResult` is false if the result exceeds 64 KiB or can't be stored. Use `Queue.result` then. */ & (
   | { readonly type: "completed"; readonly result: unknown; readonly hasResult: boolean }
-  /** An attempt has failed. If `willRetry` is false, it was the last attempt, and the job has failed. */
+  /** An attempt has failed. If `willRetry` is false, it was the final attempt, and the job has failed. */
   | { readonly type: "failed"; readonly failedReason: string; readonly willRetry: boolean }
   /** Published by `job.progress`. */
   | { readonly type: "progress"; readonly progress: unknown }

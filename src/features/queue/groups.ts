@@ -1,7 +1,7 @@
 /**
  * Decides which job starts next. Groups take turns: after a group has started a job, it moves to the end of the order.
- * Only groups with a job that may start are in that order. Finding the next job therefore never scans groups that a
- * limit holds back.
+ * Only groups that have a job which no limit holds back are in that order. Finding the next job therefore never scans
+ * groups that a limit holds back.
  */
 
 import { addStart, lastExpiryMs, NO_STARTS, nextRoomMs, reachedLimit, recentStarts, roomOf } from "./limits.ts";
@@ -37,8 +37,8 @@ export function limitsOf({ row }: QueueState, { id, limits: own }: GroupRow): Jo
 
 /**
  * Recomputes how many jobs of a group may start, and stores its row. Call this after the group's jobs or limits have
- * changed, or its rate limit may have room again. Deletes the row if the group has no jobs, recent starts or limits of
- * its own.
+ * changed, or when its rate limit might have room again. Deletes the row if the group has no jobs, recent starts or
+ * limits of its own.
  */
 export function updateGroup(queue: QueueState, group: GroupRow, context: Context): void {
   const { id } = group;
@@ -55,7 +55,7 @@ export function updateGroup(queue: QueueState, group: GroupRow, context: Context
   queue.state.groups.put(queue.name, { id, limits: group.limits, starts, ready, turn, wakeMs });
 }
 
-/** Returns the number of jobs that may start now. */
+/** Returns the number of waiting jobs that the limits allow to start now. It is 0 while the queue is paused. */
 export function availableJobs(queue: QueueState, context: Context): number {
   const { isPaused, limits, starts } = queue.row;
   if (isPaused || queue.ready === 0) return 0;
@@ -63,7 +63,7 @@ export function availableJobs(queue: QueueState, context: Context): number {
   return Math.min(queue.ready, room);
 }
 
-/** Returns the job that starts next, if any may start. */
+/** Returns the job that starts next, or undefined if none can start now. */
 export function nextJob(queue: QueueState, context: Context): OpenJob | undefined {
   while (availableJobs(queue, context) > 0) {
     const id = queue.turns.get(queue.turns.minKey() as number) as string;

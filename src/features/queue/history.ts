@@ -3,7 +3,7 @@
  * limits, nor toward the memory share of a queue or a user. Each queue has three lists here:
  *
  * - `completed` and `failed` keep jobs as long as `removeOnComplete` and `removeOnFail` allow.
- * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client may still
+ * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
  * wait for such a result, or repeat its acknowledgement.
  *
  * All lists together take at most `historyBytes`. Beyond that, the largest list loses its oldest jobs, so that a busy
@@ -28,12 +28,18 @@ interface Retention {
   readonly ageMs: number;
 }
 
-/** The settings of a list. The row exists while the list has jobs. `retentionAfter` decides its count and age. */
+/**
+ * The settings of a list, as a row of a table. The row exists while the list has jobs. `retentionAfter` decides its
+ * count and age.
+ */
 interface ListRow extends Retention {
   readonly id: ListKind;
-  /** The account that has added all jobs of the list. Null if they come from several accounts, or from the program. */
+  /**
+   * The user with a limited secret who has added all jobs of the list. Null if they come from several users, or from an
+   * unlimited secret.
+   */
   readonly account: string | null;
-  /** The elapsed time at which the list's expiry timer fires. Infinity if no timer is set. */
+  /** The cluster's `elapsedMs` at which the list's expiry timer fires. Infinity if no timer is set. */
   readonly dueMs: number;
 }
 
@@ -52,7 +58,7 @@ const DEFAULTS: Readonly<Record<ListKind, Retention>> = {
   failed: { count: 10_000, ageMs: 14 * DAY_MS },
   removed: { count: 10_000, ageMs: 60_000 },
 };
-/** The most rows that one call deletes, so that it does not block the node. A timer continues the work. */
+/** The maximum number of rows that one call deletes, so that it does not block the node. A timer continues the work. */
 const MAX_STEPS = 200;
 /** The expiry timer of a list fires at most this often, so that many jobs expire with one log entry. */
 const EXPIRY_INTERVAL_MS = 1_000;
@@ -152,7 +158,7 @@ export class JobHistory {
     if (row !== undefined) this.#trim(queue, { ...row, dueMs: NO_LIMIT }, context);
   }
 
-  /** Removes the oldest jobs of the largest lists, until the history fits into its part of the quota. */
+  /** Removes the oldest jobs of the largest lists, until the history fits into `historyBytes`. */
   makeRoom(context: Context, maxSteps = MAX_STEPS): void {
     if (this.#bytes === 0) return;
     const { historyBytes } = context;
@@ -234,8 +240,8 @@ export class JobHistory {
 
 /**
  * Returns the row of a list, with the count and age that apply after a job was added. Usually the options of that job
- * decide. The job of a limited secret can only lower the defaults, and only while all jobs in the list are from its
- * account.
+ * decide. A job that was added with a limited secret can only lower the defaults, and only while all jobs in the list
+ * are from the same user.
  */
 function retentionAfter(
   before: ListRow,

@@ -1,5 +1,6 @@
 /**
- * Tracks the takers that wait for jobs, and notifies them when jobs are available. See `OfTaker` for what a taker is.
+ * Tracks the takers that wait for jobs, and notifies them when jobs are available. A taker is a client's request for
+ * jobs, see `OfTaker`.
  *
  * A notification reserves no job: the first request to arrive gets the job. A dead taker therefore blocks nothing, and
  * it is always safe to notify more takers.
@@ -26,7 +27,7 @@ const REPLACEMENTS = 2;
 
 export interface IdleTaker extends Row {
   readonly client: string;
-  /** The number of jobs for which it waits. */
+  /** The number of jobs that the taker has asked for and not yet got. */
   readonly count: number;
   /** Orders the takers of one client: the taker with the lowest position is notified first. */
   readonly position: number;
@@ -34,7 +35,7 @@ export interface IdleTaker extends Row {
 }
 
 export interface IdleClient extends Row {
-  /** The number of its takers. */
+  /** The number of this client's idle takers. */
   readonly size: number;
   /**
    * The client with the lowest turn is notified next. Null if it has no waiting taker, or is skipped for being late.
@@ -94,8 +95,8 @@ export class IdleTakers {
   }
 
   /**
-   * Returns the most jobs that a taker may take now. If several takers were notified, each gets an equal share, so that
-   * a burst of jobs is spread over the workers.
+   * Returns the maximum number of jobs that a taker may take now. If several takers were notified, each gets an equal
+   * share, so that a burst of jobs is spread over the workers.
    */
   shareOf(id: string, available: number): number {
     const isNotified = this.#takers.get(this.#queue, id)?.state === "notified";

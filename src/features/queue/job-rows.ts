@@ -1,6 +1,6 @@
 /**
  * Creates the rows of jobs, estimates their memory, and writes them to snapshots. The code saves bytes wherever it can,
- * because a queue may have millions of jobs.
+ * because a queue can have millions of jobs.
  */
 
 import { shallowSizeOf, sizeOf, sizeOfText } from "../../machine/size.ts";
@@ -72,7 +72,9 @@ export function sizeOfJob(job: OpenJob): number {
   return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
 }
 
-/** Estimates the memory of a finished job. Its options count in full, because no other job may share them. */
+/**
+ * Estimates the memory of a finished job. Its options count in full, because it might be the only job that uses them.
+ */
 export const sizeOfFinished = (job: FinishedJob): number =>
   JOB_BYTES +
   DETAILS_BYTES +

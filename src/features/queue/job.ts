@@ -99,7 +99,7 @@ export interface Job<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`. It never fails because the cluster is unavailable
    */
   progress(value: unknown): Promise<void>;
-  /** Reports that this attempt has failed. The job is tried again after a delay, unless this was its last attempt. */
+  /** Reports that this attempt has failed. The job is tried again after a delay, unless this was its final attempt. */
   nack(options?: NackOptions): Promise<void>;
   /** Gives the job back, to run again after a delay. This attempt does not count. @throws ConclaveError `LOST` */
   moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
@@ -118,7 +118,7 @@ export interface Job<T> {
    * @throws ConclaveError `LOST`
    */
   getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
-  /** Calls `nack` unless the job was acknowledged. */
+  /** Calls `nack`, unless this attempt has already ended. */
   [Symbol.asyncDispose](): Promise<void>;
 }
 
@@ -151,8 +151,8 @@ export interface QueueClientOptions {
 
 const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 /**
- * The length to which an error message is cut in a full cluster. The job then takes less memory than it did while it
- * was active, so the failure can always be stored.
+ * The length to which an error message is cut if the cluster's memory quota is used up. The job then takes less memory
+ * than it did while it was active, so the failure can always be stored.
  */
 const BRIEF_REASON_LENGTH = 80;
 /** `keep` extends a job when this fraction of its `visibilityTimeoutMs` is left. */
@@ -167,7 +167,7 @@ export class TakenJob<T> implements Job<T> {
   readonly dataProblem: string | null;
   readonly attempt: number;
   readonly fencingToken: number;
-  /** The schedule that waits for this client to compute its next time. */
+  /** The schedule that has added this job, if it waits for this client to compute its next time. */
   readonly schedule: PendingSchedule | undefined;
   /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
   readonly canRepeat: boolean;
@@ -360,7 +360,8 @@ export class TakenJob<T> implements Job<T> {
     if (this.hasEnded) return;
     const { environment } = this.#client;
     const timeoutMs = this.#visibilityTimeoutMs;
-    // The visibility timeout counts from when the last request was sent. After a slow answer, less of it is left.
+    // The visibility timeout counts from when the most recent `take` or `extend` was sent. After a slow answer, less of
+    // it is left.
     const delayMs = Math.max(0, this.remainingMs - timeoutMs * EXTENSION_AT_REMAINING);
     this.#extensionTimer = environment.clock.setTimer(delayMs, () => {
       const { signal } = this;

@@ -38,23 +38,26 @@ const concurrencyRoom = ({ concurrency }: JobLimits, active: number): number =>
 const rateRoom = ({ rateLimit }: JobLimits, starts: Starts): number =>
   rateLimit ? starts.reduce((room, [, count]) => room - count, rateLimit.max) : Number.POSITIVE_INFINITY;
 
-/** Returns the number of jobs that may start now. @param starts the result of `recentStarts` */
+/** Returns how many more jobs the limits allow to start now. @param starts the result of `recentStarts` */
 export const roomOf = (limits: JobLimits, active: number, starts: Starts): number =>
   Math.max(0, Math.min(concurrencyRoom(limits, active), rateRoom(limits, starts)));
 
-/** Returns the limit that keeps the next job from starting. Returns null if a job may start. */
+/** Returns the limit that keeps the next job from starting. Returns null if no limit is reached. */
 export function reachedLimit(limits: JobLimits, active: number, starts: Starts): "concurrency" | "rate-limit" | null {
   if (concurrencyRoom(limits, active) <= 0) return "concurrency";
   return rateRoom(limits, starts) <= 0 ? "rate-limit" : null;
 }
 
-/** If the rate limit is reached, returns the elapsed time at which its oldest start expires. Otherwise Infinity. */
+/**
+ * If the rate limit is reached, returns the cluster's `elapsedMs` at which its oldest start expires. Otherwise
+ * Infinity.
+ */
 export const nextRoomMs = (limits: JobLimits, starts: Starts): number =>
   limits.rateLimit && starts[0] !== undefined && rateRoom(limits, starts) <= 0
     ? expiryOf(starts[0], limits.rateLimit)
     : Number.POSITIVE_INFINITY;
 
-/** Returns the elapsed time at which the newest start expires. Returns Infinity if there are no starts. */
+/** Returns the cluster's `elapsedMs` at which the newest start expires. Returns Infinity if there are no starts. */
 export function lastExpiryMs({ rateLimit }: JobLimits, starts: Starts): number {
   const last = starts.at(-1);
   return rateLimit && last !== undefined ? expiryOf(last, rateLimit) : Number.POSITIVE_INFINITY;

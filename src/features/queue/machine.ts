@@ -90,7 +90,8 @@ export const queues = defineMachine({
     children: { verb: ["take", "manage"] },
     limits: { verb: ["read", "manage"] },
     schedules: "manage",
-    // Any verb is enough, because a change has no data. It only says that a job is available or has changed.
+    // Any right to the queue is enough, because a change has no data. It only says that a job is available or has
+    // changed.
     changes: (topic) => ({ verb: ANY_VERB, name: nameOf(topic) }),
   },
   args: QUEUE_ARGS,
@@ -111,7 +112,10 @@ export const queues = defineMachine({
       return ownJob(state, request, context);
     },
 
-    /** Runs when a notified taker has not asked for a job in time. `IdleTakers.notify` sets the timer for this. */
+    /**
+     * Runs when a notified taker, which is a client's waiting request for jobs, has not asked for a job in time.
+     * `IdleTakers.notify` sets the timer for this.
+     */
     takerLate(state: State, { queue: name, taker }: OfTaker, context: Context): void {
       const queue = openQueue(state, name, context);
       queue.idle.passOver(taker, availableJobs(queue, context), context);

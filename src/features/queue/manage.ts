@@ -48,13 +48,13 @@ export interface Drained {
   readonly next: Cursor | null;
 }
 
-/** The most jobs that one `drain` command visits. The client sends further commands for the rest. */
+/** The maximum number of jobs that one `drain` command visits. The client sends further commands for the rest. */
 const MAX_VISITS = 5_000;
 
 export const manageCommands = {
   /**
    * Adds a failed job again. For a parent that has failed because of descendants, adds those descendants instead.
-   * Returns false if no failed job with this id is kept.
+   * Returns false if the history has no failed job with this id.
    */
   retry(state: State, of: OfJob, context: Context): boolean {
     const job = state.history.find(of);
@@ -94,7 +94,7 @@ export const manageCommands = {
     return { removed, lastSerial, next: null };
   },
 
-  /** Stops giving jobs to takers, or starts again. */
+  /** Stops giving jobs to workers, or starts again. */
   setPaused(state: State, { queue, isPaused }: OfQueue & { readonly isPaused: boolean }, context: Context): void {
     context.useReserve();
     openQueue(state, queue, context).update({ isPaused });
@@ -145,7 +145,7 @@ function* failedChildren(state: State, queue: string, children: Children, first 
   }
 }
 
-/** Returns a child, unless it is no longer kept or another job has taken its id. */
+/** Returns a child, unless the history has dropped it or another job has taken its id. */
 function findChild(state: State, children: Children, link: OfJob): OpenJob | FinishedJob | undefined {
   const job = findJob(state, link);
   return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;

@@ -14,7 +14,10 @@ import type { OfTaker } from "./records.ts";
 const RELEASE_TIMEOUT_MS = 5_000;
 
 export class OpenJobs {
-  /** A random id that all takers of this client send, so that the cluster can treat them as one client. */
+  /**
+   * A random id that this client sends with all its requests for jobs, called takers, so that the cluster can treat
+   * them as one client.
+   */
   readonly clientId: string;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;

@@ -31,9 +31,9 @@ export interface JobOptions {
   /** Within a group, jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
   readonly priority?: number;
   /**
-   * The number of attempts after which the job has failed. If the last attempt is not acknowledged in time, for example
-   * because its worker was killed, the job gets one extra attempt. Default: `maxAttempts` of the worker's queue, with
-   * no extra attempt.
+   * The number of attempts after which the job has failed. If the final attempt is not acknowledged in time, for
+   * example because its worker was killed, the job gets one extra attempt. Default: the option `maxAttempts` that the
+   * worker has passed to `client.queue`, with no extra attempt.
    */
   readonly attempts?: number;
   /**
@@ -68,7 +68,7 @@ const JOB_OPTIONS = {
   owner: "string?",
 } as const satisfies OptionTypes<JobOptions>;
 
-/** Options of `queue`. Clients may use the same queue with different options. */
+/** Options of `queue`. Clients can use the same queue with different options. */
 export interface QueueOptions {
   /**
    * If this client takes a job, and neither acknowledges nor extends it within this time, another client gets the job.
@@ -205,7 +205,7 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
   /** Adds a job at each multiple of this interval since 1970. For example, 3,600,000 means at each full hour. */
   readonly everyMs?: number;
   /**
-   * Chooses what happens to the times at which no worker ran, or the cluster was down. Default: `last`.
+   * Chooses what happens to scheduled times that pass while no worker runs, or the cluster is down. Default: `last`.
    *
    * - `last`: one late job runs in place of all missed jobs.
    * - `all`: each missed time gets its job, in order.
@@ -232,7 +232,7 @@ export interface GetJobsOptions extends ReadOptions {
   readonly group?: string | number | null;
   /** @internal Leaves out large data, progress and results. */
   readonly isBrief?: boolean;
-  /** The most jobs to return. Default 100; `Infinity` returns all. */
+  /** The maximum number of jobs to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
   /** Continues a list: pass the `cursor` of the last job of the previous page. */
   readonly after?: string;
@@ -252,7 +252,7 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
 export interface GetGroupsOptions extends ReadOptions {
   /** Only groups whose ids start with this text. The group with exactly this id comes first. */
   readonly prefix?: string;
-  /** The most groups to return. Default 100; `Infinity` returns all. */
+  /** The maximum number of groups to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
   /** Continues a list: pass the id of the last group of the previous page. */
   readonly after?: string;

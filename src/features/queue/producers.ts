@@ -75,7 +75,7 @@ export interface Bounds {
 
 export interface PushTarget extends Bounds {
   readonly queue: string;
-  /** See `otherKeysOf`. */
+  /** The other queues and the groups that the jobs use, for the check of rights. See `otherKeysOf`. */
   readonly otherKeys?: readonly string[] | undefined;
 }
 
@@ -165,7 +165,8 @@ function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushe
 function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context: Context): Pushed {
   const { id, deduplication, descendants = [] } = job;
   const { account } = context;
-  // Each account has its own deduplication ids, so that a user can neither block nor replace the jobs of another user.
+  // Each user with a limited secret has their own deduplication ids, so that a user can neither block nor replace the
+  // jobs of another user.
   const key = deduplication && (account === null ? deduplication.id : joinNames(deduplication.id, account));
   const added = toAddedJob(job, options, context, key);
   if (descendants.length > 0 && deduplication?.replace) throw invalid("A job with children can't replace another.");
@@ -206,7 +207,7 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
       );
     }
     const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;
-    // Looks the options up again, because a descendant may have just stored equal options that this job should share.
+    // Looks the options up again, because a descendant might have just stored equal options that this job should share.
     addJob(queue, { ...job, options: queue.optionsOf(job.options, context.loggedAt), parent, children }, context);
   };
   add(rootQueue, root, -1);

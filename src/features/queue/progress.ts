@@ -45,8 +45,8 @@ export class ProgressSender {
   }
 
   /**
-   * Publishes the latest value to subscribers. Returns the value if the cluster may not have stored it yet, so that the
-   * command that ends the attempt can carry it.
+   * Publishes the latest value to subscribers. Returns the value if the cluster might not have stored it yet, so that
+   * the command that ends the attempt can carry it.
    */
   flush(): Uint8Array | undefined {
     if (this.#unpublished !== undefined) this.#options.publish(this.#unpublished);

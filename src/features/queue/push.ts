@@ -41,11 +41,18 @@ import {
   TOO_DEEP,
 } from "./records.ts";
 
-/** The most bytes of jobs in one command. It fits the smallest allowed message limit. A larger job is sent alone. */
+/**
+ * The maximum total size of the jobs in one command. It fits the smallest allowed message limit. A larger job is sent
+ * alone.
+ */
 const MAX_BULK_BYTES = 500_000;
-/** The most bytes of all descendants of a job. Together with the job's own data, they must fit into one command. */
+/**
+ * The maximum total size of all descendants of a job. Together with the job's own data, they must fit into one command.
+ */
 const MAX_FLOW_BYTES = 1_000_000;
-/** The characters of a random job id, which has 96 bits. Ids are short because each waiting job stores its id. */
+/**
+ * The number of characters of a random job id, which has 96 bits. Ids are short because each waiting job stores its id.
+ */
 const ID_LENGTH = 16;
 
 /** Maps each result of `client.queue` to its pusher, so that the option `queue` of a child can be such an object. */
@@ -83,7 +90,7 @@ export class Pusher {
     checkOptions("queue.pushBulk", options, PUSH_BULK_OPTIONS);
     if (!Array.isArray(jobs))
       throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
-    const all = [...jobs]; // Copies the array, because the caller may change it while this call waits.
+    const all = [...jobs]; // Copies the array, because the caller can change it while this call waits.
     const batches = await this.#toBatches(all);
     if (options.transaction !== undefined) {
       await this.#addToOutbox(options.transaction, options, all, batches);
@@ -112,8 +119,8 @@ export class Pusher {
   }
 
   /**
-   * Inserts jobs into the outbox, within the program's transaction. Checks all jobs first, because after the commit no
-   * caller would learn that the cluster has rejected a job.
+   * Inserts jobs into the PostgreSQL table `Outbox`, within the program's transaction. Checks all jobs first, because
+   * after the commit no caller would learn that the cluster has rejected a job.
    */
   async #addToOutbox(
     transaction: object,

@@ -43,7 +43,7 @@ export interface QueueStatus {
 /** The number of jobs in each state. `completed` and `failed` count only the jobs that are still kept. */
 export type JobCounts = Readonly<Record<JobState, number>>;
 
-/** A queue as the prompt and the live page show it. */
+/** A queue as the command-line prompt and the live web page show it. */
 export interface QueueSummary extends QueueStatus {
   readonly name: string;
   readonly counts: JobCounts;
@@ -67,7 +67,7 @@ export interface JobRequest extends OfSerial {
 export interface JobAnswer {
   /** Null if the job is unknown, or hidden from the caller. A recently removed job is returned without its data. */
   readonly job: JobView | null;
-  /** True if the job or its errors may have been hidden from a limited secret. The client then tries `anyJob`. */
+  /** True if the job or its errors might have been hidden from a limited secret. The client then tries `anyJob`. */
   readonly mayBeHidden: boolean;
   readonly revision: number;
 }
@@ -107,7 +107,9 @@ export interface JobsRequest extends JobSelection {
 
 const MAX_BRIEF_BYTES = 2 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
-/** The most jobs that one page visits, and that one metric visits in each queue. This keeps queries short. */
+/**
+ * The maximum number of jobs that are scanned for one page, and for one metric in each queue. This keeps queries short.
+ */
 const MAX_PAGE_VISITS = 5_000;
 const MAX_METRIC_VISITS = 1_000;
 
@@ -223,7 +225,7 @@ export function ownJob(
 }
 
 /**
- * Converts a stored job for clients. @param id the public id. `job.id` of a finished job may have its serial appended
+ * Converts a stored job for clients. @param id the public id. `job.id` of a finished job can have its serial appended
  */
 function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
   const { serial, data, options, progress, reason, stack, attempts = 0, processedAt, parent, children } = job;
@@ -267,7 +269,7 @@ const sizeOfView = ({ data, progress, result, reason, stack }: JobView): number 
   [data, progress, result, reason, stack].reduce((sum, part) => sum + byteLengthOf(part ?? ""), 0);
 
 /**
- * Yields the jobs of a list after a cursor, each with whether it is in the selected group. The caller may change the
+ * Yields the jobs of a list after a cursor, each with whether it is in the selected group. It is safe to change the
  * list during the iteration.
  */
 export function* jobsAfter(

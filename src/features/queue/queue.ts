@@ -25,7 +25,9 @@ export interface Schedule {
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
-  /** The time of the next job, in milliseconds since 1970. Null while the schedule's last job waits for a worker. */
+  /**
+   * The time of the next job, in milliseconds since 1970. Null while the schedule's most recent job waits for a worker.
+   */
   readonly nextAt: number | null;
 }
 
@@ -70,7 +72,7 @@ export interface Queue<T> {
    * Starts a worker, which calls a function for each job until the worker is closed. The job is completed when the
    * function returns, and the attempt has failed when it throws.
    *
-   * The worker keeps extending a job while its function runs, so a job may take longer than `visibilityTimeoutMs`. That
+   * The worker keeps extending a job while its function runs, so a job can take longer than `visibilityTimeoutMs`. That
    * option only says how soon another worker gets the job if this process dies.
    *
    * @param run the function. To run jobs in worker threads, pass the URL of a module whose default export is the
@@ -88,7 +90,7 @@ export interface Queue<T> {
   getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;
   /**
    * Returns a job and its descendants as a tree, or null as `getJob` does. The jobs are read separately, so the tree
-   * may mix earlier and later states.
+   * can mix earlier and later states.
    */
   getFlow(id: string | number, options?: GetFlowOptions): Promise<FlowNode | null>;
   /** Lists the groups that have jobs or limits, in the order of their ids. */
@@ -97,7 +99,7 @@ export interface Queue<T> {
   getJobCounts(options?: ReadOptions): Promise<JobCounts>;
   /**
    * Yields a job now, and again whenever its state or its progress changes, until the job has completed or failed.
-   * Changes in quick succession may be yielded as one. The watch continues when the leader changes.
+   * Changes in quick succession can be yielded as one. The watch continues when the leader changes.
    *
    * @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED`
    */
@@ -117,9 +119,9 @@ export interface Queue<T> {
    */
   subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
   /**
-   * Adds a job at each time of a cron expression, or at intervals. Each time gets one job in the whole cluster. Let
-   * every process call this when it starts: the call creates the schedule, or changes the existing schedule with this
-   * id.
+   * Adds a job at each time of a cron expression, or at intervals. Each scheduled time gets one job in the whole
+   * cluster. Let every process call this when it starts: the call creates the schedule, or changes the existing
+   * schedule with this id.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
    * 1,000 schedules
@@ -147,8 +149,8 @@ export interface Queue<T> {
    * Deletes a job, and its descendants that are neither active nor finished. Removing an unfinished child makes its
    * parent fail, unless the child is optional.
    *
-   * Returns false if no job has this id, or if the job is active. Also returns false for the job that a schedule has
-   * added last, as long as no worker has taken that job.
+   * Returns false if no job has this id, or if the job is active. Also returns false for the most recent job of a
+   * schedule, as long as no worker has taken that job.
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**

@@ -34,17 +34,19 @@ export interface JobInfo<T> {
   /** The number of the job's children, and how many of them have not finished. Null if the job has no children. */
   readonly children: { readonly count: number; readonly pending: number } | null;
   readonly priority: number;
-  /** The last value of `job.progress`; undefined if there is none. */
+  /** The most recent value of `job.progress`; undefined if there is none. */
   readonly progress: unknown;
   /** The value that the function of the worker has returned. */
   readonly result: unknown;
   /** The reason why the result of a completed job could not be stored or read. Otherwise null. */
   readonly resultError: string | null;
-  /** The error message of the last failed attempt. Null if no attempt has failed, or this client may not read it. */
+  /**
+   * The error message of the most recent failed attempt. Null if no attempt has failed, or this client may not read it.
+   */
   readonly failedReason: string | null;
   /**
-   * The stack of the last failed attempt's error, with its causes: one string of at most 2,000 characters. The array is
-   * empty if the job's function has never thrown, or if this client has a limited secret.
+   * The stack of the most recent failed attempt's error, with its causes: one string of at most 2,000 characters. The
+   * array is empty if the job's function has never thrown, or if this client has a limited secret.
    */
   readonly stacktrace: readonly string[];
   /** The number of attempts that have ended. */
@@ -52,7 +54,7 @@ export interface JobInfo<T> {
   readonly createdAt: number;
   /** The time at which the delay ends. Null if the job is not delayed. */
   readonly dueAt: number | null;
-  /** The time at which a worker last took the job, or null. */
+  /** The time at which a worker most recently took the job, or null. */
   readonly processedAt: number | null;
   readonly finishedAt: number | null;
 }
@@ -66,7 +68,10 @@ export interface ListedJob<T> extends JobInfo<T> {
 /** A job of a flow with its descendants, as `getFlow` returns it. `getJob` has its data and its result. */
 export interface FlowNode extends Pick<JobInfo<never>, "id" | "name" | "waitingFor" | "failedReason"> {
   readonly queue: string;
-  /** Null if the state is unknown: the job is no longer kept or may not be read, and its parent has no record of it. */
+  /**
+   * Null if the state is unknown: the job is no longer kept or this client may not read it, and its parent has not
+   * stored how it ended.
+   */
   readonly state: JobState | null;
   readonly optional: boolean;
   /** Empty if the job is no longer kept. */
@@ -86,7 +91,7 @@ export class JobReader<T> {
   }
 
   async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
-    if (!isJobId(id)) return null; // The id may come straight from a URL, so an invalid id is not an error.
+    if (!isJobId(id)) return null; // The id can come straight from a URL, so an invalid id is not an error.
     const { job } = await this.#read("job", { queue: this.#queue, id }, options);
     return job?.data === undefined ? null : toJobInfo(job);
   }
@@ -152,7 +157,7 @@ export class JobReader<T> {
     let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
     while (fromRoot && root?.parent !== undefined) {
       const parent = await readIfAllowed(root.parent.queue, root.parent.id);
-      if (parent?.children?.key !== root.parent.key) break; // An unrelated job may have reused the parent's id.
+      if (parent?.children?.key !== root.parent.key) break; // An unrelated job might have reused the parent's id.
       [queue, root] = [root.parent.queue, parent];
     }
     return root && toNode(queue, root, false);
@@ -192,7 +197,8 @@ export class JobReader<T> {
           return this.#read("job", request, options);
         });
       const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
-      // The wanted job may still be in the outbox. A finished job may be an earlier job with the same id.
+      // The wanted job might still be in the PostgreSQL table `Outbox`. A finished job might be an earlier job with the
+      // same id.
       if (outbox !== undefined && (job === null || job.finishedAt !== undefined)) {
         await outbox.waitUntilMoved(this.#queue, id, this.#client.environment, signal);
         outbox = undefined;

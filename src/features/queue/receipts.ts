@@ -1,6 +1,7 @@
 /**
- * The commands that add each row of the PostgreSQL outbox exactly once. A *mover* is a process that reads rows from the
- * outbox, and sends them here. There can be several movers, and each can fail at any time.
+ * The commands that add each row of the PostgreSQL outbox exactly once. The outbox is the table into which `push` with
+ * `transaction` inserts jobs. A *mover* is a process that reads rows from the outbox, and sends them here. There can be
+ * several movers, and each can fail at any time.
  *
  * When the job of a row is added, the cluster stores a *receipt* for the row, and skips the row from then on. The mover
  * deletes the row first, and then the receipt.

@@ -18,7 +18,7 @@ export interface Backoff {
 
 /** Limits the completed or the failed jobs that a queue keeps. If you leave a field out, that limit does not apply. */
 export interface KeepJobs {
-  /** The most jobs that are kept. */
+  /** The maximum number of jobs that are kept. */
   readonly count?: number;
   /** A job is kept for this time after it has finished. */
   readonly ageMs?: number;
@@ -39,9 +39,9 @@ export interface SentOptions {
 
 /** The options of a job as the cluster stores them. All jobs of a queue with equal options share one such object. */
 export interface StoredOptions extends SentOptions {
-  /** The account that has added the job, if its secret is limited. */
+  /** The user who has added the job, if their secret is limited. */
   readonly account?: string | undefined;
-  /** The id of the schedule that has added it. */
+  /** The id of the schedule that has added the job, if one has. */
   readonly schedule?: string | undefined;
   /** The time from which the job's `createdMs` counts, in milliseconds since 1970. */
   readonly epochMs: number;
@@ -57,13 +57,13 @@ export interface JobRateLimit {
 
 /** Limits for the jobs of a queue or of a group. They apply to all workers together. Null means no limit. */
 export interface JobLimits {
-  /** The most jobs that are active at the same time. With 0, no job starts. */
+  /** The maximum number of jobs that are active at the same time. With 0, no job starts. */
   readonly concurrency?: number | null | undefined;
   /** Limits how often jobs start. Each attempt counts as a start. */
   readonly rateLimit?: JobRateLimit | null | undefined;
 }
 
-/** The limits of a whole queue, and those that each of its groups has by default. */
+/** The limits of a whole queue, and the default limits of each of its groups. */
 export interface QueueLimits extends JobLimits {
   /** The default limits of each group. They do not apply to jobs without a group. */
   readonly group?: JobLimits | undefined;
@@ -114,7 +114,8 @@ interface Attempt extends TakeOptions {
 }
 
 /**
- * Returns true if the taker must confirm the start of a job with `extend`, before the attempt counts.
+ * Returns true if the taker, which is the client's request that has got the job, must confirm the start of a job with
+ * `extend`, before the attempt counts.
  *
  * When a taker goes silent, the cluster can't know whether the job had started. Normally it assumes so and counts the
  * attempt, which saves a commit for each job. That guess is too risky if the job has stalled before, or would fail for
@@ -184,9 +185,9 @@ export interface JobRecord {
   readonly attempts?: number | undefined;
   readonly processedAt?: number | undefined;
   readonly progress?: Uint8Array | undefined;
-  /** Why the last attempt has failed. */
+  /** The error message of the most recent failed attempt. */
   readonly reason?: string | undefined;
-  /** The stack of the last failed attempt's error, see `formatStack`. */
+  /** The stack of the most recent failed attempt's error, see `formatStack`. */
   readonly stack?: string | undefined;
   /** The key of the job's row in the table `deduplications`. */
   readonly deduplicationId?: string | undefined;
@@ -210,18 +211,21 @@ export interface OpenJob extends JobRecord {
   readonly isBehind?: true | undefined;
   /** Set if any attempt has stalled, which means that it was not acknowledged in time. */
   readonly hasStalled?: true | undefined;
-  /** The taker of the last stalled attempt. That taker may still report that it never started the job. */
+  /** The taker of the most recent stalled attempt. That taker might still report that it never started the job. */
   readonly stalledTaker?: string | undefined;
   /** Set if a client watches the job. Only then are its changes emitted on `jobTopic`. */
   readonly isWatched?: true | undefined;
-  /** Set if debouncing has added a newer job. This job is then not retried, because it could overwrite newer work. */
+  /**
+   * Set if `replace` of `deduplication` has added a newer job, because it could not replace this one. This job is then
+   * not retried, because it could overwrite newer work.
+   */
   readonly hasSuccessor?: true | undefined;
 }
 
-/** How the last attempt of a job has ended. */
+/** How the final attempt of a job has ended. */
 export interface JobResult {
   readonly state: "completed" | "failed";
-  /** The fencing token of the last attempt. 0 if the job has failed because of a child. */
+  /** The fencing token of the final attempt. 0 if the job has failed because of a child. */
   readonly token: number;
   readonly result?: Uint8Array | undefined;
   /** Why the result is missing. */
@@ -298,7 +302,7 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
-  /** Set if the taker was silent for the visibility timeout. The job may not even have started. */
+  /** Set if the taker was silent for the visibility timeout. The job might not even have started. */
   readonly isStalled?: true;
 }
 
@@ -311,7 +315,10 @@ export interface AssignedJob extends StallRisk {
   readonly data: JobData;
   readonly hasChildren?: true;
   readonly backoff: Backoff | undefined;
-  /** True if a limited secret has added the job. Its options may then lower the worker's effort, but not raise it. */
+  /**
+   * True if a limited secret has added the job. Its options then can't cause more attempts or shorter delays than the
+   * worker's settings.
+   */
   readonly isLimited: boolean;
   readonly traceparent?: string;
   /** 1 for the first attempt. */
@@ -330,9 +337,9 @@ export type Repetition =
 /** A schedule whose next time a client has to compute. */
 export type PendingSchedule = Repetition & {
   readonly id: string;
-  /** The time of its last job. */
+  /** The time of the schedule's most recent job. */
   readonly lastMs: number;
-  /** The next time must be after this one. */
+  /** The schedule's next time must be later than this. */
   readonly afterMs: number;
 };
 
@@ -371,7 +378,7 @@ export function depthOf(descendants: readonly { readonly parent: number }[]): nu
 }
 
 /**
- * The prefix of the ids of scheduled jobs. Other jobs may not use it, because a client could otherwise stop a schedule
+ * The prefix of the ids of scheduled jobs. Other jobs must not use it, because a client could otherwise stop a schedule
  * by taking the id of its next job.
  */
 export const SCHEDULED = "schedule:";
@@ -387,10 +394,10 @@ export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
 /** JSON up to this length is stored as a string, and longer JSON as bytes. See `JobData`. */
 export const MAX_TEXT_LENGTH = 1_024;
-/** The most jobs of a flow, and of all flows in one command. */
+/** The maximum number of jobs in a flow, and in all flows of one command together. */
 export const MAX_FLOW_SIZE = 1_000;
 /**
- * The most levels of a flow. Commands walk a flow recursively, so its depth must not overflow the stack of any node.
+ * The maximum depth of a flow. Commands walk a flow recursively, so its depth must not overflow the stack of any node.
  */
 export const MAX_FLOW_DEPTH = 100;
 export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;

@@ -12,14 +12,14 @@ import { openQueue } from "./settle.ts";
 import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
 import { addJob, checkBytes, deleteJob } from "./steps.ts";
 
-/** The most schedules of one queue. */
+/** The maximum number of schedules of one queue. */
 const MAX_SCHEDULES = 1_000;
 const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
 /**
- * Slows down the schedules of limited secrets. Each waits this long, times the number of schedules in the queue,
- * between its jobs. Together they add at most about two jobs a second.
+ * Slows down schedules that were created with a limited secret. Between its jobs, each waits this time multiplied by
+ * the number of schedules in the queue. Together they add at most about two jobs a second.
  */
 const LIMITED_INTERVAL_MS = 500;
 
@@ -33,8 +33,8 @@ export const scheduleCommands = {
   /**
    * Creates or changes a schedule, whose first time is `timeMs`. Returns null on success.
    *
-   * If the client's clock is behind, the schedule may already have added a job for `timeMs`. Then the command changes
-   * nothing, and returns the time of the last job. The client has to try again with a later `timeMs`.
+   * If the client's clock is behind, the schedule might already have added a job for `timeMs`. Then the command changes
+   * nothing, and returns the time of the schedule's most recent job. The client has to try again with a later `timeMs`.
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
     const { cron, timeZone, everyMs, missed, data, timeMs, ...options } = request;
@@ -42,7 +42,7 @@ export const scheduleCommands = {
     const repetition = toRepetition(request);
     const queue = openQueue(state, name, context);
     const present = state.schedules.get(name, id);
-    // Accepts an earlier next time, because the stored time may come from a client whose clock was ahead.
+    // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
     const isKept =
       present !== undefined &&

@@ -1,7 +1,7 @@
 /**
  * The work that ends every command. A command calls `openQueue` for each queue that it changes. Afterwards, `settle`
- * notifies that queue's idle takers, updates its timer, and deletes the queue if it is empty. The code of the commands
- * therefore does none of this.
+ * notifies the takers, which are the requests that wait for that queue's jobs, updates its timer, and deletes the queue
+ * if it is empty. The code of the commands therefore does none of this.
  */
 
 import { availableJobs } from "./groups.ts";
@@ -70,7 +70,7 @@ function nextWakeMs({ row, lists, sleeping }: QueueState): number {
 }
 
 function isEmpty({ state, name, row }: QueueState): boolean {
-  // The jobs need no check of their own, because each job keeps a row in `groups`, even the group "".
+  // The table `jobs` needs no check, because each job keeps a row in `groups`. Jobs without a group keep the row "".
   const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules];
   if (row.isPaused || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);

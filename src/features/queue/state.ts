@@ -26,8 +26,8 @@ import {
 } from "./records.ts";
 
 /**
- * A notification for clients. `available` tells one waiting taker that a job can be taken. `changed` tells the clients
- * that watch a job that the job has changed. Each taker and each job has its own change topic.
+ * A notification for clients. `available` tells one waiting taker (see `OfTaker`) that a job can be taken. `changed`
+ * tells the clients that watch a job that the job has changed. Each taker and each job has its own change topic.
  */
 export interface QueueChange {
   readonly type: "available" | "changed";
@@ -41,11 +41,11 @@ export interface QueueRow {
   readonly isPaused: boolean;
   readonly limits: QueueLimits;
   readonly starts: Starts;
-  /** The elapsed time for which the timer of the queue is set; infinite if it is not set. */
+  /** The cluster's `elapsedMs` for which the timer of the queue is set; infinite if it is not set. */
   readonly timerMs: number;
   /**
    * After the default group limits have changed, groups are updated in the order of their ids, over several commands.
-   * This is the id of the last updated group, or null if all groups are up to date.
+   * This is the id of the most recently updated group, or null if all groups are up to date.
    */
   readonly staleAfter: string | null;
 }
@@ -54,23 +54,24 @@ export interface QueueRow {
 export interface GroupRow extends Row {
   readonly limits: JobLimits | null;
   readonly starts: Starts;
-  /** The number of the group's jobs that may start now, within its limits. */
+  /** The number of the group's waiting jobs that its limits allow to start now. */
   readonly ready: number;
   /** The group with the lowest turn starts the next job. Null while `ready` is 0. */
   readonly turn: number | null;
   /**
-   * The elapsed time at which recorded starts expire, so that the row must be updated. Infinity if there is no need.
+   * The cluster's `elapsedMs` at which entries of `starts` expire, so that the row must be updated. Infinity if there
+   * is no need.
    */
   readonly wakeMs: number;
 }
 
-/** Adds a job at each of its times. */
+/** A schedule, which adds a job at each of its times. */
 export interface ScheduleRow extends Row {
   readonly repetition: Repetition;
   readonly missed: MissedRuns;
   readonly data: JobData;
   readonly options: SentOptions;
-  /** The limited secret that has last set the schedule. Null if an unlimited secret has set it. */
+  /** The limited secret that has most recently set the schedule. Null if an unlimited secret has set it. */
   readonly creator: { readonly account: string; readonly secretIds: readonly string[] } | null;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
@@ -78,7 +79,7 @@ export interface ScheduleRow extends Row {
   readonly isAdded: boolean;
 }
 
-/** Maps a deduplication id to the last job that was added with it. */
+/** Maps a deduplication id to the most recent job that was added with it. */
 interface DeduplicationRow extends Row {
   readonly job: string;
   /** If true, a timer deletes the row. Otherwise the row is deleted when the job ends. */
@@ -149,9 +150,15 @@ export class State extends Tables {
    */
   readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isUncharged: true });
   readonly history = new JobHistory(this);
-  /** The time of each schedule's last job. It outlasts the schedule, so that recreating a schedule repeats no job. */
+  /**
+   * The time of each schedule's most recent job. It outlasts the schedule, so that recreating a schedule repeats no
+   * job.
+   */
   readonly lastRuns = new LastRuns(this);
-  /** The state of the outbox, see `receipts.ts`. These rows belong to no queue, and are stored under the name "". */
+  /**
+   * The state for moving jobs from the PostgreSQL outbox, see `receipts.ts`. These rows belong to no queue, and are
+   * stored under the name "".
+   */
   readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeOfRow, isUncharged: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isUncharged: true });
 

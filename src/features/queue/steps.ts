@@ -44,7 +44,7 @@ export const jobTimer = (queue: string, id: string): string => `job ${joinNames(
 
 /**
  * Returns true if the changes of a job are emitted. A job with an `owner` always counts as watched, because its owner
- * may have a read-only token, which can't send the command `watchJob`.
+ * might have a read-only token, which can't send the command `watchJob`.
  */
 export const isWatched = (job: OpenJob): boolean => job.isWatched === true || job.options.owner !== undefined;
 
@@ -86,7 +86,7 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context): vo
 
 const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
 
-/** Puts a job at the end of its group, as waiting or as delayed. If the job is active, its taker loses it. */
+/** Puts a job at the end of its group, as waiting or as delayed. If the job is active, its worker loses it. */
 export function enqueue(queue: QueueState, job: OpenJob, delayMs: number, context: Context): void {
   if (job.taken !== undefined) context.clearTimer(jobTimer(queue.name, job.id));
   const wholeMs = Math.ceil(delayMs);

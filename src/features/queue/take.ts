@@ -7,13 +7,13 @@ import { type AssignedJob, byteLengthOf, type OfTaker, type TakeOptions, takerOf
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 
-/** The most idle takers of one queue. */
+/** The maximum number of takers, which are requests for jobs, that wait in one queue. */
 const MAX_IDLE = 10_000;
-/** The most bytes of job data in one answer. A larger job is sent in an answer of its own. */
+/** The maximum size of the job data in one answer. A larger job is sent in an answer of its own. */
 const MAX_ANSWER_BYTES = 256 * 1024;
 
 export interface TakeRequest extends OfTaker, TakeOptions {
-  /** The most jobs to take. Default 1. */
+  /** The maximum number of jobs to take. Default 1. */
   readonly count?: number | undefined;
   /**
    * The number of the first job to take, see `takerOf`. A repeated request has the same numbers, and so gets the same
@@ -41,8 +41,8 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   const queue = openQueue(state, name, context);
   const { idle } = queue;
   context.useReserve();
-  // In a full cluster, one job at a time may still start, even beyond the reserve of the quota. Otherwise the queue
-  // would be stuck, because only finishing jobs frees memory.
+  // When the memory quota is used up, one job at a time may still start, even beyond the reserve of the quota.
+  // Otherwise the queue would be stuck, because only finishing jobs frees memory.
   const isOnlyJob = count === 1 && queue.takers.size === 0;
   const share = idle.shareOf(taker, availableJobs(queue, context));
   idle.remove(taker, context);
@@ -70,8 +70,8 @@ function takeJobs(
   context: Context,
 ): { readonly jobs: readonly AssignedJob[]; readonly isFull: boolean } {
   const { taker: requester, first = 0, count = 1 } = request;
-  // A client repeats these numbers only if it never received their jobs. If such a job has stalled since, it never
-  // started, so it gets its attempt back.
+  // A client repeats these numbers only if it never received their jobs. If such a job has stalled in the meantime, it
+  // never started, so it gets its attempt back.
   for (let i = 0; i < count && queue.stalled.size > 0; i++) cancelStalledAttempt(queue, takerOf(requester, first + i));
   const jobs: AssignedJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
@@ -79,7 +79,7 @@ function takeJobs(
     const held = queue.takers.get(taker);
     const job = held !== undefined ? queue.job(held) : jobs.length < share ? nextJob(queue, context) : undefined;
     if (job === undefined) return { jobs, isFull: false };
-    // A job that has stalled before is sent alone. It may crash the worker, and other jobs would lose an attempt too.
+    // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : byteLengthOf(job.data);
     if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
     const active = held === undefined ? assign(queue, job, taker, request, context) : job;

@@ -25,16 +25,16 @@ import type { TakeAnswer } from "./take.ts";
  * position among the waiting takers.
  */
 const WAITING_TTL_MS = 5_000;
-/** The fraction of `visibilityTimeoutMs` that a confirmation may take. The rest is left for giving the job back. */
+/** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
 const CONFIRMATION_SHARE = 0.8;
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
 
 /**
- * Returns true if the taker should ask for no other job while this job runs. That is the case for the last attempt of a
- * job that may keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a job
- * with `attempts: 1` is not enough evidence.
+ * Returns true if the taker should ask for no other job while this job runs. That is the case for the final attempt of
+ * a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
+ * job with `attempts: 1` is not enough evidence.
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
@@ -65,7 +65,7 @@ class Taker {
   readonly #ended = new AbortController();
   /** The number of jobs that this taker has delivered or given back. It is also the number of its next job. */
   #received = 0;
-  /** The number of jobs that the cluster may have assigned to this taker, and that no call has got yet. */
+  /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
   #unanswered = 0;
 
   constructor(client: QueueClientOptions, options: Options, key: string) {
@@ -90,7 +90,7 @@ class Taker {
     });
   }
 
-  /** Rejects all calls, and returns the jobs that the cluster may have assigned for them. */
+  /** Rejects all calls, and returns the jobs that the cluster might have assigned for them. */
   release(error: unknown = closedError()): void {
     if (!this.#leave()) return;
     this.#ended.abort(error);
@@ -135,7 +135,7 @@ class Taker {
         if (!isIdle) lease.forget();
       } else if (isIdle) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
-        // The notification only says that jobs are available. Another taker may get them first.
+        // The notification only says that jobs are available. Another taker might get them first.
         await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
       } else if (jobs.some(runsAlone)) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
@@ -180,7 +180,8 @@ class Taker {
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
-      // Gives them back, because each later request would otherwise have to include them.
+      // Gives back the jobs that earlier requests might have got, because each later request would otherwise have to
+      // include them.
       void this.#returnUnanswered();
       if (count > 1) return this.#ask(1, lease, signal);
       // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.

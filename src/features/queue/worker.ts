@@ -23,7 +23,7 @@ import { UnrecoverableError } from "./unrecoverable.ts";
 
 /** Options of `work`. */
 export interface WorkOptions<T> {
-  /** The most jobs that this worker runs at the same time. Default 1. */
+  /** The maximum number of jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
   /**
    * The delay before the second attempt of a job that has no `backoff` option. The delay doubles with each further
@@ -33,7 +33,7 @@ export interface WorkOptions<T> {
   /**
    * Called with each error that the job's function throws, and when a result can't be stored. If `onError` itself
    * fails, the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each
-   * job that fails its last attempt, or that this worker loses.
+   * job that fails its final attempt, or that this worker loses.
    *
    * If the worker has to stop, for example because its secret has expired, `onError` gets that error, and null as the
    * job. That error becomes an unhandled rejection if `onError` is missing or fails.
@@ -67,7 +67,7 @@ export interface WorkerSource<T> {
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
-/** Never throws, although the job may have thrown null, or an object whose getters throw. */
+/** Never throws, although the job's function might have thrown null, or an object whose getters throw. */
 function isUnrecoverable(error: unknown): boolean {
   try {
     return error instanceof UnrecoverableError || (error as Error).name === "UnrecoverableError";
@@ -90,7 +90,10 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #closing = new AbortController();
   readonly #running = new ShortLivedSet<TakenJob<T>>();
   readonly #ended: Promise<unknown>;
-  /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that takes too long. */
+  /**
+   * Paces the starts of jobs. Jobs that were taken together would otherwise all compute in one turn of the event loop,
+   * and time out if that takes too long.
+   */
   readonly #turns: Turns;
 
   constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
@@ -156,7 +159,7 @@ export class FunctionWorker<T> implements QueueWorker {
       if (signal.aborted || hasCode(error, "CLOSED")) return null;
       this.#closing.abort();
       if (!(await this.#report(error, null))) throw error;
-      // Warns too, because `onError` may be written only for errors of jobs, and hide this one.
+      // Warns too, because `onError` might be written only for errors of jobs, and hide this error.
       this.#warn("worker-stopped", `A worker has stopped, and takes no more jobs: ${messageOf(error)}`);
       return null;
     }
@@ -217,7 +220,7 @@ export class FunctionWorker<T> implements QueueWorker {
         }
         if (!isRetryable(error)) throw hasCode(error, "ABORTED") ? job.signal.reason : error;
         await backoff.wait(error, job.signal);
-        job.signal.throwIfAborted(); // Stops retrying once another worker may have the job.
+        job.signal.throwIfAborted(); // Stops retrying once another worker might have the job.
       }
     }
     const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
@@ -240,7 +243,8 @@ export class FunctionWorker<T> implements QueueWorker {
     const state = await job.fail(failure, { timeoutMs: this.#source.visibilityTimeoutMs }).catch(() => null);
     if (state !== null)
       job.publish({ type: "failed", id, attempt, failedReason: reason, willRetry: state !== "failed" });
-    // Also warns if the cluster has not answered: the error may not be stored, and the attempt may have been the last.
+    // Also warns if the cluster has not answered: the error might not be stored, and the attempt might have been the
+    // final one.
     if (this.#options.onError === undefined && (state === "failed" || state === null))
       this.#warn("job-failed", `Job "${id}" has failed in attempt ${attempt}: ${reason}`, stack);
   }

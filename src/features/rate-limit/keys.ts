@@ -1,4 +1,4 @@
-/** The keys of rate limits come from requests, so they may be any value, of any size. The cluster gets only a hash. */
+/** The keys of rate limits come from requests, so they can be any value, of any size. The cluster gets only a hash. */
 
 import { encodeText } from "../../platform/codec/bytes.ts";
 import { sha256 } from "../../platform/codec/sha256.ts";

@@ -38,7 +38,7 @@ export interface Window {
 export type RateLimitRequest =
   /** Returns a `RateLimitResult`. */
   | ({ readonly type: "take"; readonly cost: number } & RateLimit)
-  /** Returns the level of a bucket. "level" and "fill" copy a bucket to another backend, whose clock may differ. */
+  /** Returns the level of a bucket. "level" and "fill" copy a bucket to another backend, whose clock might differ. */
   | { readonly type: "level"; readonly limit: number }
   /** Raises the level of a bucket to at least `level`. */
   | { readonly type: "fill"; readonly limit: number; readonly level: number }
@@ -104,7 +104,7 @@ function checkRequest(args: unknown): RateLimitRequest {
 /**
  * Computes the answer to a request, and the new value of its key.
  *
- * @param isShared true if several keys share this entry. No request may then lower its count or shorten its window
+ * @param isShared true if several keys share this entry. A request must then not lower its count or shorten its window
  */
 export function updateRateLimit(
   present: StoredEntry | undefined,
@@ -156,8 +156,8 @@ function take(
   const level = levelOf(bucket, limit, nowMs);
   const filled = level + cost * windowMs;
   if (filled > capacity) {
-    // The level can exceed the capacity if `nowMs` is earlier than in the last call. With etcd, the clients' clocks
-    // differ.
+    // The level can exceed the capacity if `nowMs` is earlier than in the previous call. That happens with etcd, where
+    // `nowMs` comes from the clocks of different clients.
     const remaining = Math.max(0, Math.floor((capacity - level) / windowMs));
     return { result: { allowed: false, remaining, retryAfterMs: Math.ceil((filled - capacity) / limit) } };
   }

@@ -6,7 +6,7 @@
  * - If most keys had several calls, the new key is counted in an entry that several keys share. A flood therefore never
  * resets the count of an active key.
  *
- * When a key gets its own entry, that entry starts as a copy of the shared entry, because the key's earlier calls may
+ * When a key gets its own entry, that entry starts as a copy of the shared entry, because the key's earlier calls might
  * have been counted there.
  */
 

@@ -21,7 +21,10 @@ export interface RegisterOptions {
   readonly address: string;
   /** More information about the instance, as plain data. */
   readonly meta?: unknown;
-  /** If this process fails, the instance is removed after this time. From 10 ms to 24 hours; default 10,000 ms. */
+  /**
+   * If this process fails, the instance is removed after this time. From 10 ms to 24 hours. Default: the `ttlMs` of the
+   * client, normally 10,000 ms.
+   */
   readonly ttlMs?: number;
   /** Cancels the call, with `ABORTED`. */
   readonly signal?: AbortSignal;
@@ -54,9 +57,12 @@ export interface Registration {
   readonly address: string;
   /** A number that is larger than the token of every earlier registration. It grows when the client registers again. */
   readonly fencingToken: number;
-  /** False as soon as the cluster may have removed the instance. */
+  /** False as soon as the cluster might have removed the instance. */
   readonly isListed: boolean;
-  /** Aborted when the registration has ended: after `unregister`, or when another process has registered the id. */
+  /**
+   * Aborted when the registration has ended: after `unregister`, when the client is closed, or when another process has
+   * registered the id.
+   */
   readonly signal: AbortSignal;
   /** Replaces `meta`. @throws ConclaveError `LOST` */
   update(meta: unknown, options?: CallOptions): Promise<void>;
@@ -85,7 +91,7 @@ class ActiveRegistration implements Registration {
   readonly #author: string;
   readonly #controller = new AbortController();
   #meta: unknown;
-  /** The lease with which the instance was last put. */
+  /** The lease with which the instance's key was most recently written. */
   #lease: Lease | null = null;
   #token = 0;
 
@@ -165,11 +171,11 @@ class ActiveRegistration implements Registration {
         await leases.acquire(options, (lease, signal) => this.#write(lease, { signal }));
       } catch (error) {
         if (hasCode(error, "CLOSED")) await this.#end(error);
-        // Keeps trying after any error. A full cluster, for example, may have room later.
+        // Keeps trying after any error. A full cluster, for example, might have room later.
         else await backoff.wait(error, this.signal);
       }
     }
-    await this.#lease?.release(); // A new lease may have been acquired while the registration was ending.
+    await this.#lease?.release(); // A new lease might have been acquired while the registration was ending.
   }
 
   /** Resolves when the lease has ended. Releases it if the key is gone, or belongs to another registration. */
@@ -184,7 +190,7 @@ class ActiveRegistration implements Registration {
     }
   }
 
-  /** Puts the instance with its newest `meta`, unless another process has registered the id since. */
+  /** Puts the instance with its newest `meta`, unless another process has registered the id in the meantime. */
   async #write(lease: Lease, options: CallOptions): Promise<void> {
     const { store } = this.#client;
     for (;;) {

@@ -21,13 +21,13 @@ import { type Problem, Reporter } from "./reporter.ts";
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
   /**
-   * Chooses which runs are made later if all processes were down at their time: none (`skip`), only the last missed run
-   * (`last`), or every missed run, in order (`all`). Default: `skip`.
+   * Chooses which runs are made later if all processes were down at their time: none (`skip`), only the most recent
+   * missed run (`last`), or every missed run, in order (`all`). Default: `skip`.
    */
   readonly missed?: MissedRuns;
   /**
-   * If true, a run whose process dies is repeated by another process after about 10 seconds. Default: false, so that no
-   * run starts twice.
+   * If true, a run whose process dies is repeated by another process after the client's `ttlMs`, normally 10 seconds.
+   * Default: false, so that no run starts twice.
    *
    * With this option, runs never overlap. `missed: "skip"` then acts like `"last"`, because the cluster can't tell a
    * missed run from an interrupted run. Wait for the current run before you close the client, or another process
@@ -52,7 +52,7 @@ export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
 export interface ScheduledRun {
   /** The time for which the run is scheduled, in milliseconds since 1970. */
   readonly scheduledAt: number;
-  /** Aborted before another process may repeat the run. */
+  /** Aborted before another process can repeat the run. */
   readonly signal: AbortSignal;
 }
 
@@ -75,7 +75,7 @@ export interface ScheduledJobOptions extends OneProcessOptions {
   readonly name: string;
   /** Returns the first scheduled time after `afterMs`, or null if there is none. */
   next(afterMs: number): number | null;
-  /** False if `next` may leave out times. Gaps between runs are then not reported as missed. Default: true. */
+  /** False if `next` might leave out times. Gaps between runs are then not reported as missed. Default: true. */
   readonly knowsTimes?: boolean;
   run(run: ScheduledRun): unknown;
   /** If false, a run is skipped while an earlier run still lasts in any process. Default: true. */
@@ -85,7 +85,8 @@ export interface ScheduledJobOptions extends OneProcessOptions {
 }
 
 /**
- * If this process's clock is ahead of the leader's, runs have to wait. At most this many wait, and more are skipped.
+ * If this process's clock is ahead of the leader's, runs have to wait. At most this many runs wait, and any further
+ * runs are skipped.
  */
 const MAX_EARLY = 100;
 /**
@@ -103,8 +104,8 @@ export const canHaveMissed = ({ missed = "skip", repeat = false }: OneProcessOpt
   missed !== "skip" || repeat;
 
 /**
- * Returns the last scheduled time up to `untilMs`, or null. Cron packages can only compute the next time, so this steps
- * back until it finds any time, and then searches forward by bisection.
+ * Returns the latest scheduled time up to `untilMs`, or null. Cron packages can only compute the next time, so this
+ * steps back until it finds any time, and then searches forward by bisection.
  */
 export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): number | null {
   let found: number | null = null;
@@ -349,7 +350,7 @@ export class ScheduledJob {
 
   /**
    * Makes the due runs up to `untilMs`, while this process holds the lock. Returns false if the lock was lost before a
-   * run began. The caller must then take the lock again, because there may be no other process to make that run.
+   * run began. The caller must then take the lock again, because there might be no other process to make that run.
    *
    * @param failures receives the errors of the job, by the times of their runs
    */
@@ -358,7 +359,7 @@ export class ScheduledJob {
     const claim = await this.#claim(untilMs, null, true);
     if (claim.type !== "due") return true;
     this.#checkLastRun(claim, untilMs);
-    /** `begin` and `finish` return false if another process may have taken over. */
+    /** `begin` and `finish` return false if another process might have taken over. */
     const begin = async (timeMs: number): Promise<boolean> => {
       const request = { name, timeMs, owner: this.#environment.random.id(), mayBeFirst: true };
       return !signal.aborted && (await this.#retry(timeMs, () => client.runBackend.claim(request)))?.type === "due";
@@ -368,7 +369,7 @@ export class ScheduledJob {
       return !signal.aborted && (await this.#retry(timeMs, record)) === true;
     };
     for (let timeMs = claim.doneMs; timeMs < untilMs; ) {
-      // `next` returns null during the last run of a job, because the cron package knows no further times.
+      // `next` returns null during the final run of a job, because the cron package knows no further times.
       timeMs = missed === "all" ? Math.min(next(timeMs) ?? untilMs, untilMs) : untilMs;
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;
       try {

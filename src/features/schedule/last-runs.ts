@@ -1,10 +1,10 @@
 /**
- * Records the last run of each scheduled job, both for the cron adapters and for the schedules of queues. A run is
- * identified by its scheduled time, and only a time after the last run is due. No run is therefore made twice, whatever
- * the clients' clocks show.
+ * Records the most recent run of each scheduled job, both for the cron adapters and for the schedules of queues. A run
+ * is identified by its scheduled time, and only a time after the recorded run is due. No run is therefore made twice,
+ * whatever the clients' clocks show.
  *
- * A record that a user's account has written counts toward that account's memory share, and is never evicted. A user
- * with too many records gets an error, and can't make the cluster forget the records of other jobs.
+ * A record that a user with a limited secret has written counts toward that user's memory share, and is never evicted.
+ * A user with too many records gets an error, and can't make the cluster forget the records of other jobs.
  */
 
 import { sizeOf } from "../../machine/size.ts";
@@ -27,13 +27,16 @@ export interface LastRun {
 interface RunRow extends LastRun {
   /** The name of the job. */
   readonly id: string;
-  /** The account that has changed it last; null for an unlimited secret. */
+  /** The user who has changed the record most recently; null for an unlimited secret. */
   readonly account: string | null;
   /** Increases with each change of any job. */
   readonly serial: number;
 }
 
-/** The most records of unlimited secrets. Beyond that, the record that was changed longest ago is evicted. */
+/**
+ * The maximum number of records that were written with unlimited secrets. Beyond that, the record that was changed
+ * longest ago is evicted.
+ */
 export const MAX_JOBS = 100_000;
 const CHARGE_GROUP = "last runs";
 /** The memory of a row's entries in its table and in `#uncharged`. */
@@ -44,7 +47,7 @@ const sizeOfRun = (run: RunRow): number => ENTRY_BYTES + sizeOf(run);
 export class LastRuns {
   readonly #runs: Table<RunRow>;
   readonly #forgotten: Table<{ readonly id: ""; readonly doneMs: number }>;
-  /** The records that may be evicted because no account has written them, by their `serial`. */
+  /** The records that may be evicted because an unlimited secret has written them, by their `serial`. */
   readonly #uncharged = emptyTree<number, RunRow>();
 
   constructor(tables: Tables) {
@@ -57,7 +60,7 @@ export class LastRuns {
   }
 
   /**
-   * The latest run time of all evicted records. A job without a record may have been evicted, so only its runs after
+   * The latest run time of all evicted records. A job without a record might have been evicted, so only its runs after
    * this time are due.
    */
   get forgottenMs(): number {

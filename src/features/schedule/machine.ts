@@ -26,7 +26,10 @@ export interface ClaimRequest extends RunRequest {
 }
 
 export type TickClaim =
-  /** Runs after `doneMs` up to the requested time are due. The run for `doneMs` may not have ended. */
+  /**
+   * Runs after `doneMs` up to the requested time are due. With `isUnfinished`, the run for `doneMs` is not recorded as
+   * ended.
+   */
   | { readonly type: "due"; readonly doneMs: number; readonly isUnfinished?: true }
   /**
    * The run is not due. `futureMs` is set if runs are recorded as done up to a future time, because a clock was wrong.
@@ -35,7 +38,7 @@ export type TickClaim =
   /** The client's clock is ahead of the leader's clock. The run becomes due after `leftMs`. */
   | { readonly type: "early"; readonly leftMs: number };
 
-/** The clocks of two leaders, or of two clients of etcd, may differ this much without a report. */
+/** The clocks of two leaders, or of two clients of etcd, can differ this much before `futureMs` reports it. */
 const MAX_CLOCK_SKEW_MS = 60_000;
 
 /**
@@ -65,7 +68,7 @@ export function claimRun(
 
 /**
  * Returns the record of a job after a run has ended. If a later run was claimed in the meantime, its owner is kept,
- * because that owner may still repeat its claim.
+ * because that owner might still repeat its claim.
  */
 export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => ({
   doneMs: Math.max(timeMs, job?.doneMs ?? 0),
@@ -75,8 +78,8 @@ export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => 
 const MAX_FIRST_RUN_AGE_MS = 24 * 3_600_000;
 
 /**
- * Returns the earliest time that the first record of a job may have. A user could otherwise record a run in 1970, and
- * `missed: "all"` would make every run since then.
+ * Returns the earliest time that the first record of a job may have. A user with a limited secret could otherwise
+ * record a run in 1970, and `missed: "all"` would make every run since then.
  */
 const getEarliestMs = ({ account, loggedAt }: CommandContext<never>): number =>
   account === null ? -1 : loggedAt - MAX_FIRST_RUN_AGE_MS;
@@ -112,8 +115,8 @@ export const schedules = defineMachine({
     finish({ runs }, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
       const job = runs.find(name);
-      // Rejects a future time from a user. `doneMs` never decreases, so the job would stay blocked even after the
-      // user's secret is revoked.
+      // Rejects a future time from a user with a limited secret. `doneMs` never decreases, so the job would stay
+      // blocked even after the user's secret is revoked.
       if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
         throw invalid("A run can't be recorded as done before its scheduled time. Check the clock of this host.");
       }

@@ -11,7 +11,7 @@ export const MAX_NAME_LENGTH = 512;
 
 export const invalid = (message: string): Rejection => new Rejection("INVALID_ARGUMENT", undefined, message);
 
-/** The rejection when a limit is reached. */
+/** Returns the rejection `BUSY` for a limit that is reached. */
 export const full = (what: string, details: Readonly<Record<string, number>>, remedy = "Try again later."): Rejection =>
   new Rejection("BUSY", details, `There is no room for more ${what}. ${remedy}`);
 
@@ -27,7 +27,7 @@ export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is stri
   typeof name === "string" && name !== "" && name.length <= maxLength && !name.includes("\0");
 
 /**
- * Checks a name that a user has chosen. It may be a little longer if a feature has added a suffix.
+ * Checks a name that a user has chosen. It may exceed `MAX_NAME_LENGTH` a little if a feature has added a suffix.
  *
  * @throws Rejection `INVALID_ARGUMENT`
  */
@@ -36,7 +36,7 @@ export function checkName(name: unknown): void {
   throw invalid(`A name must be ${NAME_RULE}.`);
 }
 
-/** Separates the name at the start of a key or topic from the rest. No name may contain this character. */
+/** Separates the name at the start of a key or topic from the rest. `isName` rejects names with this character. */
 export const SEPARATOR = "\0";
 
 /**

@@ -5,7 +5,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 
-/** The most `cause` links to follow, because causes can form a cycle. */
+/** The maximum number of `cause` links to follow, because causes can form a cycle. */
 const MAX_CAUSES = 8;
 
 function isCausedByAbort(thrown: unknown, signal: AbortSignal): boolean {

@@ -1,4 +1,7 @@
-/** A bounded record of recently granted tokens, so that a client whose answer was lost can get the same token again. */
+/**
+ * A bounded list of recently granted fencing tokens, so that a client whose answer was lost can get the same token
+ * again.
+ */
 
 import { sizeOfText } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";

@@ -9,11 +9,14 @@
 
 import type { Clock } from "../../platform/runtime/environment.ts";
 
-/** Each kind has its own time in a turn, so that thousands of one kind do not delay the others. */
+/**
+ * The kinds of user code: calls and jobs, due scheduled or one-way calls, and items of streams. Each kind has its own
+ * time in a turn, so that thousands of starts of one kind do not delay the other kinds.
+ */
 type Kind = "call" | "due" | "item";
 
 const MAX_TURN_MS = 10;
-/** A renewal takes several turns, so a long turn is followed by a pause. */
+/** A turn that is longer than this is followed by a pause, because renewing a lease takes several turns. */
 const LONG_TURN_MS = 100;
 const PAUSE_SHARE = 0.1;
 const MAX_PAUSE_MS = 500;
@@ -26,7 +29,10 @@ export class Turns {
     this.#clock = clock;
   }
 
-  /** Returns null if a method can start now, without an `await` before it. Otherwise ask again after the promise. */
+  /**
+   * Returns null if a method can start now, without an `await` before it. Otherwise returns a promise, after which this
+   * function has to be called again.
+   */
   wait(kind: Kind): Promise<void> | null {
     const nowMs = this.#clock.nowMs();
     this.#turn ??= { startsAt: { call: null, due: null, item: null }, ended: this.#end(nowMs) };

@@ -12,9 +12,9 @@ import { MAX_LIST_LIMIT } from "../key-value/payloads.ts";
 /** Some entries, in the order of their keys. */
 export interface EntryPage<Entry> {
   readonly entries: readonly Entry[];
-  /** There are entries after the last one. */
+  /** True if more entries follow this page. */
   readonly more: boolean;
-  /** The revision of the last change that the page includes. */
+  /** The revision of the most recent change that the page includes. */
   readonly revision: number;
 }
 
@@ -39,7 +39,7 @@ export async function readPages<Entry extends WithKey>(
   page: (after: string) => Promise<EntryPage<Entry>>,
 ): Promise<{
   readonly entries: readonly Entry[];
-  /** Returns the revision at which the page was read whose range of keys covers this key. */
+  /** Returns the revision of the page whose range of keys covers this key. */
   readonly revisionOf: (key: string) => number;
   /** The revision of the first page. */
   readonly revision: number;

@@ -22,7 +22,10 @@ import {
   type WorkerFunctions,
 } from "./protocol.ts";
 
-/** The most progress reports that are sent in one interval. Of further reports, only the last is sent, with a delay. */
+/**
+ * The maximum number of progress reports that are sent in one interval. Beyond that, only the most recent report is
+ * sent, with a delay.
+ */
 const MAX_REPORTS = 250;
 const REPORTS_INTERVAL_MS = 250;
 
@@ -31,7 +34,7 @@ const bridge = new Bridge<WorkerFunctions>(port);
 let run: (job: Job<unknown>) => unknown;
 let checkSignal = (): void => {};
 
-/** The `stage` of the job that has started last. */
+/** The `stage` of the job that has started most recently. */
 let lastStage: Int32Array;
 const stages = trackExitOwner<Int32Array>((stage) => {
   if (stage !== lastStage) Atomics.store(lastStage, 0, Stage.interrupted);
@@ -73,7 +76,7 @@ function createProgress(fencingToken: number): { set(value: Uint8Array): void; f
   return { set, flush };
 }
 
-/** Compares names instead of using `instanceof`, because the job's module may import another copy of the class. */
+/** Compares names instead of using `instanceof`, because the job's module might import another copy of the class. */
 function isUnrecoverable(error: unknown): boolean {
   for (let type = error; typeof type === "object" && type !== null; type = Object.getPrototypeOf(type)) {
     if ([(type as Error).name, type.constructor?.name].includes("UnrecoverableError")) return true;
@@ -115,8 +118,8 @@ const functions: ThreadFunctions = {
     };
     try {
       const returned = await stages.run(stage, run, job);
-      // A function that has seen the abort may have returned a partial result. The main thread may not have noticed the
-      // loss yet, so it would complete the job.
+      // A function that has seen the abort might have returned a partial result. The main thread might not have noticed
+      // yet that the job is lost, so it would complete the job.
       if (signal.aborted && signal.reason.code === "LOST") throw signal.reason;
       return encodeResult(returned);
     } catch (error) {

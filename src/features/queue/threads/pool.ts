@@ -174,7 +174,7 @@ export class ThreadPool {
         `An earlier job has ended a thread for ${this.#url}, through work that it left running, such as a timer.`,
         formatStack(error),
       );
-      // This happens at most once, because a new thread has no leftovers of earlier jobs.
+      // The job is restarted at most once, because a new thread has no leftovers of earlier jobs.
       return this.#runIn(undefined, job, stage);
     }
   }
@@ -193,7 +193,7 @@ export class ThreadPool {
       await job.releaseUnstarted();
       throw error;
     }
-    // The job may have been lost while the thread started.
+    // The job might have been lost while the thread started.
     const running = job.signal.aborted
       ? job.releaseUnstarted().then(() => Promise.reject(job.signal.reason))
       : thread.run(job, stage);

@@ -47,7 +47,10 @@ export type ThreadFunctions = {
   check(): void;
 };
 
-/** The calls of a thread. `fencingToken` tells the current job from leftover work of an earlier job. */
+/**
+ * The functions that a thread calls in the main thread. `fencingToken` tells the current job from leftover work of an
+ * earlier job.
+ */
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
   children(fencingToken: number): Promise<readonly SentChild[]>;
