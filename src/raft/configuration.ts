@@ -22,7 +22,7 @@ export type MemberRole = "voter" | "learner" | "incoming" | "demoting" | "leavin
 /** A server with its data. A server that loses its disk keeps its name and becomes another instance. */
 export interface ServerInstance {
   readonly url: string;
-  /** See `RaftConfig.incarnation`. Null until the leader has recorded it. */
+  /** Identifies the server's data (see `RaftConfig.incarnation`). Null until the leader has recorded it. */
   readonly incarnation: string | null;
 }
 
@@ -172,7 +172,7 @@ function applyChange(members: readonly Member[], change: ConfigurationChange): r
     case "replace": {
       const { by } = change;
       if (members.some((one) => one.id === by)) return { reason: "member-exists", id: by };
-      // A learner is replaced at once. A voter keeps its vote until the new server can take it over.
+      // A learner is replaced at once. A voter keeps its vote until the new server keeps up with the leader.
       const rest = isLearner ? members.filter((one) => one !== member) : members;
       const promotion = isLearner ? member.promotion : { replaces: id };
       return [...rest, createLearner(by, change, member.priority, promotion)];
@@ -196,9 +196,9 @@ const createLearner = (
 ): Member => ({ ...createMember(id, url, "learner"), incarnation, priority, promotion });
 
 /**
- * Makes voters of the learners that are to be promoted and keep up, and removes the members that they replace. The
- * result is joint. Learners whose incarnation is not recorded have to wait: a voter without one takes part in elections
- * only once it is admitted (see `Raft.isAdmitted`).
+ * Promotes the learners that have a `promotion` and keep up with the leader, and removes the members that they replace.
+ * The result is joint. Learners whose incarnation is not recorded have to wait: a voter without one takes part in
+ * elections only once it is admitted (see `Raft.isAdmitted`).
  *
  * @returns `before` itself if no learner is ready
  */
@@ -233,8 +233,8 @@ export function leaveJoint({ members }: Configuration): Configuration {
 }
 
 /**
- * Returns whether two members are the same server with the same disk. If they are not, the acknowledgements of `before`
- * do not count for `after`.
+ * Returns whether two members are the same server with the same disk. If they are not, the acknowledgements that
+ * `before` has sent do not count for `after`.
  */
 export const isSameServer = (before: Member | undefined, after: Member | undefined): boolean =>
   before?.id === after?.id && (before?.incarnation === after?.incarnation || before?.incarnation === null);

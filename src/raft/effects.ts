@@ -52,7 +52,7 @@ export type RaftInput =
 
 /** A write to the log file, which must be atomic. */
 export interface Persist {
-  /** 1 for the first write, and one more for each that follows. */
+  /** 1 for the first write, 2 for the second, and so on. */
   readonly seq: number;
   /** If set, first delete all earlier entries. The log then continues after this position, the end of a snapshot. */
   readonly reset: Position | null;
@@ -76,7 +76,7 @@ export type ChangeOutcome =
   | { readonly ticket: number; readonly index: LogIndex | null; readonly term: Term }
   | { readonly ticket: number; readonly rejection: ProposalRejection | ChangeRejection };
 
-/** The read may be served once the state machine has applied `index`. A rejected read can be tried again. */
+/** The read can be served once the state machine has applied `index`. A rejected read can be tried again. */
 export type ReadOutcome =
   | { readonly ticket: number; readonly index: LogIndex }
   | { readonly ticket: number; readonly rejection: "not-leader" };
@@ -119,7 +119,7 @@ export interface Effects {
   readonly changes: ChangeOutcome[];
   readonly reads: ReadOutcome[];
   readonly logReads: LogRead[];
-  /** The snapshot that this server needs from the leader. Replaces that of an earlier step. */
+  /** The snapshot that this server needs from the leader. Replaces the `snapshotToFetch` of an earlier step. */
   snapshotToFetch: SnapshotSource | null;
   /** A fetched snapshot with which the state machine must replace its state. */
   snapshotToRestore: Snapshot | null;
@@ -128,7 +128,7 @@ export interface Effects {
   deadlineMs: number;
 }
 
-/** Why a server starts a pre-vote. `split-vote`: its last election was lost. */
+/** Why a server starts a pre-vote. `split-vote`: it has lost its previous election. */
 export type PreVoteReason = "election-timeout" | "leader-link-lost" | "split-vote";
 
 /**
@@ -149,7 +149,10 @@ export type StepDownReason = "higher-term" | "quorum-lost" | "transferred" | "re
  */
 export type TransferFailure = "unreachable" | "ineligible" | "timeout";
 
-/** An event for logs and monitoring. `term` is the term of the server that reports it, if not said otherwise. */
+/**
+ * An event for logs and monitoring. `term` is the term of the server that reports it, unless its comment says
+ * otherwise.
+ */
 export type RaftEvent =
   /** This server asks the voters whether they would elect it in the next term. */
   | { readonly type: "pre-vote-started"; readonly term: Term; readonly reason: PreVoteReason }
@@ -177,7 +180,7 @@ export type RaftEvent =
   | { readonly type: "stepped-down"; readonly term: Term; readonly reason: StepDownReason }
   /** This server follows the leader of `term`. */
   | { readonly type: "following"; readonly term: Term; readonly leader: NodeId }
-  /** A follower has all committed entries, for the first time since this leader was elected or the follower joined. */
+  /** A follower has all committed entries, for the first time after this leader was elected or the follower joined. */
   | { readonly type: "follower-caught-up"; readonly term: Term; readonly follower: NodeId; readonly index: LogIndex }
   /**
    * This server reaches only `reachable`, which are too few voters to elect a leader or to commit. `isStarting`: it has not led
@@ -192,7 +195,7 @@ export type RaftEvent =
   /** This server leads or follows a leader again. */
   | { readonly type: "quorum-regained"; readonly term: Term }
   | { readonly type: "leadership-transfer-started"; readonly term: Term; readonly to: NodeId }
-  /** This server is still the leader. `to` is null if no server was requested and none could be chosen. */
+  /** This server is still the leader. `to` is null if the request named no target, and none could be chosen. */
   | {
       readonly type: "leadership-transfer-failed";
       readonly term: Term;

@@ -48,8 +48,8 @@ export function handleElectionTimeout(raft: Raft, effects: Effects, role: Follow
 const isWritingVote = (raft: Raft): boolean => raft.persistsInFlight.some(({ hasNewVote }) => hasNewVote);
 
 /**
- * The longest wait for the votes of other servers, in election timeouts. This server's own write is a poor estimate if
- * it has waited for disk space, or if the process was paused.
+ * The longest wait for the votes of other servers, in election timeouts. The wait is estimated from this server's own
+ * write, which misleads if the write has waited for disk space, or if the process was paused.
  */
 const MAX_FLUSH_WAIT_TIMEOUTS = 4;
 
@@ -123,7 +123,7 @@ export function handleTimeoutNow(raft: Raft, effects: Effects, from: NodeId, mes
   if (message.term === raft.term && getLeader(raft) === from && canCampaign(raft)) startElection(raft, effects, true);
 }
 
-/** Does nothing if this server is not a candidate, or has no link to `to`. */
+/** Does nothing if this server is not a candidate, or is not connected to `to`. */
 function sendRequestVote(raft: Raft, effects: Effects, to: NodeId): void {
   const { role, log } = raft;
   if ((role.name !== "candidate" && role.name !== "pre-candidate") || !raft.linked.has(to)) return;
@@ -200,7 +200,7 @@ function getVoteRejection(raft: Raft, from: NodeId, request: RequestVote): VoteR
 
 /**
  * Returns whether this server leads, or has heard from the leader within the shortest election timeout. It then rejects
- * candidates (thesis, section 4.2.3). With leases, this holds even if the link to the leader is lost since.
+ * candidates (thesis, section 4.2.3). With leases, this holds even if the link to the leader was lost in the meantime.
  */
 export function hasLeaderContact(raft: Raft): boolean {
   const { role } = raft;
@@ -378,10 +378,7 @@ export function followLeader(raft: Raft, effects: Effects, leader: NodeId): bool
   return true;
 }
 
-/**
- * Handles a new link. A candidate asks that server for its vote, and a follower without a quorum tries an election
- * soon.
- */
+/** Handles a new link. A candidate asks `peer` for its vote, and a follower without a quorum tries an election soon. */
 export function handleLinkUp(raft: Raft, effects: Effects, peer: NodeId): void {
   if (getOtherVoters(raft).includes(peer)) sendRequestVote(raft, effects, peer);
   const { role } = raft;
@@ -397,7 +394,7 @@ export function handleLinkLost(raft: Raft, effects: Effects, peer: NodeId): void
   if (role.name === "follower" && (role.leader ?? raft.votedFor) === peer) {
     if (!hasLeases(raft)) raft.leaderContactMs = -Infinity;
     role.preVoteReason = "leader-link-lost";
-    // With leases, the leader may still serve reads until its lease has expired.
+    // With leases, the election has to wait until the leader's lease has expired, because it might still serve reads.
     const earliestMs = Math.max(raft.nowMs, raft.leaderContactMs + raft.config.electionTimeoutMinMs);
     role.electionDeadlineMs = Math.min(role.electionDeadlineMs, earliestMs + randomEarlyElectionDelayMs(raft));
   } else if (role.name === "candidate" || role.name === "pre-candidate") {
@@ -410,7 +407,7 @@ export function handleLinkLost(raft: Raft, effects: Effects, peer: NodeId): void
 /** A leader that has not heard from a quorum for this many election timeouts gets no extra time after a stall. */
 export const MAX_STALLED_LEADER_TIMEOUTS = 2;
 
-/** Stalls in a row after which a server no longer postpones its election. */
+/** The maximum number of stalls in a row for which a server postpones its election. */
 const MAX_STALLS = 8;
 
 /**

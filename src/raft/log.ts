@@ -157,7 +157,9 @@ export class Log {
     return entries;
   }
 
-  /** Removes the oldest entries from memory, none after `through`, until at most `maxBytes` bytes are left. */
+  /**
+   * Removes the oldest entries from memory until at most `maxBytes` bytes are left. Keeps all entries after `through`.
+   */
   evict(through: LogIndex, maxBytes: number): void {
     this.#dropCached((entry) => entry.index <= through && this.#cacheBytes > maxBytes);
   }

@@ -10,7 +10,7 @@ export interface RequestVote {
   readonly isPreVote: boolean;
   /**
    * The leader started this election to transfer its leadership (thesis, section 3.10). Voters then do not reject the
-   * request for having a leader.
+   * request with `has-leader`.
    */
   readonly isTransfer: boolean;
   readonly lastLogIndex: LogIndex;
@@ -54,7 +54,9 @@ export interface AppendEntriesAccepted {
   readonly matchIndex: LogIndex;
 }
 
-/** The follower's log does not contain the previous entry, so the leader has to go back (paper, end of 5.3). */
+/**
+ * The follower's log lacks the entry at `prevLogIndex`, so the leader has to send earlier entries (paper, end of 5.3).
+ */
 export interface AppendEntriesRejected {
   readonly type: "append-entries-rejected";
   readonly term: Term;
@@ -62,7 +64,7 @@ export interface AppendEntriesRejected {
   readonly prevLogIndex: LogIndex;
   /** The term of the follower's entry at `prevLogIndex`; 0 if its log is shorter. */
   readonly conflictTerm: Term;
-  /** The first index of that term; the index after the last entry if the log is shorter. */
+  /** The first index of `conflictTerm` in the follower's log; the index after its last entry if the log is shorter. */
   readonly conflictIndex: LogIndex;
 }
 
@@ -107,7 +109,7 @@ export interface InstallSnapshot {
 export interface ReadIndex {
   readonly type: "read-index";
   readonly term: Term;
-  /** Unique for this follower since it started. */
+  /** Unique among the requests that this follower has sent since its start. */
   readonly id: number;
 }
 
@@ -135,8 +137,8 @@ export type Message =
 
 /**
  * Whether a message is a response. The driver must drop a response unless its sender has the recorded incarnation of
- * that member, because a server that has lost its disk has forgotten its earlier votes and acknowledgements. Requests
- * are handled from any server (thesis, section 4.1).
+ * that member, because a server that has lost its disk has forgotten its earlier votes and acknowledgements. Requests,
+ * in contrast, are accepted from any server (thesis, section 4.1).
  */
 export const isResponse = ({ type }: Message): boolean =>
   type === "request-vote-response" ||

@@ -93,8 +93,9 @@ function checkConfirmedRounds(raft: Raft, effects: Effects, leader: Leader): voi
 }
 
 /**
- * The lease starts when the last confirmed heartbeat was sent: the voters that responded elect no other leader for an
- * election timeout after they received it. Their clocks may run faster than the leader's.
+ * The lease starts when the most recent confirmed heartbeat was sent: the voters that responded elect no other leader
+ * for an election timeout after they received it. The lease is shorter than that by `maxClockDrift`, because their
+ * clocks might run faster than the leader's.
  */
 function renewLease(raft: Raft, leader: Leader, confirmed: number): void {
   const { maxClockDrift, electionTimeoutMinMs } = raft.config;

@@ -45,7 +45,8 @@ export function handleAppendEntries(raft: Raft, effects: Effects, from: NodeId, 
     effects.messages.push({ to: from, message: rejected });
     return;
   }
-  // Keeps entries that match, also those after the last one sent: a delayed message must not shorten the log.
+  // Keeps entries that match, including those after the end of this message: a delayed message must not shorten the
+  // log.
   const firstNew = entries.find(({ index, term }) => index > log.base.index && log.termAt(index) !== term);
   if (firstNew !== undefined) {
     // Ignores invalid requests: committed entries never change, and terms never decrease along the log.

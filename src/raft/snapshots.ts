@@ -11,7 +11,8 @@ import type { Progress, Raft } from "./state.ts";
 import { type LogIndex, logIndex, type NodeId } from "./types.ts";
 
 /**
- * Tells a follower to fetch a snapshot, because its next entry is compacted. Repeats that after an election timeout.
+ * Tells a follower to fetch a snapshot, because its next entry is compacted. Repeats the message after an election
+ * timeout.
  */
 export function sendInstallSnapshot(raft: Raft, effects: Effects, follower: Progress): void {
   const isFirst = follower.mode !== "snapshot";
@@ -81,7 +82,7 @@ export function recordSnapshot(raft: Raft, snapshot: Snapshot): void {
   if (first > 0) raft.configurations.splice(0, first);
 }
 
-/** The snapshot at `index` is damaged or missing: the leader names the newest one to the followers that need it. */
+/** Forgets a damaged or missing snapshot, so that the followers that were offered it are offered the newest one. */
 export function handleSnapshotLost(raft: Raft, index: LogIndex): void {
   if (raft.role.name !== "leader") return;
   for (const follower of raft.role.followers.values()) {
@@ -116,7 +117,7 @@ function resetLogOnDisk(raft: Raft, base: Position): void {
 const MAX_SILENT_TIMEOUTS = 10;
 
 /**
- * Returns the last index up to which the log may be compacted. Keeps entries that a responding follower needs,
+ * Returns the highest index up to which the log may be compacted. Keeps entries that a responding follower needs,
  * including those that follow the snapshot which it is fetching.
  */
 export function getCompactableIndex(raft: Raft): LogIndex {

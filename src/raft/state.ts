@@ -24,11 +24,11 @@ export interface Progress {
   /** The next entries are being read from the disk. */
   isReadingDisk: boolean;
   /**
-   * When the follower's last response in this term arrived. It starts as the time of the first heartbeat, because the
-   * follower can't respond earlier: its response to entries has to wait for a flush.
+   * When the follower's most recent response in this term arrived. It starts as the time of the first heartbeat,
+   * because the follower might not respond earlier: its response to entries has to wait for a flush.
    */
   lastContactMs: number;
-  /** The last heartbeat round that the follower has responded to. */
+  /** The highest heartbeat round that the follower has responded to. */
   heartbeatRound: number;
   /** The follower has had all committed entries at least once. */
   hasCaughtUp: boolean;
@@ -44,7 +44,8 @@ export interface Progress {
   catchUpTarget: LogIndex;
   catchUpStartMs: number;
   /**
-   * The last round took less than an election timeout. So as a voter, the follower would not delay commits for long.
+   * The most recent round of catching up took less than an election timeout, so as a voter, the follower would not
+   * delay commits for long.
    */
   canKeepUp: boolean;
 }
@@ -77,9 +78,9 @@ export interface Leader {
   heartbeatDeadlineMs: number;
   /** When to check whether a quorum still responds. */
   quorumDeadlineMs: number;
-  /** The last time at which a stall of this process has postponed the quorum check. */
+  /** When a stall of this process most recently postponed the quorum check. */
   stalledMs: number;
-  /** The number of the last heartbeat sent. */
+  /** The `round` of the most recent heartbeat. */
   heartbeatRound: number;
   /** Heartbeat rounds that a quorum has not responded to yet, oldest first. */
   unconfirmedRounds: { readonly round: number; readonly sentMs: number }[];
@@ -121,7 +122,7 @@ export interface PersistInFlight {
 export interface Raft {
   readonly config: RaftConfig;
   readonly log: Log;
-  /** The last durable snapshot. Before the first one: index 0 and the initial configuration. */
+  /** The newest durable snapshot. Before the first one: index 0 and the initial configuration. */
   snapshot: Snapshot;
   /** The configuration at `snapshot`, and all later ones in the log. The last one applies, committed or not. */
   configurations: ConfigurationEntry[];
@@ -134,11 +135,11 @@ export interface Raft {
 
   /**
    * Whether every other server has recorded the incarnation of this server. Until then, this server votes only if the
-   * configuration has its incarnation. It may have lost its disk, and with the disk a vote or an acknowledgement that
-   * it has given.
+   * configuration has its incarnation, because it might have lost its disk, and with it a vote or an acknowledgement
+   * that it has given.
    */
   isAdmitted: boolean;
-  /** Servers to which a link is open. */
+  /** The servers to which a link (a connection) is open. */
   readonly linked: Set<NodeId>;
   /**
    * Servers whose state machine is not fit to lead. Transfers and promotions skip them. If this server is among them,
@@ -150,7 +151,10 @@ export interface Raft {
   /** The state of the random number generator. */
   randomState: number;
 
-  /** When the leader was last heard from. -Infinity if never, or if its link was lost and leases are disabled. */
+  /**
+   * When the leader was last heard from. It starts as the start time with leases, and otherwise as -Infinity. It is
+   * also -Infinity if the leader's link was lost and leases are disabled.
+   */
   leaderContactMs: number;
   /** Up to this index, the log is known to equal the leader's log. A heartbeat can't commit entries after it. */
   matchedIndex: LogIndex;
@@ -161,7 +165,7 @@ export interface Raft {
    * ended.
    */
   votesDueMs: number;
-  /** The number of stalls of this process since its last pre-vote, or its last contact with a leader. */
+  /** The number of stalls (see `handleStall`) since this server last started a pre-vote or heard from a leader. */
   stalls: number;
   /** Whether this server has contact with a quorum: `lost` from `quorum-lost` until `quorum-regained`. */
   quorum: "starting" | "present" | "lost";
@@ -172,16 +176,16 @@ export interface Raft {
    * Tickets of reads for which this follower has asked the leader, by the id of the ReadIndex request, oldest first.
    */
   readonly forwardedReads: Map<number, { readonly tickets: readonly number[]; readonly sentMs: number }>;
-  /** The id of the last ReadIndex request. */
+  /** The id of the most recent ReadIndex request. */
   lastReadId: number;
 
   /** The first entry that was not part of a `Persist` yet. */
   unpersistedFrom: LogIndex;
-  /** The hard state of the last `Persist`. */
+  /** The hard state that was most recently passed in a `Persist`. */
   persistedState: HardState;
   /** The `reset` of the next `Persist`. */
   pendingReset: Position | null;
-  /** The `seq` of the last `Persist`. */
+  /** The `seq` of the most recent `Persist`. */
   persistSeq: number;
   /** The writes that are not durable yet, oldest first. */
   persistsInFlight: PersistInFlight[];
@@ -198,8 +202,8 @@ export interface RecoveredState {
   /** The configurations in the log, oldest first. */
   readonly configurations: readonly ConfigurationEntry[];
   /**
-   * The log on the disk does not reach the snapshot, or conflicts with it, because a crash interrupted the
-   * installation. The first `Persist` then resets it.
+   * The log on the disk does not reach the snapshot, or conflicts with it, because a crash interrupted the installation
+   * of the snapshot. The first `Persist` then resets it.
    */
   readonly needsReset: boolean;
   /** See `Raft.isAdmitted`. */
@@ -312,7 +316,7 @@ export const getConfiguration = (raft: Raft): Configuration => getConfigurationE
 export const getConfigurationEntry = ({ configurations, snapshot }: Raft): ConfigurationEntry =>
   configurations.at(-1) ?? snapshot;
 
-/** Returns the configuration as of the entry at `index`, which must not be before the last snapshot. */
+/** Returns the configuration as of the entry at `index`, which must not be before the newest snapshot. */
 export const getConfigurationAt = ({ configurations }: Raft, index: LogIndex): Configuration =>
   configurations.findLast((one) => one.index <= index)?.configuration ?? EMPTY_CONFIGURATION;
 
@@ -338,7 +342,10 @@ export function canKeepUp(raft: Raft, leader: Leader, id: NodeId): boolean {
   return follower.canKeepUp && raft.nowMs - follower.lastContactMs < raft.config.electionTimeoutMinMs;
 }
 
-/** Returns whether this server may vote: it has not lost a disk with votes under its name. See `Raft.isAdmitted`. */
+/**
+ * Returns whether this server is allowed to vote, because it is certain that it has not lost a disk with earlier votes.
+ * See `Raft.isAdmitted`.
+ */
 export const canVote = (raft: Raft): boolean =>
   raft.isAdmitted || findMember(getConfiguration(raft), raft.config.id)?.incarnation === raft.config.incarnation;
 
@@ -369,7 +376,8 @@ export function randomElectionTimeoutMs(raft: Raft): number {
  * Returns the timeouts after which a server without a leader tries another election. The normal election timeout is
  * long, so that a leader survives a pause of its process. Without a leader, there is no reason to wait that long.
  *
- * The result is 300 to 600 ms. If a tenth of `electionTimeoutMinMs` is longer than 300 ms, it is one to two tenths.
+ * The result is 300 to 600 ms. If a tenth of `electionTimeoutMinMs` is longer than 300 ms, it is one to two tenths. It
+ * never exceeds the election timeouts.
  */
 export function getRetryTimeouts(config: Pick<RaftConfig, "electionTimeoutMinMs" | "electionTimeoutMaxMs">): {
   readonly minMs: number;

@@ -1,4 +1,4 @@
-/** The core of a leader: commands go in, and come out committed once one of its two followers has them. */
+/** Benchmarks `step` on a leader, from the proposal of commands until they are committed and applied. */
 
 import { bench, do_not_optimize, group } from "mitata";
 import {
@@ -47,7 +47,7 @@ function follower(): Raft {
   return createRaft(config, recovered, 0, 1);
 }
 
-/** Elected by all. */
+/** Returns a leader that all servers have voted for. */
 function elected(): Leader {
   const leader: Leader = { raft: follower(), nowMs: 600 };
   let events: RaftInput[] = [{ type: "link-up", peer: "b" }, { type: "link-up", peer: "c" }, { type: "tick" }];
@@ -69,7 +69,7 @@ function elected(): Leader {
   return leader;
 }
 
-/** One round: proposals, then what the disk and the followers say to it. */
+/** Proposes commands, and then passes the responses of the disk and the followers to the leader. */
 function round({ raft, nowMs }: Leader, commands: number): void {
   const proposals = Array.from(
     { length: commands },

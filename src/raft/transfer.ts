@@ -21,7 +21,7 @@ export function startTransfer(raft: Raft, effects: Effects, to: NodeId | null): 
   effects.events.push({ type: "leadership-transfer-started", term: raft.term, to: target });
 }
 
-/** Returns the voters that may take over. In a joint configuration those of the new set, which will remain voters. */
+/** Returns the voters that may take over. In a joint configuration these are the new set, which will remain voters. */
 const getCandidates = (raft: Raft): NodeId[] =>
   (getVoterSets(getConfiguration(raft))[0] ?? []).filter((id) => id !== raft.config.id && !raft.ineligible.has(id));
 
@@ -73,7 +73,7 @@ function sendTimeoutNow(raft: Raft, effects: Effects, leader: Leader, to: NodeId
   effects.messages.push({ to, message: { type: "timeout-now", term: raft.term } });
 }
 
-/** The interval of priority checks, in retry timeouts. */
+/** The interval of priority checks, in multiples of the `maxMs` of `getRetryTimeouts`. */
 const PRIORITY_CHECK_TIMEOUTS = 4;
 
 export const nextPriorityCheckMs = ({ nowMs, config }: Raft): number =>

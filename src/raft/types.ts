@@ -65,14 +65,14 @@ export interface RaftConfig {
    * the leader is lost, and after the first split vote.
    */
   readonly earlyElectionDelayMaxMs: number;
-  /** The most bytes of entries in one AppendEntries. An entry that is larger than this is sent alone. */
+  /** The maximum bytes of entries in one AppendEntries. A single entry that is larger is sent alone. */
   readonly maxAppendBytes: number;
-  /** The most unacknowledged AppendEntries per follower. */
+  /** The maximum number of unacknowledged AppendEntries per follower. */
   readonly maxAppendsInFlight: number;
-  /** The most bytes of entries in unacknowledged AppendEntries per follower. */
+  /** No further AppendEntries is sent to a follower while this many bytes of entries are unacknowledged. */
   readonly maxAppendBytesInFlight: number;
   /**
-   * The most bytes of applied and durable entries to keep in memory. A follower that needs older entries waits until
+   * The maximum bytes of applied and durable entries to keep in memory. A follower that needs older entries waits until
    * they are read from the disk.
    */
   readonly maxLogCacheBytes: number;

@@ -1,4 +1,7 @@
-/** Announces the leader and the members to directories and subscribed clients, and registers this node with the directories. */
+/**
+ * Announces the leader and the members to subscribed clients and to directories (the services that tell clients who
+ * leads), and registers this node with the directories.
+ */
 
 import { ConclaveError } from "../platform/errors.ts";
 import { Backoff, isNodeFault } from "../platform/retry.ts";
@@ -20,7 +23,7 @@ const TIMEOUT_MS = 5_000;
 /** The connection to a directory. */
 interface DirectoryConnection {
   isRegistered: boolean;
-  /** Why the directory has rejected the last message of each type. */
+  /** The reason of the directory's most recent rejection, by message type. Removed when that type is accepted. */
   readonly rejections: Map<DirectoryMessage["type"], string>;
   retry: Timer | null;
   readonly backoff: Backoff;
@@ -46,7 +49,7 @@ export class Announcer {
     for (const url of directories) actor.keepLink(url);
   }
 
-  /** No timer fires after this. */
+  /** Cancels all retries. */
   stop(): void {
     for (const url of [...this.#connections.keys()]) this.#disconnect(url);
   }
@@ -111,7 +114,7 @@ export class Announcer {
     this.#members = { type: "members", index, members: members.map(({ id, url }) => ({ name: id, url })) };
     for (const url of this.#connections.keys()) {
       this.#send(url, this.#members);
-      // Repeats the claim, which the directory may have rejected before it knew this node as a member.
+      // Repeats the claim to be the leader, which the directory may have rejected before it knew this node as a member.
       this.#claimLeadership(url);
     }
   }

@@ -5,7 +5,7 @@ import type { Applied } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 
 const MAX_SLICE_BYTES = 256 * 1024;
-/** How long one turn may apply entries, and how long it may answer reads. */
+/** How long one turn of the node (see `node.ts`) spends on applying entries, and how long on answering reads. */
 export const MAX_TURN_MS = 5;
 
 export interface AppliedEntry {
@@ -57,7 +57,7 @@ export class Applier {
     if (index > this.#commitIndex) this.#commitIndex = index;
   }
 
-  /** Applies committed entries for at most `MAX_TURN_MS`, and yields each entry with its result. */
+  /** Applies committed entries until `MAX_TURN_MS` has passed, and yields each entry with its result. */
   *run(): Generator<AppliedEntry> {
     const { clock, replica, requestAdvance } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;
@@ -86,7 +86,8 @@ export class Applier {
   #getNext(): readonly Entry[] | null {
     const next = logIndex(this.appliedIndex + 1);
     const entries = this.#entriesRead.filter(({ index }) => index >= next);
-    // Drops the entries from the disk unless they continue the state. An older snapshot may have replaced the state.
+    // Drops the entries from the disk unless they start right after `appliedIndex`. There can be a gap if an older
+    // snapshot has replaced the state.
     this.#entriesRead = entries[0]?.index === next ? entries : [];
     if (this.#entriesRead.length > 0) return this.#entriesRead;
     return this.#context.raft.log.slice(next, MAX_SLICE_BYTES, this.#commitIndex);

@@ -49,7 +49,7 @@ export interface NodeResources {
   readonly cluster: string;
   /** The URL under which others reach this node. */
   readonly url: string;
-  /** The URLs of the directories. */
+  /** The URLs of the directories, the services that tell clients who leads. */
   readonly directories: readonly string[];
   /** The nodes in the configuration file, this one included. The log may contain newer or older URLs of them. */
   readonly configured: readonly { readonly id: string; readonly url: string }[];
@@ -71,7 +71,7 @@ export interface NodeResources {
   readonly processes?: ProcessWatch | undefined;
   /** The largest memory quota for the state that this node can hold; undefined if the node has no limit. */
   readonly quotaBytes?: number | undefined;
-  /** The state of the core. Only `step` changes it. */
+  /** The state of the Raft core. Only `step` changes it. */
   readonly raft: Raft;
   readonly replica: Replica;
   /** A summary of the log entries in which leaders have recorded the outcomes of commands. */
@@ -83,7 +83,7 @@ export interface NodeResources {
   readonly onEvent: (event: NodeEvent) => void;
   readonly onTurn?: (() => void) | undefined;
   readonly recorder: Recorder;
-  /** Closes the links of clients whose secret is one of these, and accepts no new ones. */
+  /** Closes the links of clients whose secret has one of these ids, and rejects new links with these secrets. */
   readonly rejectSecrets: (ids: ReadonlySet<string>) => void;
 }
 
@@ -95,7 +95,7 @@ export interface DiscoveryResources extends DiscoveryOptions {
 export interface NodeSystem {
   /** See `Hello.process`. */
   readonly processId: string;
-  /** Stores the cluster id, and replaces all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  /** Stores the cluster id, and reconnects all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   adoptClusterId(clusterId: string): Promise<void>;
   /** Restarts this node, which is in its first start, so that it joins the existing cluster with this id. */
   joinExisting(clusterId: string): void;
@@ -107,9 +107,9 @@ export interface NodeSystem {
   forceCluster(): void;
   /** Sends a request to a node over a temporary connection, and returns the answer. */
   ask(url: string, message: NodeMessage): Promise<NodeAnswer>;
-  /** Like `ask`, but ignores the answer. Does nothing while an earlier request to this URL is open. */
+  /** Like `ask`, but ignores the answer. Does nothing while an earlier request to this URL is still unanswered. */
   tellOnce(url: string, message: NodeMessage): void;
-  /** Returns why the last attempt to connect to this URL has failed; null if no attempt has failed. */
+  /** Returns why the most recent attempt to connect to this URL has failed; null if no attempt has failed. */
   getConnectFailure(url: string): string | null;
   /** Stops the node, and records the failure on its disk, so that every later start with this data fails too. */
   stopForGood(failure: NodeFailure): void;
@@ -125,7 +125,7 @@ export interface NodeContext extends NodeResources {
   readonly timers: Pick<Clock, "nowMs" | "setTimer">;
   /** Other actors, and the links to their processes. */
   readonly actor: Pick<ActorContext, "ref" | "keepLink" | "watch">;
-  /** Passes an input to the core, in this turn or in the next one. */
+  /** Passes an input to the Raft core, in this turn or in the next one. */
   readonly submit: (input: RaftInput) => void;
   /**
    * Requests a turn in which the parts that depend on the state run (see `node.ts`), for example to continue work that would

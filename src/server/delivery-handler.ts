@@ -36,7 +36,7 @@ const mixedShapes = (): ConclaveError =>
 
 const NO_MEMBERS = "A cluster with the option `storage` has no members to change. Start or stop replicas instead.";
 
-/** Replicas keep the ids of revoked secrets in memory. */
+/** Limited because every node keeps the ids of revoked secrets in memory. */
 const MAX_REVOKED_SECRETS = 10_000;
 
 export class DeliveryHandler {
@@ -90,8 +90,9 @@ export class DeliveryHandler {
   /**
    * Adds the sender of a message to `Peers`, if it is a node that is not there yet. Returns whether it was added.
    *
-   * This node keeps links to the members that it knows, but another node may have opened the link: the leader of a
-   * cluster that this node is joining, a member that has moved, or a removed member that does not know of its removal.
+   * This node keeps links to the members that it knows. But a node that it does not know can open a link too: the
+   * leader of a cluster that this node is joining, a member that has moved, or a removed member that does not know of
+   * its removal.
    */
   #connectSender(peer: Peer): boolean {
     if (!this.#isNode(peer) || this.#context.peers.hasIncarnation(peer)) return false;
@@ -204,7 +205,7 @@ export class DeliveryHandler {
     }
   }
 
-  /** @throws RangeError if no node could have sent the message */
+  /** @throws RangeError if the message is malformed, or no correct node could have sent it */
   #handleRaft(bytes: Uint8Array, peer: Peer): void {
     const { peers, recorder, submit } = this.#context;
     const { membership, roundTrips, readiness, watermarks, conflicts, leaderClocks } = this.#parts;
@@ -261,7 +262,7 @@ export class DeliveryHandler {
         polls.add(message, peer, answer);
         return;
       case "subscribe": {
-        // The explanation is for operators, and not for users with limited secrets.
+        // The explanation why there is no leader is for operators, and not for clients with limited secrets.
         const reason = peer?.account == null ? this.#parts.leaderWait.explain() : null;
         answer.ok({ type: "leader", view: announcer.subscribe(peer, name), ...(reason !== null && { reason }) });
         return;

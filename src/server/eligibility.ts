@@ -1,4 +1,7 @@
-/** Exchanges the states of the replicas between the nodes, and tells the core which nodes must not lead. */
+/**
+ * Exchanges the `ReplicaState` (such as serving or diverged) between the nodes, and tells the Raft core which nodes
+ * must not lead.
+ */
 
 import type { Peer } from "../transport/mailbox/index.ts";
 import type { NodeContext } from "./context.ts";

@@ -14,8 +14,8 @@ export class EndedProcesses {
   readonly #proposals: Pick<Proposals, "propose">;
   #isPending = false;
   /**
-   * The last term in which this node has proposed its first tick (see `ticker.ts`). Other entries have to wait for that
-   * tick.
+   * The most recent term in which this node has proposed its first tick (see `ticker.ts`). Other entries have to wait
+   * for that tick.
    */
   #tickedTerm = 0;
 
@@ -52,7 +52,7 @@ export class EndedProcesses {
       for (const id of ids) processes.forget(id);
       this.#propose();
     };
-    // The next maintenance of a leader tries again.
+    // After a failure, the next call of `run` tries again.
     const fail = (): void => {
       this.#isPending = false;
     };

@@ -21,7 +21,8 @@ export type MembershipEvent =
    */
   | { readonly type: "admitted" }
   /**
-   * The node `by` knows other data under this node's name. So this node has lost its data, and joins the cluster again.
+   * The node `by` has recorded another incarnation (id of the data) for this node's name. So this node has lost its
+   * data, and joins the cluster again.
    */
   | { readonly type: "unrecognized"; readonly by: string }
   /** The option `restore` has no effect, because the node belongs to a cluster, or joins one that exists. */
@@ -53,7 +54,7 @@ export interface AdminEvent {
     | "take-snapshot"
     | "start-cluster";
   readonly peer: string;
-  /** The subject or id of the secret. */
+  /** The subject of the client's secret, or else the id of that secret. */
   readonly caller: string;
   readonly remoteAddress: string | null;
 }
@@ -112,8 +113,8 @@ export type MachineEvent =
     }
   /**
    * The node is about to run a command again, and the log does not show that the command ended before the restart. The
-   * command runs as soon as the listener returns, and may never end, so log this event synchronously. To skip the
-   * command, pass `id` in the option `skipCommands`.
+   * command runs as soon as the listener returns, and might hang, so log this event synchronously. To skip the command,
+   * pass `id` in the option `skipCommands`.
    */
   | {
       readonly type: "command-resumed";
@@ -123,8 +124,8 @@ export type MachineEvent =
       readonly id: string;
     }
   /**
-   * An operator has pinned a machine at this version. Version 0 means that it was removed, and null that it was
-   * unpinned.
+   * An operator has pinned a machine at this version. Version 0 means that the machine was removed, and null that it
+   * was unpinned.
    */
   | { readonly type: "machine-pinned"; readonly name: string; readonly version: number | null }
   /** A version of a machine is not activated, because its initial state or `upgrade` throws. */
@@ -135,7 +136,10 @@ export type QuotaEvent =
   | { readonly type: "quota-changed"; readonly quotaBytes: number }
   /** Writes that make the state grow may be rejected soon. Delete data, or give every node more memory. */
   | { readonly type: "quota-nearly-used"; readonly stateBytes: number; readonly quotaBytes: number }
-  /** A command was rejected. Not repeated before `quota-has-room`. `name` is that of a queue, for example, or "". */
+  /**
+   * A command was rejected with `QUOTA_EXCEEDED`. Not repeated before `quota-has-room`. `name` is the part of the
+   * machine that has used up its share, such as a queue; "" for the whole machine.
+   */
   | { readonly type: "quota-exceeded"; readonly machine: string; readonly name: string }
   | { readonly type: "quota-has-room"; readonly stateBytes: number; readonly quotaBytes: number };
 

@@ -13,7 +13,8 @@ export async function handOver(context: NodeContext): Promise<void> {
   const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
   for (let retryMs = 0; canHandOver(context) && clock.nowMs() < endMs; await sleep(clock, POLL_MS)) {
     if (clock.nowMs() < retryMs) continue;
-    // The core ignores this during a transfer. It is repeated because a transfer fails if its target stops too.
+    // The Raft core ignores this input during a transfer. The input is repeated because a transfer fails if its target
+    // stops too.
     submit({ type: "transfer", to: null });
     retryMs = clock.nowMs() + RETRY_MS;
   }

@@ -19,7 +19,7 @@ import type { NodeContext } from "./context.ts";
 export class LeaderClocks {
   readonly #context: NodeContext;
   /**
-   * The last reading of each term. `clockMs` is on the leader's clock. `takenMs` is on this node's clock, and is not
+   * The newest reading of each term. `clockMs` is on the leader's clock. `takenMs` is on this node's clock, and is not
    * earlier than the moment of the reading.
    */
   readonly #readings = new Map<number, { readonly clockMs: number; readonly takenMs: number }>();
@@ -37,7 +37,7 @@ export class LeaderClocks {
       .map(([term, { clockMs, takenMs }]) => ({ term, clockMs, ageMs: Math.max(0, Math.floor(nowMs - takenMs)) }));
   }
 
-  /** The time since the last applied entry was proposed; 0 if this node can't know it. */
+  /** The time that has passed since the most recently applied entry was proposed; 0 if this node can't know it. */
   get appliedAgeMs(): number {
     const { clock, replica } = this.#context;
     const reading = this.#readings.get(replica.time.term);

@@ -66,7 +66,10 @@ export async function writeLogBackup({ disk, path: folder }: Place, target: Plac
   }
 }
 
-/** Loads any backup into an empty replica. @throws as `Replica.restore` and `Replica.apply` */
+/**
+ * Loads a backup, with or without log entries, into an empty replica.
+ * @throws as `Replica.restore` and `Replica.apply`
+ */
 export async function loadBackup(replica: Replica, { disk, path }: Place, backup: VerifiedBackup): Promise<void> {
   const { index, pieces, entries = 0 } = backup;
   if (entries === 0) return replica.restore(index, readBackup(disk, path));

@@ -2,9 +2,10 @@
  * Decides which version of each named state machine the cluster runs. The leader proposes, or activates, the newest
  * version that all members can run.
  *
- * A disconnected member counts with the versions that it had last, because it may come back with the same program. If a
- * member was never connected to this leader, no machine is upgraded, because that member may still have the previous
- * program. So a rolling upgrade can be undone until the last member is upgraded. A new machine starts even then.
+ * A disconnected member counts with the versions that it reported most recently, because it may come back with the same
+ * program. If a member was never connected to this leader, no machine is upgraded, because that member may still have
+ * the previous program. So a rolling upgrade can be undone until the last member is upgraded. A new machine starts even
+ * then.
  *
  * Protocol versions are activated in the same way, but only while all members are connected.
  *
@@ -50,9 +51,9 @@ export class MachineActivation {
   readonly #disconnected = new Map<string, SupportedVersions>();
   /** The version that was last proposed for each machine. It stays here until the proposal has taken effect. */
   readonly #proposed = new Map<string, number>();
-  /** The versions, the members or the leader may have changed since the last check. */
+  /** Whether the versions, the members or the leader might have changed since `#getDueMachines` last ran. */
   #hasChanged = true;
-  /** The log index of the last pin, and whether this node has written the snapshot that follows it. */
+  /** The log index of the most recent pin, and whether this node has written the snapshot that follows it. */
   #lastPin = { index: 0, isSaved: Promise.resolve(true) };
 
   constructor(context: NodeContext, parts: ActivationParts) {
@@ -115,14 +116,15 @@ export class MachineActivation {
     if (version !== null) this.#lastPin = { index, isSaved: snapshots.replaceLog(index) };
   }
 
-  /** Forgets proposals that may be lost with their leader. */
+  /** Forgets the proposed activations, because they might have been lost in a change of the leader. */
   resetProposals(): void {
     this.#proposed.clear();
     this.checkAgain();
   }
 
   /**
-   * Whether the program of another member has the active version of every machine. A member that lacks one will stop.
+   * Whether the program of another member has the active version of every machine. A member that lacks an active
+   * version will stop.
    */
   canRunActive(id: string): boolean {
     return this.#context.replica.supported.every(
@@ -217,7 +219,9 @@ export class MachineActivation {
     );
   }
 
-  /** Waits until the members have written their snapshots after the last pin. Returns the members that have not. */
+  /**
+   * Waits until the members have written their snapshots after the most recent pin. Returns the members that have not.
+   */
   async #findUnprepared(): Promise<string[]> {
     const { clock, raft } = this.#context;
     const { index, isSaved } = this.#lastPin;

@@ -58,7 +58,7 @@ interface Situation {
 }
 
 export class Maintenance {
-  /** How often this node has seen a new leader, or the same one again after a time without a leader. */
+  /** How often this node has seen a new leader or term, or the same leader again after a time without a leader. */
   leaderChanges = 0;
   readonly #context: NodeContext;
   readonly #parts: NodeParts;
@@ -100,7 +100,7 @@ export class Maintenance {
     this.#isDue = true;
   }
 
-  /** Runs maintenance if it is due, and returns whether it was. Called after every step. */
+  /** Runs maintenance if it is due, and returns whether it ran. Called after every step of the Raft core. */
   run(): boolean {
     const before = this.#situation;
     const situation = getSituation(this.#context.raft);
@@ -150,7 +150,7 @@ export class Maintenance {
     if (role !== this.#role) this.#roleSince = clock.timeMs();
     this.#role = role;
     this.#parts.memberHealth.maintain();
-    // Has to answer the nodes that leave before `updateLinks` closes the links to them.
+    // Runs before `updateLinks`, so that leaving nodes get their answers before their links are closed.
     this.#parts.memberKeeper.maintain();
     membership.updateLinks();
     for (const input of peers.update()) submit(input);
@@ -180,8 +180,9 @@ export class Maintenance {
   }
 
   /**
-   * Transfers leadership from this node, whose disk is full, to a voter with space. The first attempt may have failed
-   * because the other disks were full too. If this node kept leading, unwritten entries would fill its memory.
+   * Transfers leadership from this node, whose disk is full, to a voter with space. The attempt that was made when the
+   * disk filled up might have failed because the other disks were full too. If this node kept leading, unwritten
+   * entries would fill its memory.
    */
   #transferToFreeDisk(): void {
     const { raft, peers, submit } = this.#context;
@@ -193,7 +194,9 @@ export class Maintenance {
     if (target !== undefined) submit({ type: "transfer", to: target.id });
   }
 
-  /** Proposes the quota, activations and state checks that are due, after the first tick of the term. */
+  /**
+   * Proposes the quota, activations and state checks that are due, after the first tick of the term (see `ticker.ts`).
+   */
   #propose(): void {
     const { proposals, ticker, machineActivation, stateCheck } = this.#parts;
     ticker.run();

@@ -18,10 +18,12 @@ import { nextReplicaState, type ReplicaEvent, type ReplicaState } from "./replic
 export type Action = "vote" | "campaign" | "propose" | "answer" | "write-snapshot" | "send-snapshot" | "ready";
 
 /**
- * A node may do what both of its states allow. Raft, `Admission` and `Readiness` add conditions, such as space on the disk.
+ * A node may do what both of its states allow. Raft, `Admission` and `Readiness` add conditions, such as space on the
+ * disk.
  *
- * A change of the members counts before it is committed, so an election may need a node that joins or leaves (thesis,
- * sections 4.1 and 4.2.2). The log of a removed node may lack its removal.
+ * `joining`, `leaving` and `removed` allow voting, because a change of the members counts before it is committed, so an
+ * election might need such a node (thesis, sections 4.1 and 4.2.2). The log of a removed node might even lack its
+ * removal.
  */
 // biome-ignore format: a table
 export const ALLOWED: Readonly<Record<ReplicaState["name"] | MemberState, readonly Action[]>> = {
@@ -74,7 +76,7 @@ export class NodeState {
     return this.#stop.signal;
   }
 
-  /** The index of the entry since which the state is wrong; null unless the replica is `diverged` or `adopting`. */
+  /** The index at which the state became wrong; null unless the replica is `diverged` or `adopting`. */
   get divergedAt(): number | null {
     return "index" in this.#replica ? this.#replica.index : null;
   }

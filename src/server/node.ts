@@ -3,12 +3,12 @@
  * to the Raft core (`step`), and carries out the effects: writes to the log, messages to other nodes, entries for the
  * state machine, and answers to clients. `parts.ts` lists the parts that do this.
  *
- * Most turns only pass entries or heartbeats on. To keep these turns cheap, a part is called only when its input has
- * changed:
+ * Most turns only replicate entries or send heartbeats. To keep these turns cheap, a part is called only when its input
+ * has changed:
  * - A part gets the effects of a step that concern it.
  * - `maintenance.ts` calls the parts that depend on the leader, the members or the links.
  * - `#advance` calls the parts that depend on the replicated state. It runs when there are entries to apply, after
- * maintenance, and after a call of `requestAdvance`.
+ *   maintenance, and after a call of `requestAdvance`.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
@@ -43,7 +43,7 @@ export class NodeActor {
   readonly #maintenance: Maintenance;
   readonly #onFatal: (error: ConclaveError) => void;
   readonly #tickAlarm: Alarm;
-  /** The secrets that new entries of the log revoke, see `#rejectRevokedSecrets`. */
+  /** The ids of the secrets that new entries of the log revoke, see `#rejectRevokedSecrets`. */
   readonly #revokedSecrets = new Set<string>();
   /** The inputs for the next step. */
   readonly #inputs: RaftInput[] = [];
@@ -87,7 +87,7 @@ export class NodeActor {
     return keepsVote(this.#context);
   }
 
-  /** Runs one turn, with all messages that have arrived since the last turn. */
+  /** Runs one turn, with all messages that have arrived since the previous turn. */
   readonly behaviour: Behaviour<NodeMessage, NodeAnswer, WakeUp> = (batch) => {
     if (this.#context.state.isStopped) return this.#rejectAll(batch);
     const { clock, raft } = this.#context;
@@ -148,7 +148,7 @@ export class NodeActor {
     if (isAdvancing) this.#context.onTurn?.();
   }
 
-  /** Checks a step against the table of the states, before any of its messages leaves the node. */
+  /** Checks a step against `ALLOWED` in `node-state.ts`, before any of its messages leaves the node. */
   #assertAllowed({ events }: Effects): void {
     const { raft, state } = this.#context;
     if (raft.role.name !== "follower") state.assert("campaign");
@@ -206,7 +206,8 @@ export class NodeActor {
         recorder.observeFlush(clock.nowMs() - startMs);
         admission.completeWrite(bytes);
         submit({ type: "persisted", seq });
-        // Sends the held messages without waiting for the next turn, because other nodes wait for them.
+        // Sends the votes and acknowledgements that waited for this write now, and not in the next turn, because other
+        // nodes wait for them.
         outbox.handlePersisted(seq);
       },
       (error) => this.#fail(error),
@@ -214,7 +215,7 @@ export class NodeActor {
   }
 
   /**
-   * A follower rejects a revoked secret as soon as its log has the revocation, because it may be elected, and accept
+   * A follower rejects a revoked secret as soon as its log has the revocation, because it might be elected, and accept
    * commands, before it applies that entry. The leader waits until it has applied the entry, so that a client that
    * revokes its own secret still gets the answer.
    */
@@ -304,7 +305,7 @@ export class NodeActor {
   }
 
   /**
-   * Answers all requests with the reason why the node has stopped. The process may keep running after such a failure.
+   * Answers all requests with the reason why the node has stopped. The process might keep running after such a failure.
    */
   #rejectAll(batch: readonly NodeDelivery[]): void {
     const { failure } = this.reports;
@@ -364,7 +365,7 @@ export class NodeActor {
   }
 
   /**
-   * No timer fires after this, and the result of pending writes is ignored.
+   * Stops the node. No timer fires after this, and the results of pending writes are ignored.
    *
    * @param failure why the node stops by itself
    */

@@ -34,7 +34,7 @@ export interface DiscoveryOptions {
 }
 
 /**
- * Storage that another process may take over at any time, such as a database. The node is the only member of its
+ * Storage that another process can take over at any time, such as a database. The node is the only member of its
  * cluster. After a takeover, its writes fail.
  */
 export interface SharedStorage {
@@ -42,7 +42,7 @@ export interface SharedStorage {
   readonly disk: Disk;
   /** The folder of the node on that disk. */
   readonly folder: string;
-  /** The storage has lost writes, so the node has to start a new generation. */
+  /** The storage has lost writes, so the node has to start a new generation (see `membership/generation.ts`). */
   readonly needsNewGeneration: boolean;
   /**
    * Resolves if this process still owned the storage at some time after the call. For linearizable reads, this replaces
@@ -93,9 +93,12 @@ export interface NodeOptions extends ReplayOptions {
   readonly forceNewCluster?: string | undefined;
   /** A backup from which the cluster starts if none of the `members` has data, see `membership/restore.ts`. */
   readonly restore?: string | undefined;
-  /** Added to the clock when a forced or restored cluster gets its numbers, see `membership/generation.ts`. */
+  /**
+   * Added to the clock when a forced or restored cluster derives its first term and index from the time, see
+   * `membership/generation.ts`.
+   */
   readonly clockOffsetMs?: number | undefined;
-  /** The URLs of the directories. */
+  /** The URLs of the directories, the services that tell clients who leads. */
   readonly directories: readonly string[];
   readonly host: string;
   readonly port: number;
@@ -121,8 +124,9 @@ export interface NodeOptions extends ReplayOptions {
   readonly timing: Timing;
   readonly limits: Limits;
   /**
-   * Allows reads with `consistency: "lease"`. The value is the most by which one clock of the cluster may run faster than
-   * another, as a share below 1, and must be the same on all nodes. Leases make failovers slower. By default there are none.
+   * Allows reads with `consistency: "lease"`. The value says how much faster one clock of the cluster can run than
+   * another (0.01 for 1 %). It must be below 1, and the same on all nodes. Lease reads make failovers slower, and are
+   * off by default.
    */
   readonly maxClockDrift?: number | null | undefined;
   /** The largest quota that this node accepts. By default it follows from the memory of the environment. */

@@ -1,4 +1,7 @@
-/** Sends the messages of the core. Votes and acknowledgements wait until the writes on which they depend are durable. */
+/**
+ * Sends the messages of the Raft core. Votes and acknowledgements wait until the writes on which they depend are
+ * durable.
+ */
 
 import type { Message, OutgoingMessage } from "../raft/index.ts";
 import type { Peer } from "../transport/mailbox/index.ts";

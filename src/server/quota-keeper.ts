@@ -1,7 +1,8 @@
 /**
  * Keeps the quota of the replicated state (`machine/quota.ts`) at the size that fits the smallest member, and warns
- * before it is reached. Each node names the largest quota that it can hold in its hello, and the leader proposes the
- * lowest of these. While it has not heard from a member, it may lower the quota, but does not raise it.
+ * before it is reached. When a node connects, it names the largest quota that it can hold, and the leader proposes the
+ * lowest of these values. As long as the value of any member is unknown, the leader can lower the quota, but does not
+ * raise it.
  */
 
 import { WARNING_SHARE } from "../machine/index.ts";
@@ -15,10 +16,13 @@ const MiB = 1024 * 1024;
 const NODE_BYTES = 24 * MiB;
 /**
  * A node has two states while it installs a snapshot, and up to two while it writes one. The other half of the memory
- * is for the reserves, the garbage collector and the host program.
+ * is for the reserves, the garbage collector and the program in which the node runs.
  */
 const MEMORY_PER_QUOTA = 4;
-/** A warning ends when the used share of the quota has fallen by this factor, so that the events do not alternate. */
+/**
+ * A warning ends only when the used share of the quota has fallen to this fraction of the share that caused it, so that
+ * `quota-nearly-used` and `quota-has-room` do not keep alternating.
+ */
 const RELIEF_FACTOR = 0.85;
 
 /** Returns the quota that a node can hold; undefined if its memory has no limit. */
@@ -31,20 +35,26 @@ export class QuotaKeeper {
   /** How many commands were rejected while this node was the leader. */
   rejectedCount = 0;
   readonly #context: NodeContext;
-  /** The quotas that the members have named last. One that is down may come back with the same memory. */
+  /**
+   * The quota that each member has most recently named. A member that is down keeps its value, because it might come
+   * back with the same memory.
+   */
   #offers = new Map<string, number>();
-  /** The last proposal of this leader, which may not be applied yet. */
+  /** The quota that this leader has most recently proposed. It might not be applied yet. */
   #proposed: number | null = null;
   /** The warning that is in effect, and the used share of the quota below which it ends. */
   #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
-  /** The owner of the first command that was rejected since the last `run`. */
+  /** What had used up its share of the quota, for the first command that was rejected after the previous `run`. */
   #rejected: QuotaOwner | undefined;
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
-  /** Records the quotas of the members that are connected. Also on followers, which may lead when one is down. */
+  /**
+   * Records the quotas of the connected members. Followers do so too, because one of them might become the leader while
+   * a member is down.
+   */
   maintain(): void {
     const { raft, peers, quotaBytes } = this.#context;
     const offers = new Map<string, number>();
@@ -56,7 +66,7 @@ export class QuotaKeeper {
     this.#offers = offers;
   }
 
-  /** Forgets a proposal that may be lost. */
+  /** Forgets the proposed quota, because the proposal might be lost. */
   resetProposal(): void {
     this.#proposed = null;
   }
@@ -86,7 +96,10 @@ export class QuotaKeeper {
     }
   }
 
-  /** Warns after entries were applied. A very large command can be rejected before the usual share for that is reached. */
+  /**
+   * Emits the warnings about the quota, after entries were applied. A very large command can be rejected before the
+   * used share has reached `WARNING_SHARE`.
+   */
   run(): void {
     const { replica, onEvent } = this.#context;
     const rejected = this.#rejected;

@@ -1,4 +1,7 @@
-/** Builds the state of the core from the files of a node, and converts stored entries and snapshots to those of the core. */
+/**
+ * Builds the state of the Raft core from the files of a node, and converts stored entries and snapshots to the core's
+ * types.
+ */
 
 import { type ReplayOptions, Replica } from "../machine/index.ts";
 import {
@@ -142,7 +145,9 @@ export class Recovery implements LogHandler {
     };
   }
 
-  /** Returns a replica that is set up to replay this log. @param running is used in place of a new one */
+  /**
+   * Returns a replica that is set up to replay this log. @param running an existing replica to use instead of a new one
+   */
   prepareReplica(options: Pick<NodeOptions, "machine" | "onEvent"> & ReplayOptions, running?: Replica): Replica {
     const { machine, onEvent } = options;
     const replica =

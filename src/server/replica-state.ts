@@ -7,7 +7,7 @@ export type ReplicaState =
   | { readonly name: "serving" }
   /** The replica loads a snapshot of the leader, because the node's log was too far behind. */
   | { readonly name: "restoring" }
-  /** The state is wrong since the entry at `index`. The replica waits for a copy of the leader's state. */
+  /** The state became wrong at the entry at `index`. The replica waits for a copy of the leader's state. */
   | { readonly name: "diverged"; readonly index: number }
   /**
    * The replica had diverged, and an operator has chosen its state for the whole cluster. See `divergence/adoption.ts`.

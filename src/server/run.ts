@@ -171,7 +171,10 @@ async function startActor(
     if (recorded === undefined) report();
     else recorded.then(report, report);
   };
-  /** Stops the node after a disk error in a handshake. A full disk only closes the link, because space may return. */
+  /**
+   * Stops the node after a disk error while a link is verified. A full disk only closes the link, because space might
+   * become free.
+   */
   const checkDisk = (error: unknown): never => {
     if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
     throw error;
@@ -239,7 +242,8 @@ async function startActor(
     if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
     throw new ConclaveError(error.code, `${id}: ${error.message}`, { cause: error });
   }
-  // Finds the ended processes before the first command, so that a script does not wait for a lock of its own last run.
+  // Finds the ended processes before the first command, so that a script does not wait for a lock that its own previous
+  // run has left.
   if (options.processes !== undefined) await options.processes.look();
   const resources = {
     clock,
@@ -318,7 +322,7 @@ function getRaftConfig(
   { id, timing, limits, maxClockDrift = null }: NodeOptions,
   { incarnation }: IdentityFile,
 ): RaftConfig {
-  // Picks the three fields, because `timing` may be an object with further settings.
+  // Picks the three fields, because `timing` can have further settings.
   const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = timing;
   return {
     id,

@@ -71,8 +71,8 @@ export class Ticker {
     // entry.
     if (Math.abs(clock.timeMs() - time.timeMs - (clock.nowMs() - time.clockMs)) > WALL_STEP_MS) return time.clockMs;
     if (this.#resumedMs === null || !needsUptime) return time.clockMs + firstDueInMs;
-    // Ticks more often after a restart of all nodes. Such a restart loses the uptime since the last entry, and leases
-    // have to expire even if the nodes keep restarting.
+    // Ticks more often after a restart of all nodes. The time that the nodes have run after the newest entry is lost in
+    // such a restart, and leases have to expire even if the nodes keep restarting.
     return time.clockMs + Math.min(firstDueInMs, Math.max(FIRST_PROGRESS_MS, time.clockMs - this.#resumedMs));
   }
 

@@ -6,7 +6,7 @@ import type { Disk } from "../platform/runtime/environment.ts";
 const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
   error instanceof Error && "code" in error && typeof error.code === "string" && codes.includes(error.code);
 
-/** The disk is full, or the user's quota is used up. */
+/** The disk is full, or the disk quota of the system user is used up. */
 export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, ["ENOSPC", "EDQUOT"]);
 
 /** The process or the system has too many open files. */

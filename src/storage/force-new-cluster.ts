@@ -2,7 +2,7 @@
  * Replaces the data of one node by that of a new cluster with this node as its only member.
  *
  * 1. `writeNewClusterSnapshot` writes the state of the new cluster to `new-cluster-ID.snap`, which has no effect yet.
- * 2. `Identity.forceNewCluster` stores its id. From here on the directory belongs to the new cluster.
+ * 2. `IdentityFile.forceNewCluster` stores its id. From here on the data directory belongs to the new cluster.
  * 3. `installNewClusterSnapshot` deletes the old log and snapshots, and gives the new snapshot its final name. Every start
  *    calls it, so that it is completed after a crash.
  */

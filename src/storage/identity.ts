@@ -1,11 +1,12 @@
 /**
- * The identity of a node, in `identity.json`: which node of which cluster owns the data directory, and which incarnations of
- * the other members it knows.
+ * The identity of a node, in `identity.json`: which node of which cluster owns the data directory, and which
+ * incarnations of the other members it knows.
  *
- * An incarnation is a random id of a node's data. A host that has lost its disk returns under the same name with another
- * incarnation, and is not mistaken for the node that has voted before (rethinkdb#5289).
+ * An incarnation is a random id of a node's data. A node that has lost its disk returns under the same name with
+ * another incarnation, and is not mistaken for the node that has voted before (rethinkdb#5289).
  *
- * The version in this file is that of the whole directory: it also covers the names of the files, and files without content.
+ * The format version in this file applies to the whole data directory: it also covers the names of the files, and files
+ * without content.
  */
 
 import { crc32 } from "node:zlib";
@@ -38,14 +39,14 @@ const identitySchema = v.strictObject({
   clusterId: v.nullable(v.string()),
   /** Id, URL and priority of the members with which the cluster started; none if this node joins an existing cluster. */
   initialMembers: v.array(v.tuple([v.string(), v.string(), v.number()])),
-  /** The last URL of this node. A node that is not in the configuration finds it here at its next start. */
+  /** The most recent URL of this node. A node that is not in the configuration finds it here at its next start. */
   url: v.nullable(v.string()),
   /** Whether every other member has registered this incarnation. */
   admitted: v.boolean(),
   /** Whether this node was removed from the cluster. It must not start again with this data. */
   removed: v.boolean(),
   /**
-   * Whether this node has created its log, so that a missing log counts as damage. An entry in `members` shows that
+   * Whether this node has created its log, so that a missing log counts as damage. A non-empty `members` shows that
    * too.
    */
   hasLog: v.boolean(),
@@ -78,7 +79,7 @@ export interface NewCluster {
   readonly clusterId: string;
   readonly incarnation: string;
   readonly member: InitialMember;
-  /** Whether the node may lead at once. */
+  /** Whether the node is allowed to vote and lead at once, see `Raft.isAdmitted`. */
   readonly admitted: boolean;
 }
 
@@ -221,8 +222,7 @@ export class IdentityFile {
 
   /**
    * Records that the log exists, so that a later start notices if the log is lost. Only a node that starts alone needs
-   * this. On other nodes, the registered members show that there was a log. With a full disk, the next start tries
-   * again.
+   * this. On other nodes, the stored `members` show that there was a log. With a full disk, the next start tries again.
    * @throws ConclaveError `DISK_FAILED`
    */
   async markLogCreated(): Promise<void> {
@@ -275,7 +275,8 @@ export class IdentityFile {
 
   /** Stores the watermarks of the other members durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   async storeObserved(members: readonly ObservedMember[]): Promise<void> {
-    // Also records that the log exists, because a node that has joined later has no registered members that show it.
+    // Also records that the log exists, because a node that has joined later has no stored `members` that would show
+    // it.
     await this.#change((stored) => (stored.hasLog || stored.members.length > 0 ? null : { hasLog: true }));
     await this.#write(async () => {
       const observation = { sequence: this.#observation.sequence + 1, members };

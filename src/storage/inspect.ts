@@ -65,7 +65,7 @@ export interface Inspection extends LogReport {
   readonly identity: NodeIdentity;
   /** Oldest first. */
   readonly snapshots: readonly SnapshotReport[];
-  /** The entry since which the state of this node differs from that of the majority; null if it does not. */
+  /** The index at which the state of this node has diverged from the majority's; null if it has not. */
   readonly divergedAt: number | null;
   /**
    * The first damage that keeps the node from starting: in the log, in the newest snapshot, or a gap between the two. The
@@ -272,7 +272,7 @@ class ValidEntries {
   /** @throws RangeError if the entry leaves a gap */
   add(index: number, term: number): void {
     if (index > this.#last + 1) throw new RangeError(`entry ${index} follows entry ${this.#last}`);
-    // An entry may replace an entry from before the oldest segment, which moves the base back.
+    // An entry can replace an entry from before the oldest segment, which moves the base back.
     this.#base = Math.min(this.#base, index - 1);
     while ((this.#runs.at(-1)?.first ?? 0) >= index) this.#runs.pop();
     if (this.#runs.at(-1)?.term !== term) this.#runs.push({ term, first: index });

@@ -23,7 +23,7 @@ export function watchForMissingFiles(
 ): Timer {
   let timer: Timer | null = null;
   /**
-   * A file counts as missing only if two listings in a row lack it, because one listing may miss a file that is being
+   * A file counts as missing only if two listings in a row lack it, because one listing can miss a file that is being
    * replaced.
    */
   const check = async (suspects: readonly string[]): Promise<void> => {

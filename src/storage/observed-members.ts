@@ -3,8 +3,8 @@
  * `observed-1.json`.
  *
  * The watermarks change every second, so the two files are overwritten in turns, instead of being replaced by a rename.
- * That needs only one flush, and no file vanishes while the directory is being copied. If a crash damages one file, the
- * other file has the previous content.
+ * That needs only one flush, and no file vanishes while the data directory is being copied. If a crash damages one
+ * file, the other file has the previous content.
  */
 
 import { crc32 } from "node:zlib";

@@ -1,4 +1,4 @@
-/** Writes, reads and verifies one snapshot file, without ever holding more than one piece in memory. */
+/** Writes, reads and verifies one snapshot file, as a stream, so that the whole snapshot is never in memory. */
 
 import { ByteWriter } from "../platform/codec/bytes.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";

@@ -22,7 +22,9 @@ import type { EntryId } from "./wal-format.ts";
 export interface IncomingSnapshot extends EntryId {
   /** The size of its file. */
   readonly bytes: number;
-  /** Identifies the file. Another node's snapshot of the same entry may differ, and can't be used to resume a transfer. */
+  /**
+   * Identifies the file. Another node's snapshot of the same entry can differ, and can't be used to resume a transfer.
+   */
   readonly id: string;
 }
 
@@ -32,8 +34,8 @@ export interface ReceiverPaths {
   /** The name while the snapshot is being received. */
   readonly partial: string;
   /**
-   * The name during the flush. A start deletes a file with this name, because its content is uncertain after a failed
-   * flush.
+   * The name during the flush. The next start of the node deletes a file with this name, because its content is
+   * uncertain after a failed flush.
    */
   readonly draft: string;
   readonly final: string;
@@ -59,7 +61,7 @@ export class SnapshotReceiver {
   #progress: SnapshotProgress;
   #offset: number;
   #isClosed = false;
-  /** The last call. Each call waits for the previous call, so that they run in order. */
+  /** The most recent call. Each call waits for the previous call, so that they run in order. */
   #running: Promise<unknown> = Promise.resolve();
 
   private constructor(parts: Parts, file: DiskFile, progress: SnapshotProgress, offset: number) {

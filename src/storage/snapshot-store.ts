@@ -68,11 +68,11 @@ export class SnapshotStore {
   }
 
   /**
-   * Opens the snapshots in an existing folder. Deletes what a crash has left of a snapshot that was being written, and keeps
-   * a partially received one. Reads only the start and the end of each file.
+   * Opens the snapshots in an existing folder. Deletes what a crash has left of a snapshot that was being written, and
+   * keeps a partially received one. Reads only the start and the end of each file.
    *
-   * @throws ConclaveError `DATA_CORRUPT` with file and offset if the newest snapshot is damaged: the log after an older one
-   * may have been deleted. `DATA_TOO_NEW`, `DISK_FAILED`
+   * @throws ConclaveError `DATA_CORRUPT` with file and offset if the newest snapshot is damaged. An older snapshot is
+   * no substitute, because the log after it might have been deleted. `DATA_TOO_NEW`, `DISK_FAILED`
    */
   static async open(disk: Disk, folder: string, options: SnapshotOptions): Promise<SnapshotStore> {
     const store = new SnapshotStore(disk, folder, options);
@@ -122,8 +122,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Deletes the snapshots before `index`, and then the record of `markDiverged`. The snapshot at `index` and all newer ones must
-   * have the right state.
+   * Deletes the snapshots before `index`, and then the file that `markDiverged` has created. The snapshot at `index`
+   * and all newer ones must have the right state.
    *
    * @returns the indexes of the deleted snapshots
    * @throws ConclaveError `DISK_FAILED`; it can be called again
@@ -234,7 +234,7 @@ export class SnapshotStore {
 
   /**
    * Deletes the snapshots that are not in `indexes`. Keeps snapshots that are newer than all of `indexes`, because the
-   * caller may not know the newest snapshot yet.
+   * caller might not know the newest snapshot yet.
    * @throws ConclaveError `DISK_FAILED`; it can be called again
    */
   keepOnly(indexes: ReadonlySet<number>): Promise<void> {
@@ -243,7 +243,8 @@ export class SnapshotStore {
   }
 
   async #load(): Promise<void> {
-    // Makes the file names durable. If the previous process was killed, they may exist only in the system's cache.
+    // Makes the file names durable. If the previous process was killed, they might exist only in the cache of the
+    // operating system.
     await this.#disk.syncFolder(this.#folder);
     const names = await this.#disk.list(this.#folder);
     for (const name of names) if (DRAFT.test(name)) await this.#remove(name);

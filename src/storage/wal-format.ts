@@ -73,8 +73,8 @@ export interface RecordHandler {
 /** Receives a whole log when it is opened. */
 export interface LogHandler extends RecordHandler {
   /**
-   * Called first, unless the log is empty, with the last entry before the oldest segment. Later records may overwrite that
-   * entry and older ones.
+   * Called first, unless the log is empty, with the last entry before the oldest segment. Later records can overwrite
+   * that entry and older ones.
    */
   base(index: number, term: number): void;
 }

@@ -39,7 +39,7 @@ export class WalIndex implements RecordHandler {
   #frameOffset = 0;
   #last: EntryId = { index: 0, term: 0 };
   #state: StoredState | null = null;
-  /** The last reset has discarded the entries up to this index. */
+  /** The most recent reset has discarded the entries up to this index. */
   #resetIndex = 0;
 
   /** The state of the log after its last frame, which the header of the next segment repeats. */
@@ -76,7 +76,7 @@ export class WalIndex implements RecordHandler {
     return found === undefined ? null : { segment, start: found.headerBytes, end: found.end };
   }
 
-  /** Returns the last known position at or before an entry; null if the entry is older than the log. */
+  /** Returns the nearest indexed position at or before an entry; null if the entry is older than the log. */
   find(index: number): EntryPosition | null {
     return this.#positions.findLast((position) => position.index <= index) ?? null;
   }

@@ -6,8 +6,9 @@
  *
  * **Damage.** Any other invalid frame was durable once. The log does not open, and the error names file and offset.
  *
- * A frame is written only after the previous one is durable. So an invalid frame before a valid one is damage, and an invalid
- * frame at the end is a torn write. `Wal.close` adds an empty last frame, so that damage to the last records is detected, too.
+ * A frame is written only after the previous one is durable. So an invalid frame before a valid one is damage, and an
+ * invalid frame at the end is a torn write. `Wal.close` adds an empty last frame, so that damage to the final records
+ * is not mistaken for a torn write.
  */
 
 import type { DiskFile } from "../platform/runtime/environment.ts";
@@ -139,9 +140,9 @@ const toBoth = (first: RecordHandler, second: RecordHandler): RecordHandler => (
 });
 
 /**
- * Makes the last frame durable. If the previous process was killed, or its flush failed, the frame may exist only in the
- * cache of the system. After a failed flush, another flush may report success without writing anything, so the frame is
- * written again first.
+ * Makes the last frame durable. If the previous process was killed, or its flush failed, the frame might exist only in
+ * the cache of the operating system. After a failed flush, another flush can report success without writing anything,
+ * so the frame is written again first.
  */
 async function rewriteLastFrame(
   { disk, folder }: DataFolder,

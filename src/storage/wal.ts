@@ -51,7 +51,9 @@ export interface WalOptions {
   readonly onFull?: (isFull: boolean) => void;
 }
 
-/** The most bytes of appends that are combined in one frame. A larger frame would delay the first appends in it. */
+/**
+ * The maximum size up to which appends are combined in one frame. A larger frame would delay the first appends in it.
+ */
 const MAX_FRAME_BYTES = 4 * 1024 * 1024;
 /**
  * A good value for `reserveBytes`. Writing it takes less than a millisecond, and it has room for hundreds of frames.
@@ -81,7 +83,7 @@ export class Wal {
   #pendingSegment: DiskFile | null = null;
   /** The newest segment has space up to this offset. */
   #reservedTo: number;
-  /** The index of the last appended entry, durable or not. */
+  /** The index of the most recently appended entry, durable or not. */
   #lastAppended: number;
   #pendingAppends: PendingAppend[] = [];
   #flushing: Promise<void> | null = null;
@@ -323,7 +325,7 @@ export class Wal {
     }
   }
 
-  /** Truncates reserved space. A crash may undo that, which does no harm. */
+  /** Truncates reserved space. A crash can undo that, which does no harm. */
   async #releaseReserved(file: DiskFile): Promise<void> {
     const { end } = this.#index;
     if (this.#reservedTo > end) await file.truncate(end);

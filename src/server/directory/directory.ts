@@ -1,6 +1,7 @@
 /**
- * The directory actor: registers names, and pushes leader changes to its subscribers. It keeps everything in memory: after a restart
- * the nodes register again. The cluster works without a directory, and does not depend on what it says.
+ * The actor of the directory, the service that tells clients who leads. It registers the names and URLs of processes,
+ * and pushes leader changes to its subscribers. It keeps everything in memory: after a restart the nodes register
+ * again. The cluster works without a directory, and does not depend on what it says.
  */
 
 import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -41,7 +42,7 @@ export interface DirectoryParts {
   onEvent(event: DirectoryEvent): void;
 }
 
-/** Name and URL of a process, as in its hello. */
+/** The name and the URL of a process, as it sends them when it connects (`Hello`). */
 type ProcessAddress = Pick<Peer["hello"], "name" | "url">;
 
 const MAX_NAMES = 10_000;
@@ -53,7 +54,7 @@ export function directoryActor(
   { ownerOf, onEvent }: DirectoryParts,
 ): Behaviour<DirectoryMessage, DirectoryAnswer, DirectoryInput> {
   const entries = new Map<string, DirectoryEntry & { readonly owner: Peer | null }>();
-  /** The URLs of the members that a node has last reported, with the log index of that configuration. */
+  /** The URLs of the members in the newest configuration that a node has reported, with its log index. */
   let nodes: { readonly index: number; readonly urls: ReadonlyMap<string, string> } | null = null;
   /**
    * The incarnation of each node that has connected from its known URL. With it, the node is recognized at a new URL.

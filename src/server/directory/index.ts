@@ -1,4 +1,4 @@
-/** The directory, which knows the addresses of the nodes and the current leader. */
+/** The directory: a service that knows the addresses of the nodes and the current leader. */
 
 export type { DirectoryEvent } from "./directory.ts";
 export { type DirectoryOptions, type RunningDirectory, startDirectory } from "./start.ts";

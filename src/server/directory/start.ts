@@ -30,8 +30,8 @@ export interface RunningDirectory {
 }
 
 /**
- * Starts a directory, from which clients and nodes learn the current leader. `join` starts those that the configuration assigns to
- * its node.
+ * Starts a directory, from which clients and nodes learn the current leader. `join` starts the directories that the
+ * configuration assigns to its node.
  *
  * @throws ConclaveError `ADDRESS_IN_USE`
  */

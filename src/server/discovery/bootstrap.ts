@@ -16,7 +16,8 @@ const MAX_ANSWER_MS = 20_000;
 /** The longest wait until the replica leads. It may have to restore a large backup. */
 const MAX_START_MS = 300_000;
 /**
- * The longest time in which nothing listens at the replica's address. The replica does not listen while it restarts.
+ * How long to keep waiting while nothing listens at the replica's address. The replica does not listen while it
+ * restarts.
  */
 const MAX_SILENT_MS = 20_000;
 const POLL_MS = 100;
@@ -25,7 +26,7 @@ export interface StartClusterOptions {
   readonly environment: ClientEnvironment;
   readonly resolver: Pick<Resolver, "lookup">;
   readonly urls: readonly string[];
-  /** The id of the replica whose data a forced cluster gets. */
+  /** The id of the replica from whose data a new cluster is forced. */
   readonly forceNewCluster?: string | undefined;
 }
 

@@ -29,8 +29,8 @@ export function keepsVote({ raft, state, discovery }: NodeContext): boolean {
 }
 
 /**
- * Asks the leader to remove this replica. Resolves when the replica is removed, when it is the last member, or when the
- * time is up. In the last two cases, a later call tries again.
+ * Asks the leader to remove this replica. Resolves when the replica is removed, when it is the only member left, or
+ * when the time is up. In the last two cases, a later call tries again.
  */
 export async function leaveCluster(context: NodeContext, discovery: Discovery, addresses: Addresses): Promise<void> {
   const { clock, raft, peers, state, onEvent } = context;
@@ -52,8 +52,8 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
       () => false,
     );
     if (isAnswered && asked?.url !== context.url) return state.stepMember("removed");
-    // This replica has answered itself, so it is the last voter. It waits if a new replica is about to join, because
-    // the new replica would be the only one to keep the data.
+    // This replica has answered itself, so it is the only voter left. It waits if a new replica is about to join,
+    // because the new replica would be the only one to keep the data.
     if (isAnswered && !(await discovery.findsNewReplica())) {
       if (keepsVote(context)) break;
       return;

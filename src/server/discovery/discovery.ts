@@ -31,12 +31,12 @@ import {
 
 /**
  * The pause between two searches is `SETTLED_MS` with a leader, and `UNSETTLED_MS` without one. It is at least
- * `ADDRESS_MS` for each address, because each address costs a handshake.
+ * `ADDRESS_MS` for each address, because each address costs a new connection.
  */
 const SETTLED_MS = 5_000;
 const UNSETTLED_MS = 500;
 const ADDRESS_MS = 100;
-/** A replica that stops waits this long for the answer of `claim`. */
+/** A replica that stops waits this long for the result of the option `claim`. */
 const MAX_CLAIM_MS = 5_000;
 /**
  * The longest time that a new replica needs to restart its node after it has found the cluster, even with a slow disk.
@@ -54,16 +54,19 @@ export class Discovery {
   readonly #addressBook: Addresses;
   readonly #conflicts: Pick<Conflicts, "stopAsSuperseded" | "stopAsCopy">;
   readonly #applier: Pick<Applier, "isPaused">;
-  /** The last answer from each address. While there is a leader, connected members are not asked, and have no entry. */
+  /**
+   * The most recent answer from each address. While there is a leader, connected members are not asked, and are not in
+   * this map.
+   */
   readonly #findings = new Map<string, Finding>();
-  /** The addresses of the last complete search; null before that, and if the name service has failed. */
+  /** The addresses of the most recent complete search; null before the first one, and if the DNS lookup has failed. */
   #addresses: readonly string[] | null = null;
   #lookupFailure = "";
   /** The time since which the DNS name has listed this replica's address; null if it does not list it. */
   #listedMs: number | null = null;
-  /** The URL of the last member that has contacted this replica while this replica had no data. */
+  /** The URL of the member that most recently contacted this replica while this replica had no data. */
   #foundBy: string | null = null;
-  /** The id of the second cluster in the last event. */
+  /** The id of the cluster that `second-cluster` was last emitted for, so that the event is not repeated. */
   #reportedCluster: string | null = null;
   #claim: { readonly state: "open" | "asked" | "lost"; readonly failure?: string } = { state: "open" };
 
@@ -95,7 +98,7 @@ export class Discovery {
 
   /**
    * Describes this replica to a process that searches for replicas.
-   * @param member the URL of the sender, if it belongs to a cluster. It is remembered, because DNS may not list it
+   * @param member the URL of the sender, if it belongs to a cluster. It is remembered, because DNS might not list it
    */
   answerSearch(member: string | null): ReplicaDescription {
     if (member !== null && this.#context.raft.log.lastIndex === 0) this.#foundBy = normalUrl(member);
@@ -143,8 +146,8 @@ export class Discovery {
   }
 
   /**
-   * The replicas that belong to another cluster. After a forced cluster, those of the old generation do not count,
-   * because they are about to stop.
+   * The replicas that belong to another cluster. After a new cluster was forced, the replicas of the old cluster do not
+   * count, because they are about to stop.
    */
   get foreign(): ReplicaDescription[] {
     const own = this.#context.identity.clusterId;
@@ -163,8 +166,8 @@ export class Discovery {
 
   /**
    * Whether this is the first start of the cluster, as far as this replica can know: DNS lists this replica, and no
-   * other address has, or may have, a cluster. Such a replica is ready, so that the first deployment can finish before
-   * an operator bootstraps the cluster.
+   * other address has, or might have, a cluster. Such a replica is ready, so that the first deployment can finish
+   * before an operator bootstraps the cluster.
    *
    * The replica first waits for `FOUND_MS`, because an outdated DNS answer may list only its own address, which a
    * member had before.

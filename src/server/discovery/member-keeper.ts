@@ -82,7 +82,7 @@ export class MemberKeeper {
 
   /**
    * Queues a request to remove a replica.
-   * @param term the replica's term. A leader of an earlier term rejects the request, because it may not know that the
+   * @param term the replica's term. A leader of an earlier term rejects the request, because it might not know that the
    * replica is a voter
    */
   leave(id: string, term: number, answer: Answer<NodeAnswer>): void {
@@ -93,7 +93,10 @@ export class MemberKeeper {
     this.#leaving.set(id, answer);
   }
 
-  /** Submits the membership change that is due, if any. Called at every maintenance, and so with every heartbeat. */
+  /**
+   * Submits the membership change that is due, if any. Called at every maintenance (see `maintenance.ts`), and so with
+   * every heartbeat.
+   */
   maintain(): void {
     const { raft, peers, discovery } = this.#context;
     const { role, config } = raft;
@@ -106,13 +109,13 @@ export class MemberKeeper {
       return;
     }
     const configuration = getConfiguration(raft);
-    // A leaving leader with a diverged follower accepts no more commands, because each could make its successor diverge
-    // again.
+    // A leaving leader with a diverged follower accepts no more commands, because each command could make the repaired
+    // follower diverge again before it takes over.
     if (peers.isAnyDiverged && this.#leaving.has(config.id)) this.#context.state.stepReplica({ type: "close" });
     if (!canChangeMembers(raft, role) || isJoint(configuration) || role.transfer !== null) return;
     for (const id of this.#leaving.keys()) if (findMember(configuration, id) === undefined) this.#release(id);
-    // A leaving leader without a pending request of its own may stop at any time. So it makes no more changes, because
-    // no other replica must depend on it.
+    // A leaving leader that has no request in `#leaving` might stop at any moment. So it makes no more changes, because
+    // they could make other replicas depend on it.
     if (this.#context.state.member === "leaving" && !this.#leaving.has(config.id)) return;
     const members = configuration.members.toSorted((a, b) => Number(b.id === config.id) - Number(a.id === config.id));
     const candidates = members.map((member) => this.#describe(member));
@@ -154,7 +157,7 @@ export class MemberKeeper {
   }
 
   /**
-   * Whether the chosen voters have responded since `sinceMs`. A host that has just failed still looks healthy, so a
+   * Whether the chosen voters have responded since `sinceMs`. A replica that has just crashed still looks healthy, so a
    * change waits until each chosen voter has either responded or become unhealthy. A majority of the present voters has
    * to respond too, because otherwise the change could not be committed.
    */

@@ -61,7 +61,8 @@ export async function resolveAll(
 ): Promise<{ readonly resolved: string[]; readonly failure: string | null }> {
   const resolved: string[] = [];
   let failure: string | null = null;
-  // Resolves one name at a time, because each lookup takes a thread from the pool that the program also uses.
+  // Resolves one name at a time, because each lookup takes a thread from Node's thread pool, which the program also
+  // uses.
   for (const url of urls) {
     const host = hostIn(url);
     try {
@@ -104,7 +105,7 @@ export async function describeReplicaAt(
 export const isVacant = (finding: Finding): boolean =>
   finding.replica === null && finding.failure.includes(NOTHING_LISTENS);
 
-/** The most addresses that a message lists. */
+/** The maximum number of addresses that an error message lists. */
 const MAX_LISTED = 5;
 
 /** Lists the addresses that have not answered, with the reasons. */

@@ -26,10 +26,12 @@ export function chooseVoters(members: readonly VoterCandidate[]): VoterCandidate
   const proven = ranked.filter(({ state }) => state === "proven").length;
   // Changes nothing with fewer than two healthy replicas, for example while all replicas replay their logs.
   if (!isHandover && healthy < 2) return voters;
-  // When the last proven replica leaves, it can't wait for another to become proven, so healthy replicas are trusted.
+  // When the only proven replica leaves, it can't wait for another to become proven, so healthy replicas count as
+  // proven.
   const trusted = isHandover && proven === 0 ? healthy : proven;
   const isAllowed = (count: number): boolean => {
-    // Five voters need five good replicas: with one unhealthy voter, they tolerate no more failures than three do.
+    // Five voters need five proven replicas, or five healthy ones if there are five voters already. With one unhealthy
+    // voter, five tolerate no more failures than three do.
     if (count === 5 && (voters.length < 5 ? proven : healthy) < 5) return false;
     // Keeps the present number of voters, because even an unproven or unhealthy voter is better than none.
     if (!isHandover && count <= voters.length) return true;
@@ -37,7 +39,8 @@ export function chooseVoters(members: readonly VoterCandidate[]): VoterCandidate
   };
   const count = [5, 3, 2, 1].find((one) => one <= ranked.length && isAllowed(one)) ?? 0;
   if (2 * trusted > count) return ranked.slice(0, count);
-  // Without a proven majority, no unproven learner replaces a voter, because an unhealthy voter may only be restarting.
+  // Without a proven majority, no unproven learner replaces a voter, because an unhealthy voter might just be
+  // restarting.
   return rank(members.filter(({ isVoter, state }) => isVoter || state === "proven")).slice(0, count);
 }
 

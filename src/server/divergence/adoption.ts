@@ -19,7 +19,7 @@ import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { StateRepair } from "./state-repair.ts";
 
 /**
- * The operator's decision expires after this many election timeouts, because a node with the right state may return
+ * The operator's decision expires after this many election timeouts, because a node with the right state might return
  * later.
  */
 const ELECTION_TIMEOUTS = 3;
@@ -118,7 +118,9 @@ export class Adoption {
     this.#context.state.stepReplica({ type: "adoption-started" });
   }
 
-  /** Writes the decision to the log, and the state to a snapshot, because a replay could give another state. */
+  /**
+   * Writes the decision to the log, and the state to a snapshot, because a replay of the log could give another state.
+   */
   async #commit(): Promise<number> {
     const node = this.#context.raft.config.id;
     await new Promise((ok, fail) => this.#parts.proposals.propose({ type: "adopt-state", node }, { ok, fail }));
@@ -149,7 +151,7 @@ export class Adoption {
   }
 }
 
-/** Uses a code after which clients do not retry, because each attempt would add an entry to the log. */
+/** Uses an error code after which clients do not retry, because each attempt would add an entry to the log. */
 const adoptionFailed = (reason: string): ConclaveError =>
   new ConclaveError("TRANSFER_FAILED", `The adoption has failed, and can be repeated. ${reason}`);
 

@@ -1,5 +1,5 @@
 /**
- * The node's part in checking that the commands of users' machines have the same outcomes on all nodes. See
+ * The node's part in checking that the commands of user-defined state machines have the same outcomes on all nodes. See
  * `machine/outcomes.ts`.
  *
  * The leader writes the hashes of its outcomes to the log, in entries called records, one record at a time. It answers
@@ -18,7 +18,7 @@ import type { Proposals } from "../requests/proposals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { StateRepair } from "./state-repair.ts";
 
-/** The time in which a leader usually writes the record of a command. */
+/** The time within which a leader usually writes the record of a command's outcome. */
 const RECORD_MS = 40;
 /** An upper bound for the size of one hash in a record, together with the longest name of a machine. */
 const HASH_BYTES = 256;
@@ -43,7 +43,8 @@ export class OutcomeCheck {
   readonly #hasOutcomes: boolean;
   #trialsResetMs = Number.NEGATIVE_INFINITY;
   /**
-   * The last index of the log when this node started. The previous process may have run the commands up to that index.
+   * The last index of the log when this node started. The previous process of this node might have run the commands up
+   * to that index.
    */
   readonly #startIndex: number;
   /** The time until which the node delays the replay of its log, see `#resumeReplay`. Null once the replay runs. */
@@ -60,7 +61,7 @@ export class OutcomeCheck {
     this.#hasOutcomes = replica.hasOutcomes;
     this.#alarm = new Alarm(context.timers, requestAdvance);
     this.#startIndex = raft.log.lastIndex;
-    // With `acceptReplay`, a node that has other members may accept a different outcome at any index, because it then
+    // With `acceptReplay`, a node that has other members accepts a different outcome at any index, because it then
     // copies the leader's state, and no write is lost. Only a node that is alone is limited to the index in the option.
     const canCopy = replica.outcomes.options.acceptReplay !== undefined && !isAlone(raft);
     replica.outcomes.isReplayAccepted = canCopy || state.divergedAt !== null;
@@ -71,7 +72,7 @@ export class OutcomeCheck {
     parts.applier.pause();
   }
 
-  /** Whether outcomes wait for their record, or the replay waits. */
+  /** Whether outcomes wait for their record, or the replay of the log is paused. */
   get hasWork(): boolean {
     return this.#pausedUntilMs !== null || Number.isFinite(this.#context.replica.outcomes.firstPendingIndex);
   }
@@ -128,7 +129,7 @@ export class OutcomeCheck {
 
   /**
    * Called before a leader stops. Waits until all commands in its log have a record, but at most for an election
-   * timeout. Without a record, the next start would report that a command may never have ended.
+   * timeout. Without a record, the next start would emit `command-resumed`, a warning that a command might hang.
    */
   async finish(): Promise<void> {
     const { clock, raft, replica } = this.#context;
@@ -194,8 +195,8 @@ export class OutcomeCheck {
 
   /**
    * Ends the pause before the replay, once the log has records for all commands from before the start, or the time is
-   * up. The leader usually has these records, unless all nodes have stopped. With them, the node does not have to
-   * report that a command may never have ended.
+   * up. The leader usually has these records, unless all nodes have stopped. With them, the node does not have to emit
+   * `command-resumed`, a warning that a command might hang.
    */
   #resumeReplay(untilMs: number): void {
     const { clock, raft } = this.#context;

@@ -13,7 +13,7 @@ export class OutcomeRecords {
   through = 0;
   /** The newest record, until `OutcomeCheck` has compared it. */
   newest: Entry | null = null;
-  /** The commands that a leader has skipped, each with the index of its record. */
+  /** The ids of the commands that a leader has skipped (option `skipCommands`), each with the index of its record. */
   readonly skipped = new Map<string, number>();
 
   /** Emits `command-resumed` for a command from before the start, unless a record shows that the command has ended. */

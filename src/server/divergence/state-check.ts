@@ -30,7 +30,7 @@ export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
 const LOG_SHARE = 0.75;
 /** The time between checks if the log grows slowly. */
 const MAX_INTERVAL_MS = 3_600_000;
-/** The most digests that are kept for each node. */
+/** The maximum number of digests that are kept for each node. */
 const MAX_DIGESTS = 4;
 
 const BUSY_RETRY_MS = 250;
@@ -51,12 +51,12 @@ export class StateCheck {
   #computation: Computation | null = null;
   /** A digest of this node that is not sent yet, because the outcomes before its index are not checked yet. */
   #unpublished: StateDigest | null = null;
-  /** The growth of the log since the last check, and the time of that check. */
+  /** The growth of the log since the previous check, and the time of that check. */
   #bytes = 0;
   #checkedMs: number;
   #isProposed = false;
   #agreedIndex = 0;
-  /** The index of the last check at which no majority agreed; null if a majority has agreed since. */
+  /** The index of the most recent check at which no majority agreed; null if a majority has agreed at a later check. */
   #disputedIndex: number | null = null;
   /**
    * The indexes of the checks that can't be decided without the missing digests. `#unclear` has the checks since the
@@ -76,7 +76,10 @@ export class StateCheck {
     return this.#disputedIndex === null ? "sound" : "disputed";
   }
 
-  /** Whether the leader has to propose a check. Returns true once, and then false until the check is applied or may be lost. */
+  /**
+   * Whether the leader has to propose a check. Returns true once, and then false until the check is applied or
+   * `resetProposal` is called.
+   */
   isDue(): boolean {
     const { clock, limits, raft } = this.#context;
     if (this.#isProposed || this.#bytes === 0 || getConfiguration(raft).members.length === 1) return false;
@@ -106,7 +109,7 @@ export class StateCheck {
     this.#compare(digest.index);
   }
 
-  /** The state was replaced or adopted, so earlier digests of this node are void. */
+  /** Forgets the digests of this node, because its state was replaced or adopted. */
   reset(): void {
     this.#digests.delete(this.#context.raft.config.id);
     this.#agreedIndex = 0;
@@ -115,12 +118,12 @@ export class StateCheck {
     this.#cancel();
   }
 
-  /** Sends the digests of this node over a new link. Those that were sent before may be lost. */
+  /** Sends the digests of this node over a new link. The digests that were sent over the old link might be lost. */
   sendAll(peer: Peer): void {
     for (const digest of this.#own) this.#context.peers.send(peer, digest);
   }
 
-  /** Forgets a proposal that may be lost with its leader. */
+  /** Forgets the proposed check, because it might have been lost in a change of the leader. */
   resetProposal(): void {
     this.#isProposed = false;
   }
@@ -217,7 +220,7 @@ export class StateCheck {
   /**
    * Compares the digests at `index`, if this node has computed its own.
    *
-   * @param isOverdue does not wait any longer for missing digests
+   * @param isOverdue true to stop waiting for missing digests
    */
   #compare(index: number, isOverdue = false): void {
     const { raft, onEvent } = this.#context;

@@ -1,7 +1,7 @@
 /**
- * Repairs a node whose replicated state has diverged. Its log is right, so it still votes and stores entries, but it never
- * leads. It marks its disk, so that a restart continues the repair, and copies the state of the leader. Without a leader it
- * waits: for a node that has not diverged, or for an operator (`adoption.ts`).
+ * Repairs a node whose replicated state has diverged. Its log is right, so it still votes and stores entries, but it
+ * never leads. It writes a mark to its disk, so that a restart continues the repair, and copies the state of the
+ * leader. Without a leader it waits: for a node that has not diverged, or for an operator (`adoption.ts`).
  */
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -24,13 +24,16 @@ export class StateRepair {
   readonly #context: NodeContext;
   readonly #snapshots: Pick<Snapshots, "replaceState" | "take">;
   readonly #alarm: Alarm;
-  /** The last pending write of the disk's mark of divergence. The next write waits for it. */
+  /** The most recent write that sets or clears the mark of divergence on the disk. The next write waits for it. */
   #writing: Promise<unknown> = Promise.resolve();
   /** The earliest time of the next attempt; Infinity during one. */
   #nextMs = 0;
   #failures = 0;
   #lastReason = "";
-  /** Whether this node has led a diverged follower since its start. If so, it was the source of a repair. */
+  /**
+   * Whether this node has been the leader of a diverged follower at any time after its start. If so, it was the source
+   * of a repair.
+   */
   #isSource = false;
 
   constructor(context: NodeContext, snapshots: Pick<Snapshots, "replaceState" | "take">) {
@@ -72,9 +75,9 @@ export class StateRepair {
   }
 
   /**
-   * Called before the node stops. Saves a snapshot if this node was the source of a repair, because it may have the
-   * only right state, and a replay of the log may not give that state again. The node does so even if it no longer
-   * leads, since its followers may only be restarting.
+   * Called before the node stops. Saves a snapshot if this node was the source of a repair, because it might have the
+   * only right state, and a replay of the log might not give that state again. The node does so even if it no longer
+   * leads, because its followers might just be restarting.
    */
   async saveIfSource(): Promise<void> {
     if (this.#isSource) await this.#snapshots.take().catch(() => {}); // `SnapshotWriter` reports a failure.

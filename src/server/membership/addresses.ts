@@ -27,7 +27,7 @@ export class Addresses {
   readonly #links = new Map<string, () => void>();
   #discovered: readonly NodeAddress[] = [];
   readonly #introduced = new WeakMap<Peer, readonly NodeAddress[]>();
-  /** The URL of the leader, if the node that was asked last has answered `NOT_LEADER` with that URL. */
+  /** The URL of the leader, if the most recent `askLeader` was answered with `NOT_LEADER` and that URL. */
   #redirect: string | null = null;
   #attempts = 0;
 
@@ -69,12 +69,12 @@ export class Addresses {
       actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" });
     }
     // Tells each connected node the URLs of the other connected nodes. A member that has moved and a member that was
-    // added later may not know each other's URL, while this node reaches both.
+    // added later might not know each other's URL, while this node reaches both.
     const connected = this.#connected.slice(0, MAX_PEERS);
     if (connected.length > 1) for (const peer of peers.all) peers.send(peer, { type: "peers", peers: connected });
   }
 
-  /** Whether the last answer to `askLeader` has named another node as the leader. */
+  /** Whether the most recent answer to `askLeader` has named another node as the leader. */
   get isRedirected(): boolean {
     return this.#redirect !== null;
   }
@@ -93,7 +93,7 @@ export class Addresses {
     const asked = this.#context.actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).ask(message, options);
     const answer = asked.catch((error: unknown) => {
       const leader = hasCode(error, "NOT_LEADER") ? leaderUrlIn(error.details["view"]) : null;
-      // Ignores a redirect to this node itself: the other node may not know yet that this node has stepped down.
+      // Ignores a redirect to this node itself: the other node might not know yet that this node has stepped down.
       if (leader !== this.#context.url) this.#redirect = leader;
       throw error;
     });

@@ -24,7 +24,10 @@ import type { Watermarks } from "./watermarks.ts";
 
 type OtherCluster = Extract<Conflict, { type: "other-cluster" }>;
 
-/** A twin is a second process with the same data. If it does not answer within this time, the node has only moved. */
+/**
+ * A twin is a second process with the same data. If the old process does not answer within this time, the node counts
+ * as having moved.
+ */
 const TWIN_TIMEOUT_MS = 2_000;
 
 export class Conflicts {
@@ -61,8 +64,8 @@ export class Conflicts {
     if (clusterId === null || !isMember || peers.isLinked(hello.name)) return;
     const isLater = isSuccessor(other, clusterId);
     if (isLater) this.#replaced.add(hello.name);
-    // This node yields to a forced cluster at once, but to a restored cluster only if that has a majority of the
-    // members. A minority may only have lost its disks while the option `restore` was still set.
+    // This node yields to a forced cluster at once, but to a restored cluster only if that cluster has a majority of
+    // the members. A minority might just have lost its disks while the option `restore` was still set.
     if (isLater && (isForced(other) || this.#replaced.size * 2 > members.length))
       this.stopAsSuperseded(hello.name, url);
     else {
@@ -113,7 +116,7 @@ export class Conflicts {
 
   /**
    * Returns a running process that has the same data as `hello`, at another URL; null if there is none. Asks that
-   * process for its status, because the old link to a node that has only moved may still look open.
+   * process for its status, because the old link to a node that has merely moved can still look open.
    */
   async #findTwin({ name, incarnation, process, url }: Hello): Promise<Peer | null> {
     const twin = this.#context.peers.all.find(
@@ -211,7 +214,7 @@ export class Conflicts {
    * cluster, and needs a leader unless this node is alone. A node that is still in its first start always yields.
    *
    * Between two generations of a cluster, the later generation wins. The exception is a restored node that no other
-   * node has joined yet: it may have restored a backup only because it has lost its disk.
+   * node has joined yet: it might have restored a backup only because it has lost its disk.
    */
   #yieldsTo({ clusterId, memberCount, hasLeader }: OtherCluster): boolean {
     const { raft, identity, configured } = this.#context;
@@ -233,7 +236,8 @@ function findContradiction({ log, commitIndex }: Raft, message: Message): LogInd
   };
   if (message.type === "install-snapshot") return check(message.lastIndex, message.lastTerm);
   if (message.type !== "append-entries") return null;
-  // It is enough to check the last committed entry: two logs with the same entry are equal before that entry.
+  // It is enough to check the last committed entry in the message: two logs with the same entry are equal before that
+  // entry.
   const last =
     message.prevLogIndex < commitIndex ? message.entries.findLast(({ index }) => index <= commitIndex) : null;
   return last == null ? check(message.prevLogIndex, message.prevLogTerm) : check(last.index, last.term);

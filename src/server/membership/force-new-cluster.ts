@@ -50,10 +50,10 @@ export async function checkForceNewCluster(
 }
 
 /**
- * Writes a snapshot of the whole log of this node, including entries that were never committed, with this node as the only
- * member, and assigns the data directory to the new cluster.
+ * Writes a snapshot of the whole log of this node, including entries that were never committed, with this node as the
+ * only member, and assigns the data directory to the new cluster.
  *
- * @param running the state of the node, if it has run in this process
+ * @param running the replica of the node, if the node has run in this process
  * @throws ConclaveError `INVALID_ARGUMENT` if the log is empty, and as `startGeneration`
  */
 export async function forceNewCluster(

@@ -3,7 +3,7 @@
  * backup, or from the data of one surviving node.
  *
  * The writes after that state are lost, but clients and other systems may remember their numbers: fencing tokens,
- * revisions, terms, and log indexes, which are also the ids of sessions and leases. None of these numbers may be used
+ * revisions, terms, and log indexes, which are also the ids of sessions and leases. These numbers must never be used
  * again.
  *
  * If all disks are lost, only the clock shows how much time has passed. So the numbers of a generation start at the
@@ -26,7 +26,7 @@ const NUMBERS_PER_MS = 1_000;
 /** A clock before 2020 or after 2200 is wrong. Numbers that start before 2200 stay safe integers for 50 more years. */
 const MIN_TIME_MS = 1.6e12;
 const MAX_TIME_MS = 7.3e12;
-/** How far the clock of the node that saved a backup may have been ahead of the clock of this node. */
+/** How far the clock of the node that saved a backup is allowed to have been ahead of the clock of this node. */
 const MAX_CLOCK_SKEW_MS = 60_000;
 
 export interface GenerationOptions extends Pick<NodeOptions, "environment" | "dataDir" | "members" | "clockOffsetMs"> {
@@ -58,7 +58,7 @@ export const getFirstTerm = (clusterId: string): number => Math.floor(generation
 
 /**
  * Writes the first snapshot of a new generation, with one member, and assigns the data directory to it. A crash leaves
- * either the old data or the new one.
+ * either the old data or the new data.
  *
  * @throws ConclaveError `CONFIG_INVALID` if the clock is wrong, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
  */
@@ -75,7 +75,7 @@ export async function startGeneration(
   const clusterId = createSuccessorId(random, source.clusterId, index, isRestored);
   const term = getFirstTerm(clusterId);
   const incarnation = random.id();
-  // A restored node may not vote until a majority has joined it, because another node may have restored a backup too.
+  // A restored node must not vote until a majority has joined it, because another node may have restored a backup too.
   const admitted = !isRestored || options.members.length <= 1;
   const members = createConfiguration([member]).members.map((one) => (admitted ? { ...one, incarnation } : one));
   replica.skipTo(index, options.hasGracePeriod);

@@ -19,7 +19,8 @@ export class Joiner {
   readonly #membership: Pick<Membership, "hasToJoin" | "joinRequest">;
   readonly #addresses: Addresses;
   /**
-   * Delays the request after a redirect. Two nodes may each name the other as the leader, which would be a busy loop.
+   * Delays the request after a redirect. Two nodes can each name the other as the leader, which would cause a busy
+   * loop.
    */
   readonly #backoff: Backoff;
   /** True during a request, and during the pause after it. */

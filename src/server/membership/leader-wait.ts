@@ -19,7 +19,9 @@ export class LeaderWait {
   readonly #membership: Pick<Membership, "others" | "isUnregistered">;
   readonly #discovery: Pick<Discovery, "explain"> | null;
   readonly #alarm: Alarm;
-  /** The reason in the last `no-leader` event; null if there was no such event since this node last had a leader. */
+  /**
+   * The reason in the most recent `no-leader` event; null if there was no such event since this node last had a leader.
+   */
   #reported: string | null = null;
 
   constructor(

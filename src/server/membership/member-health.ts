@@ -38,7 +38,8 @@ export class MemberHealth {
   readonly #machines: Pick<MachineActivation, "canRunActive">;
   readonly #startMs: number;
   /**
-   * The healthy members, by id. A changed `link` means that the member may have restarted. It is null for this node.
+   * The healthy members, by id. `link` is the connection to the member, or null for this node. If it changes, the
+   * member might have restarted.
    */
   #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
   /**

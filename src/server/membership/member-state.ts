@@ -2,8 +2,8 @@
 
 export type MemberState =
   /**
-   * The node has not voted or stored an entry yet. A fixed peer waits until all other peers have stored its
-   * incarnation. A node with `discover` has not found a cluster yet.
+   * The node has not voted or stored an entry yet. A fixed peer (a node without `discover`) waits until all other peers
+   * have stored its incarnation. A node with `discover` has not found a cluster yet.
    */
   | "first-start"
   /** An operator has bootstrapped the node. It waits until a majority of the configured nodes has asked to join. */
@@ -24,7 +24,7 @@ export type MemberEvent =
   /** The leader has removed a node with `discover` that did not ask to leave, for example because it was absent. */
   | "dropped"
   | "leave"
-  /** The cluster has removed a fixed peer, or a node with `discover` that has asked to leave. */
+  /** The cluster has removed a node without `discover`, or a node with `discover` that has asked to leave. */
   | "removed";
 
 /** Returns the state at the start. If the node has had its first start, `Membership` moves on with `cluster-found`. */

@@ -23,7 +23,7 @@ import type { MembershipChange, NodeAnswer, NodeMessage } from "../../transport/
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
 
-/** The most requests that wait for an answer. */
+/** The maximum number of requests that wait for an answer. */
 const MAX_REQUESTS = 1_000;
 /**
  * When a rejected caller should retry. A transfer of leadership, or recording an incarnation, takes about this long.
@@ -94,7 +94,8 @@ export class MembershipChanges {
     const changes = configuration.members.flatMap(({ id, url: recordedUrl, incarnation: recorded }) => {
       const isSelf = id === config.id;
       const url = isSelf ? ownUrl : recordedUrl;
-      // Falls back to the link, because the identity file lacks a node that connected before it became a member.
+      // Falls back to the incarnation that the node sent when it connected, because the identity file lacks a node that
+      // connected before it became a member.
       const registered = identity.incarnationOf(id) ?? peers.get(id)?.hello.incarnation ?? null;
       const incarnation = isSelf ? config.incarnation : registered;
       const isRecorded = normalUrl(recordedUrl) === normalUrl(url) && (recorded !== null || incarnation === null);

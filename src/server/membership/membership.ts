@@ -30,8 +30,8 @@ import type { JoinRequest } from "./membership-changes.ts";
 import { HAS_BACKUP } from "./restore.ts";
 
 /**
- * How far the term of a message may be ahead of this node's term. Without a limit, one forged message could raise the
- * term to the largest safe integer, and no further election would be possible.
+ * How far the term of a message is allowed to be ahead of this node's term. Without a limit, one forged message could
+ * raise the term to the largest safe integer, and no further election would be possible.
  */
 const MAX_TERM_LEAP = 100_000_000;
 const DISK_FULL_RETRY_MS = 500;
@@ -42,9 +42,9 @@ const DISK_FULL_RETRY_MS = 500;
 const LOST_HEARTBEATS = 3;
 
 /**
- * Returns how long a node that starts as the only voter waits before it leads. Such a node may have lost the data of a
- * cluster that has grown since, or may have an old copy of that data. The delay lets the members of that cluster reach
- * the node, and stop it.
+ * Returns how long a node that starts as the only voter waits before it leads. Such a node might have lost the data of
+ * a cluster that has grown in the meantime, or might have an old copy of that data. The delay lets the members of that
+ * cluster reach the node, and stop it.
  */
 export const getLoneStartDelayMs = (timing: Timing): number => Math.min(getRetryTimeouts(timing).minMs, 1_500);
 
@@ -70,10 +70,10 @@ export class Membership {
   readonly #deniedBy = new Set<string>();
   /** Another node knows a different incarnation under this node's name, so a newer node may have replaced this node. */
   #isProbablyReplaced = false;
-  /** Whether there was a leader at the last maintenance, and whether it was a known member. */
+  /** Whether there was a leader at the previous maintenance, and whether it was a known member. */
   #hasLeader = false;
   #hasMemberAsLeader = false;
-  /** The last times at which `#hasLeader` and `#hasMemberAsLeader` were true. */
+  /** The most recent times at which `#hasLeader` and `#hasMemberAsLeader` were true. */
   #leaderLostMs: number;
   #memberLeaderLostMs: number;
   /** When this node last asked the members whether it is still a member. */
@@ -148,8 +148,8 @@ export class Membership {
 
   /**
    * Whether this node handles Raft requests from `peer`. While a known member leads, only members may send requests.
-   * Without such a leader, any node may send requests: this node may have missed a membership change, so a member that
-   * it does not know may lead, or need its vote (thesis, section 4.1).
+   * Without such a leader, any node may send requests: this node might have missed a membership change, so a member
+   * that it does not know might lead, or need its vote (thesis, section 4.1).
    */
   acceptsRequestsOf(peer: Peer): boolean {
     const { nowMs, config } = this.#context.raft;
@@ -199,8 +199,8 @@ export class Membership {
     const { index, configuration } = getConfigurationEntry(raft);
     const isMember = peers.isMember(peer);
     if (isMember === true) {
-      // Does not recognize a node whose incarnation is in the log, because it may have replaced a node that has voted.
-      // That node may vote once its own log has that entry.
+      // Sends no `recognized` to a node whose incarnation is in the log, because it might have replaced a node that has
+      // voted. The new node is allowed to vote once its own log has the entry with its incarnation.
       const isInLog = findMember(configuration, peer.hello.name)?.incarnation !== null;
       if (!isInLog) peers.send(peer, { type: "recognized" });
     } else if (isMember === false || index > 0) peers.send(peer, { type: "unrecognized" });
@@ -217,7 +217,10 @@ export class Membership {
     if (this.others.every(({ id }) => this.#registeredBy.has(id))) this.#markAdmitted();
   }
 
-  /** Whether this node is a member by name only: it is not admitted yet, and the log has no incarnation for it. */
+  /**
+   * Whether this node is a member by name only: it is not admitted yet (see `Raft.isAdmitted`), and the log has no
+   * incarnation for it.
+   */
   get isUnregistered(): boolean {
     return !this.#context.raft.isAdmitted && this.#own?.incarnation === null;
   }
@@ -258,7 +261,8 @@ export class Membership {
 
   /**
    * Handles a node that knows another incarnation under this node's name. Accepts that from any node, because all
-   * initial members may have been replaced since. The leader then decides whether this node may join again.
+   * initial members might have been replaced in the meantime. The leader then decides whether this node is allowed to
+   * join again.
    */
   handleUnrecognized(peer: Peer): void {
     if (this.#own === undefined) return;
@@ -283,8 +287,8 @@ export class Membership {
     const isNew = !this.joinRequest.wasMember;
     if (own === undefined) return isNew;
     const hasLeader = getLeader(raft) !== null;
-    // Keeps asking, because the entry that added this node may never be committed. The next leader would not know this
-    // node.
+    // Keeps asking, because the entry that added this node might never be committed. The next leader would not know
+    // this node.
     if (isNew && !hasLeader) return true;
     if (this.isUnregistered) return state === "joining";
     if (own.incarnation !== null && own.incarnation !== raft.config.incarnation) return true;
@@ -308,8 +312,8 @@ export class Membership {
   }
 
   /**
-   * Answers a node that has no leader, and asks whether it is still a member. Sends an answer only if it is certainly
-   * no.
+   * Answers a node that has no leader, and asks whether it is still a member. Sends `not-a-member` if that is certain,
+   * and otherwise nothing.
    */
   answerMembership(peer: Peer): void {
     const { raft, peers } = this.#context;
@@ -329,7 +333,7 @@ export class Membership {
     if (!this.joinRequest.wasMember) return;
     if (getLeader(raft) !== null || !this.#asked.has(peer) || !this.#isPossibleMember(peer)) return;
     const { index: own, configuration } = getConfigurationEntry(raft);
-    // Ignores an older configuration, because the other node may not know yet that this node was added.
+    // Ignores an older configuration, because the other node might not know yet that this node was added.
     if (index < own || (index === own && this.#own !== undefined)) return;
     this.#deniedBy.add(peer.hello.name);
     // Counts a simple majority. A joint quorum could need members that were removed later, and that will never answer.
@@ -410,7 +414,7 @@ export class Membership {
   }
 
   /**
-   * Records the removal on disk, and stops the node after a short time, in which it can still send its last messages.
+   * Records the removal on disk, and stops the node after a short time, in which it can still send its final messages.
    */
   #markRemoved(): void {
     if (this.#state === "removed" || this.#context.discovery !== null) return;

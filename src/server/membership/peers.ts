@@ -1,7 +1,7 @@
 /**
  * The other nodes that are connected to this node.
  *
- * Two of them may have the same name, because a node that has lost its disk comes back under its old name, with a new
+ * Two of them can have the same name, because a node that has lost its disk comes back under its old name, with a new
  * incarnation. Until the members accept that incarnation, its responses do not count, because the node with the old
  * disk could have responded differently. Its requests are still handled (thesis, section 4.1).
  */
@@ -20,7 +20,7 @@ export class Peers {
   readonly #incarnationOf: (id: string) => string | null;
   /** All connected processes, by the name that they use, the newest last. */
   readonly #connected = new Map<string, Peer[]>();
-  /** The processes that the core counts as connected, by the id of the member. */
+  /** The processes that the Raft core counts as connected ("linked"), by the id of the member. */
   readonly #linked = new Map<string, Peer>();
   readonly #states = new WeakMap<Peer, ReplicaState["name"]>();
 
@@ -29,7 +29,9 @@ export class Peers {
     this.#incarnationOf = incarnationOf;
   }
 
-  /** Whether the core counts this member as connected, and not just a process with its name. */
+  /**
+   * Whether the member itself is connected. A process with the member's name but another incarnation does not count.
+   */
   isLinked(id: string): boolean {
     return this.#linked.has(id);
   }
@@ -49,7 +51,10 @@ export class Peers {
     return this.#linked.get(id) ?? this.#connected.get(id)?.at(-1) ?? null;
   }
 
-  /** The state that another node has last reported for its replica; null if it is not connected, or has sent none yet. */
+  /**
+   * The state that another node has most recently reported for its replica; null if it is not connected, or has
+   * reported none yet.
+   */
   stateOf(id: string): ReplicaState["name"] | null {
     const peer = this.get(id);
     return (peer && this.#states.get(peer)) ?? null;

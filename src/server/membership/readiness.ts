@@ -1,9 +1,9 @@
 /**
- * Decides whether a node is ready, for `/readyz`. A ready node does its part for the majority, so a deployment may stop
- * the next node, and that next node may even lose its disk.
+ * Decides whether a node is ready, for `/readyz`. A ready node does its part for the majority, so a deployment can
+ * safely stop the next node, even if that next node then loses its disk.
  *
- * A fixed peer is not ready in its first start, because it can't tell a first start from a lost disk. A node with
- * `discover` is ready if it finds no cluster at all, see `Discovery.seesNoCluster`.
+ * A fixed peer (a node without `discover`) is not ready in its first start, because it can't tell a first start from a
+ * lost disk. A node with `discover` is ready if it finds no cluster at all, see `Discovery.seesNoCluster`.
  */
 
 import {
@@ -40,8 +40,8 @@ export class Readiness {
    */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
   /**
-   * The number of heartbeats to wait for after a snapshot. The leader may have entries after its snapshot. If it sends
-   * only heartbeats once the snapshot is installed, it has none.
+   * The number of heartbeats to wait for after a snapshot. The leader might have entries after its snapshot. If it
+   * sends only heartbeats once the snapshot is installed, it has none.
    */
   #awaitedHeartbeats = 0;
   /**
@@ -56,9 +56,12 @@ export class Readiness {
    * node has links to all voters that the leader reaches.
    */
   #startIndex: number | null = null;
-  /** The reason why the leader's last answer did not set `#startIndex`. */
+  /** The reason why the leader's most recent answer did not set `#startIndex`. */
   #startObstacle: string | null = null;
-  /** A new learner waits until the voters are proven, so that a rolling deployment replaces one voter per stable time. */
+  /**
+   * A new learner waits until the voters are proven (see `member-health.ts`), so that a rolling deployment replaces one
+   * voter per stable time.
+   */
   #awaitsProof: boolean;
   /** The earliest time at which `#askLeader` may run again. */
   #askMs = 0;
@@ -78,12 +81,14 @@ export class Readiness {
     this.#health = health;
   }
 
-  /** The commit index that the last leader has sent; 0 if there was none. */
+  /** The commit index that the most recent leader has sent; 0 if there was none. */
   get leaderCommit(): number {
     return this.#sent?.commitIndex ?? 0;
   }
 
-  /** Whether this node has applied what the leader had a moment ago. */
+  /**
+   * Whether this node keeps up: its most recent round of catching up took less than `#lagMaxMs`, or it has every entry.
+   */
   get hasCaughtUp(): boolean {
     return this.#wasRoundShort;
   }
@@ -169,8 +174,8 @@ export class Readiness {
   }
 
   /**
-   * Whether `join` may return. This does not wait for the stable time (see `member-health.ts`), because the program has
-   * to run during that time, to show whether it crashes.
+   * Whether `join()` can return to the program. This does not wait for the stable time (see `member-health.ts`),
+   * because the program has to run during that time, to show whether it crashes.
    */
   get canProgramStart(): boolean {
     return this.#whyNotServing() === null;
@@ -249,7 +254,10 @@ export class Readiness {
     return `it is ${lag} entries behind${isWriting ? ", and waits for its disk" : ""}`;
   }
 
-  /** Returns why a configuration does not count this node fully. A permanent learner needs no vote to be ready. */
+  /**
+   * Returns why the node is not ready according to a configuration; null if it is. A permanent learner needs no vote to
+   * be ready.
+   */
   #whyNoMember(configuration: Configuration): string | null {
     const { id, incarnation } = this.#context.raft.config;
     const member = findMember(configuration, id);

@@ -18,8 +18,8 @@ export interface ResolvedAddress {
 }
 
 /**
- * A node that was added to a running cluster is not in the configuration. Its first start needs its own URL and that of a
- * member. Later starts find its URL in the data directory, and join through any configured node.
+ * A node that was added to a running cluster is not in the configuration. Its first start needs its own URL and the URL
+ * of a member. Later starts find its URL in the data directory, and join through any configured node.
  *
  * @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` if a URL is missing, `DATA_CORRUPT`, `DISK_FAILED`
  */

@@ -17,7 +17,7 @@ import { loadBackup } from "../log-backup.ts";
 import { getInitialMembers, type NodeOptions } from "../options.ts";
 import { type GenerationOptions, startGeneration } from "./generation.ts";
 
-/** The feature in the hello of a node that has a backup to restore. */
+/** The value in `Hello.features` of a node that has a backup to restore. */
 export const HAS_BACKUP = "has-backup";
 
 const skipped = (file: string): NodeEvent => ({
@@ -28,14 +28,14 @@ const skipped = (file: string): NodeEvent => ({
     "aside, and start them with the option.",
 });
 
-/** Returns the options with which a node starts: without `restore` if that can have no effect. */
+/** Returns the options with which a node starts. Removes `restore` if it can have no effect. */
 export async function prepareRestore(options: NodeOptions, identity: IdentityFile): Promise<NodeOptions> {
   const { restore: file, id, members, joinUrls = [] } = options;
   if (file === undefined) return options;
   if (options.discovery !== undefined && identity.clusterId === null) return options;
   const configured = getInitialMembers({ members });
-  // Treats `joinUrls` as absent if they name only configured nodes, as those of pods do. Otherwise all nodes would wait
-  // forever for a cluster to join, after all have lost their disks.
+  // Treats `joinUrls` as absent if they name only configured nodes, as they do in Kubernetes. Otherwise all nodes would
+  // wait forever for a cluster to join, after all have lost their disks.
   const staysAmongThem = joinUrls.every((url) => configured.some((member) => member.url === normalUrl(url)));
   if (identity.clusterId === null && configured.some((member) => member.id === id) && staysAmongThem) {
     await identity.repeatFirstStart(configured);
@@ -53,7 +53,7 @@ export function reportIfNotRestored({ restore: file, onEvent }: NodeOptions, clu
 /**
  * Starts a new generation from a backup, in the data directory of a node that is in its first start.
  *
- * @param disk has the backup
+ * @param disk the disk with the backup file
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `MACHINE_MISSING`, `DISK_FULL`, `DISK_FAILED`, and
  * `CONFIG_INVALID` if the clock is wrong
  */

@@ -13,7 +13,7 @@ const MAX_SENDS = 64;
 export class SingleRequests {
   readonly #options: SystemOptions;
   readonly #systems = new Set<ActorSystem>();
-  /** The URLs to which `send` has an open request. */
+  /** The URLs at which a request of `send` is still unanswered. */
   readonly #sending = new Set<string>();
   #isClosed = false;
 
@@ -33,7 +33,10 @@ export class SingleRequests {
     }
   }
 
-  /** Sends a request, and ignores its answer and errors. Does nothing while an earlier request to this URL is open. */
+  /**
+   * Sends a request, and ignores its answer and errors. Does nothing while an earlier request to this URL is still
+   * unanswered.
+   */
   send(url: string, message: NodeMessage): void {
     if (this.#sending.has(url) || this.#sending.size >= MAX_SENDS) return;
     this.#sending.add(url);

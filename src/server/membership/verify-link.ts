@@ -14,8 +14,8 @@ import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Conflicts } from "./conflicts.ts";
 
 /**
- * Accepts clients, directories, and every node of the same cluster. A node does not have to be a known member: it may
- * want to join, or may lead a configuration that this node does not know yet.
+ * Accepts clients, directories, and every node of the same cluster. A node does not have to be a known member: it might
+ * want to join, or lead a configuration that this node does not know yet.
  *
  * Stores the first incarnation of each member on the disk, to detect a later incarnation under the same name.
  * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`
@@ -49,8 +49,8 @@ export async function verifyLink(
 }
 
 /**
- * Handles a node with another cluster id. The link is always rejected. But if this node may join that cluster, it
- * adopts the id, and the two nodes then connect again.
+ * Handles a node with another cluster id. The link is always rejected. But if this node is allowed to join that
+ * cluster, it adopts the id, and the two nodes then connect again.
  */
 async function handleOtherCluster(
   context: NodeContext,
@@ -64,7 +64,7 @@ async function handleOtherCluster(
   const founders = identity.initialMembers;
   const hasSameFounders = isFoundedBy(clusterId, founders);
   if (identity.clusterId === null && (hasSameFounders || founders.length === 0)) {
-    // A joining node adopts only a cluster that it has dialed itself, because an outdated cluster may still dial it.
+    // A joining node adopts only a cluster that it has dialed itself, because an outdated cluster might still dial it.
     if (!hasSameFounders && dialedUrl === null) {
       return { code: CloseCode.wrongCluster, reason: `${id} has not joined its cluster yet` };
     }
@@ -83,9 +83,9 @@ async function handleOtherCluster(
 }
 
 /**
- * Whether a joining node may still change to another cluster. It may have met a wrong cluster first, which stopped
- * before it sent any entry. The node may not leave a bootstrapped cluster, because that cluster has counted the node
- * for its majority (see `Membership.handleJoinRequest`).
+ * Whether a joining node is still allowed to change to another cluster. It might have met a wrong cluster first, which
+ * stopped before it sent any entry. The node must not leave a bootstrapped cluster, because that cluster has counted
+ * the node for its majority (see `Membership.handleJoinRequest`).
  */
 function canJoinAnother({ raft, identity, peers, hasJoinOption }: NodeContext): boolean {
   const isEmpty = raft.term === 0 && raft.log.lastIndex === 0 && identity.initialMembers.length === 0;

@@ -18,13 +18,14 @@ const SEND_INTERVAL_MS = 250;
 const MIN_WRITE_INTERVAL_MS = 1_000;
 const MAX_WRITE_INTERVAL_MS = 30_000;
 /**
- * Writing the watermarks takes at most this share of the time, so that it does not slow down the log on a slow disk.
+ * Writes of the watermarks are spaced to take about this share of the time, so that they do not slow down the log on a
+ * slow disk.
  */
 const WRITE_SHARE = 0.05;
 
 const isBelow = (a: Watermark, b: Watermark): boolean => (a[0] - b[0] || a[1] - b[1] || a[2] - b[2]) < 0;
 
-/** Returns the watermark that a node sends in its handshakes: the state of its disk at its start. */
+/** Returns the watermark that a node sends whenever it connects: the state of its disk at its start. */
 export const getStartWatermark = ({ term, log }: Raft): Watermark => [term, log.lastTerm, log.lastIndex];
 
 export class Watermarks {

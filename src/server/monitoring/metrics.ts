@@ -13,7 +13,7 @@ import { VERSION } from "../version.ts";
 export interface Measured {
   readonly status: NodeStatus;
   readonly leaderChanges: number;
-  /** The last commit index that a leader has sent; 0 if there was none. */
+  /** The commit index that a leader has most recently sent; 0 if there was none. */
   readonly leaderCommit: number;
   /** How many connections this process has. */
   readonly connections: number;

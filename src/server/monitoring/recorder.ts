@@ -1,4 +1,7 @@
-/** Keeps the last minutes of a node in memory, for the live page. `transport/protocol/recording.ts` describes the records. */
+/**
+ * Keeps the recent states, events and messages of a node in memory, for the live page.
+ * `transport/protocol/recording.ts` describes the records.
+ */
 
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Message } from "../../raft/index.ts";
@@ -17,7 +20,10 @@ const RECORD_OVERHEAD_BYTES = 64;
 const SAMPLES_PER_SECOND = 20;
 const HEARTBEATS_PER_SAMPLE = 10;
 const DURATIONS_EVERY_MS = 1_000;
-/** The most records in one answer. They have about 50 KB, which a slow connection transfers within a second. */
+/**
+ * The maximum number of records in one answer. Together they have about 50 KB, which a slow connection transfers within
+ * a second.
+ */
 const RECORDS_PER_ANSWER = 500;
 
 interface StoredRecord {
@@ -50,7 +56,7 @@ class RecordBuffer {
     this.#dropped = 0;
   }
 
-  /** Returns the first `maxCount` records after a number, oldest first. */
+  /** Returns the first `maxCount` records whose number is above `number`, oldest first. */
   after(number: number, maxCount: number): readonly StoredRecord[] {
     const next = this.#records.findLastIndex((record) => record.number <= number) + 1;
     const first = Math.max(next, this.#dropped);
@@ -95,7 +101,7 @@ export class Recorder {
   readonly #samples = new RecordBuffer(MAX_SAMPLE_BYTES);
   readonly #stateLimit = new SampleLimit();
   readonly #appendLimit = new SampleLimit();
-  /** Whether the last AppendEntries was sampled. Its copies for the other followers get the same decision. */
+  /** Whether the most recent AppendEntries was recorded. Its copies for the other followers get the same decision. */
   #lastAppend = { prevLogIndex: -1, isRecorded: false };
   #lastNumber = 0;
   #lastState: RecordedState | null = null;
@@ -145,7 +151,7 @@ export class Recorder {
     const before = this.#lastState;
     if (before !== null && isSame(before, state)) return;
     const isNewLeadership = before === null || !isSameLeadership(before, state);
-    // The state is skipped now. The turn of a later heartbeat records it.
+    // Skips the state if too many were recorded recently. A later turn, such as that of a heartbeat, records it.
     if (!isNewLeadership && !this.#stateLimit.take(nowMs)) return;
     this.#lastState = state;
     this.#add(state, isNewLeadership);
@@ -203,8 +209,8 @@ export class Recorder {
 const rounded = (ms: number | null): number | null => (ms === null ? null : Math.round(ms * 100) / 100);
 
 /**
- * Whether an event goes into the buffer for elections. That is true of the events of the Raft core, which all have a
- * term. Other events can be frequent, and would displace the elections.
+ * Whether an event goes into the buffer for elections. That is true of every event with a term, which includes all
+ * events of the Raft core. Other events can be frequent, and would displace the elections.
  */
 const isAboutElections = (event: NodeEvent): boolean => "term" in event;
 

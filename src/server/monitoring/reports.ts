@@ -67,12 +67,15 @@ export class Reports {
     return this.failure === null ? "it has stopped" : `it has stopped with ${this.failure.code}`;
   }
 
-  /** Whether the program of this node can start, or has waited long enough for a leader. */
+  /**
+   * Whether the program of this node can start: the node is ready or has stopped, or has waited long enough for a
+   * leader.
+   */
   get hasSettled(): boolean {
     return this.#context.state.isStopped || this.#parts.readiness.canProgramStart || this.#parts.leaderWait.hasReported;
   }
 
-  /** The text that Prometheus reads. */
+  /** Returns the metrics in the text format of Prometheus. */
   metrics(others: Pick<Measured, "connections" | "topics">): string {
     const { leaderChanges } = this.#maintenance;
     const { leaderCommit } = this.#parts.readiness;

@@ -4,7 +4,7 @@ import { Histogram } from "../../platform/codec/prometheus.ts";
 import type { Heartbeat, HeartbeatResponse } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 
-/** One heartbeat at a time is measured. */
+/** The round trips to one member. Only one heartbeat is measured at a time. */
 interface RoundTrip {
   readonly seconds: Histogram;
   term: number;

@@ -7,7 +7,7 @@ import type { NodeContext } from "../context.ts";
 
 /** Stalls are reported at most this often. */
 const REPORT_INTERVAL_MS = 10_000;
-/** `lagMs` is the longest delay of the current period and the one before. */
+/** `lagMs` is the longest delay in the current period of this length, and in the period before. */
 const PERIOD_MS = 10_000;
 
 export class StallDetector {
@@ -31,14 +31,15 @@ export class StallDetector {
     this.#dueMs = Number.POSITIVE_INFINITY;
   }
 
-  /** The longest delay of the event loop in the last seconds. */
+  /** The longest delay of the event loop in the past 10 to 20 seconds. */
   get lagMs(): number {
     this.#check();
     return Math.max(this.#period.lagMs, this.#period.previousLagMs);
   }
 
   /**
-   * Whether the event loop was blocked since the last call. Messages that arrived during a stall may not have been read yet.
+   * Whether the event loop was blocked since the previous call. Messages that arrived during a stall might not have
+   * been read yet.
    */
   hasStalled(): boolean {
     this.#check();

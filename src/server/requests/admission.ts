@@ -26,13 +26,14 @@ const REPLAY_RETRY_MS = 20;
 /** When a client should retry after `DISK_FULL`. The log checks for free space about this often. */
 const DISK_RETRY_MS = 500;
 /**
- * The most pending renewals of one link. A renewal of an unknown lease needs an entry of its own, which competes with
- * the commands of all clients.
+ * The maximum number of pending lease renewals of one connection. A renewal of an unknown lease needs a log entry of
+ * its own, which competes with the commands of all clients.
  */
 const MAX_LINK_RENEWALS = 1_000;
 /**
- * The most pending entries of one account (a user with a limited secret). An account is charged for an entry only when
- * the entry is applied, so without this limit it could propose much work before it is slowed down.
+ * The maximum number of pending log entries of one account (a user with a limited secret). An account is charged the
+ * processor time of an entry only when the entry is applied, so without this limit it could propose much work before it
+ * is slowed down.
  */
 const MAX_ACCOUNT_ENTRIES = 32;
 
@@ -124,7 +125,7 @@ export class Admission {
     }
     // An entry that cannot be sent to a follower would block replication forever.
     const maxMessageBytes = limits.maxMessageBytes - APPEND_HEADROOM_BYTES - principalBytes(link?.identity);
-    // Applying an entry blocks the event loop of each node.
+    // A limited secret gets a lower limit, because applying an entry blocks the event loop of each node.
     const maxSingleBytes = link?.account == null ? maxMessageBytes : maxCommandBytes(limits) + APPEND_HEADROOM_BYTES;
     const maxBytes = Math.min(maxMessageBytes, count === 1 ? maxSingleBytes : maxClientBatchBytes(count));
     if (bytes.byteLength > maxBytes) {
@@ -149,7 +150,10 @@ export class Admission {
     }
   }
 
-  /** Returns `BUSY` for a query of a machine whose replayed commands are not checked yet, and otherwise null. */
+  /**
+   * Returns `BUSY` for a query of a machine whose replayed commands are not yet compared with their recorded outcomes,
+   * and otherwise null.
+   */
   findReplayError(query: Uint8Array): ConclaveError | null {
     const { outcomes } = this.#context.replica;
     return outcomes.isUnchecked() && outcomes.isUnchecked(describeCall(query).machine) ? replayUnchecked() : null;
@@ -210,7 +214,7 @@ export class Admission {
 const isPlausible = ({ first, floor, commands }: CommandBatch): boolean =>
   first >= 1 && floor <= first && first + commands.length <= Number.MAX_SAFE_INTEGER / 2;
 
-/** Whether a batch keeps to the limits of clients. */
+/** Whether a batch keeps to the limits by which clients split their commands into batches (`fitsInBatch`). */
 function isQuickToApply(commands: readonly Uint8Array[]): boolean {
   let bytes = 0;
   for (const [count, command] of commands.entries()) {

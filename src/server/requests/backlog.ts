@@ -1,4 +1,7 @@
-/** A limit on requests that wait: on their number, size and waiting time, in total, and for each connection or account. */
+/**
+ * A limit on requests that wait: on their number, size and waiting time, in total, and for each connection or account
+ * (a user with a limited secret).
+ */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import { List, type ListNode } from "../../platform/runtime/collections.ts";
@@ -16,7 +19,7 @@ export interface BacklogOptions {
   readonly maxBytes: number;
   readonly maxLinkCount?: number;
   readonly maxLinkBytes?: number;
-  /** The most requests of one account, however much is free. */
+  /** The maximum number of requests of one account, however much room is left. */
   readonly maxAccountCount?: number;
   /** A request is rejected if it would probably wait for longer than this. */
   readonly maxWaitMs?: number;
@@ -31,7 +34,7 @@ interface Request {
   readonly sinceMs: number;
 }
 
-/** A waiting request, with which it is removed again. */
+/** The handle of a waiting request, for `complete` or `cancel`. */
 export type BacklogItem = ListNode<Request>;
 
 interface Usage {
@@ -42,8 +45,9 @@ interface Usage {
 const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
 
 /**
- * A backlog with fewer requests accepts one from each connection, however long they wait. So few requests do not wait for
- * each other, but for a slow disk or a blocked program, and rejecting them could lock out a client for ever.
+ * While fewer requests than this wait, each connection can add its first request, whatever `maxWaitMs` says. Such a
+ * small number of requests is not delayed by load, but by a slow disk or a blocked program, and rejecting them could
+ * lock out a client for ever.
  */
 const SHORT_BACKLOG_SIZE = 100;
 const MIN_RETRY_MS = 20;
@@ -73,14 +77,14 @@ export class Backlog {
     return this.#requests.size;
   }
 
-  /** Whether the limit of all requests is reached. */
+  /** Whether `maxCount` or `maxBytes` is reached. */
   get isFull(): boolean {
     const { maxCount, maxBytes } = this.#options;
     return this.#requests.size >= maxCount || this.#bytes >= maxBytes;
   }
 
   /**
-   * Checks that one more request may wait. The last one that is accepted may exceed `maxBytes`.
+   * Checks that there is room for one more request. Its size is not checked, so it can take the total over `maxBytes`.
    *
    * @throws ConclaveError `BUSY` with the time after which to retry
    */
@@ -90,7 +94,7 @@ export class Backlog {
     const freeCount = maxCount - this.#requests.size;
     const freeBytes = maxBytes - this.#bytes;
     const { count, bytes } = (link && this.#usageByLink.get(link)) ?? NONE;
-    // No connection may use more than is still free, so that a few connections cannot take everything.
+    // A connection is rejected once it uses as much as is still free, so that a few connections cannot take everything.
     if (count >= Math.min(maxLinkCount, freeCount) || bytes >= Math.min(maxLinkBytes, freeBytes)) {
       throw this.#busy(`Too many ${name} of this connection wait.`);
     }
@@ -149,7 +153,10 @@ export class Backlog {
     this.#byteShares.add(link.account.name, bytes);
   }
 
-  /** How long the oldest request has waited. A backlog that is stuck has no rate. */
+  /**
+   * How long the oldest request has waited. Needed beside `#drainRate`, which measures nothing while the backlog is
+   * stuck.
+   */
   #oldestMs(nowMs: number): number {
     const oldest = this.#requests.first;
     return oldest === undefined ? 0 : nowMs - oldest.sinceMs;

@@ -11,9 +11,9 @@ const ITEM_COST_BYTES = 1_024;
  * The shortest period over which the rate is measured. In a shorter period, one flush could look like a very high rate.
  */
 const WINDOW_MS = 100;
-/** How much may wait before the first measurement. */
+/** How many bytes are allowed to wait before the first measurement. */
 const INITIAL_BYTES = 1024 * 1024;
-/** If a burst was processed within a window, the next one may be larger by this factor. */
+/** If a burst was processed within a window, the next burst is allowed to be larger by this factor. */
 const BURST_GROWTH = 4;
 
 export class DrainRate {
@@ -24,7 +24,9 @@ export class DrainRate {
   #windowStartMs = 0;
   /** The rate, measured over windows in which the queue was never empty; null before the first such window. */
   #bytesPerMs: number | null = null;
-  /** The largest burst: the most bytes that were processed until the queue was empty, within one window. */
+  /**
+   * The size of the largest burst: bytes that were processed within one window, and after which the queue was empty.
+   */
   #burstBytes = 0;
 
   /** @param maxWaitMs the longest time that an item should wait */
@@ -54,7 +56,10 @@ export class DrainRate {
     this.#waitingBytes -= bytes + ITEM_COST_BYTES;
   }
 
-  /** How much can be added now and would still be processed in time, as far as can be estimated. Negative if nothing can. */
+  /**
+   * How much can be added now and would still be processed in time, as far as can be estimated. Negative if too much
+   * waits already.
+   */
   roomBytes(nowMs: number): number {
     this.#measure(nowMs);
     const allowedBytes = this.#bytesPerMs === null ? INITIAL_BYTES : this.#bytesPerMs * this.#maxWaitMs;

@@ -1,6 +1,6 @@
 /**
  * Polls are queries that wait until there is something to answer, such as the queries of watches. A poll is tried again
- * after an entry that may answer it. The attempts are spread over several turns if they take long.
+ * after an entry that might answer it. The attempts are spread over several turns if they take long.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -32,7 +32,7 @@ interface Poll extends PollRequest {
   readonly item: BacklogItem;
   /** See `StateMachine.topicOf`. */
   readonly topic: string | null;
-  /** The applied index at the last attempt. */
+  /** The applied index at the most recent attempt. */
   triedIndex: number;
 }
 
@@ -41,7 +41,9 @@ export class Polls {
   readonly #admission: Admission;
   /** The polls to try in this turn: new polls, expired polls, and polls whose topic has changed. */
   readonly #due = new Set<Poll>();
-  /** The polls without a topic, which any entry may answer. They are ordered by the time of their last attempt. */
+  /**
+   * The polls without a topic, which any entry might answer. They are ordered by the time of their most recent attempt.
+   */
   readonly #waiting = new Set<Poll>();
   /** Polls that wait for a change of their topic. */
   readonly #subscribed = new Set<Poll>();
@@ -191,7 +193,7 @@ export class Polls {
     if (ofPeer?.size === 0) this.#byPeer.delete(poll.peer);
   }
 
-  /** Deadlines that are close together share a timer. */
+  /** Waits at least `EXPIRY_INTERVAL_MS`, so that deadlines that are close together share a timer. */
   #setAlarm(deadlineMs: number): void {
     this.#alarm.setFor(Math.max(deadlineMs, this.#context.clock.nowMs() + EXPIRY_INTERVAL_MS));
   }

@@ -22,7 +22,7 @@ const REPEAT_MS = 50;
 
 interface Proposal {
   /**
-   * The place in the backlog of commands. Null for the node's own entries, which are few, and must not displace
+   * The proposal's item in `Admission.commands`. Null for the node's own entries, which are few, and must not displace
    * clients.
    */
   readonly item: BacklogItem | null;
@@ -130,7 +130,7 @@ export class Proposals {
     if (proposal.answer !== null) answerWith(proposal.answer, index, applied);
   }
 
-  /** Fails all pending proposals with `UNKNOWN_OUTCOME`. */
+  /** Fails all proposals whose entries are in the log and not applied yet, by default with `UNKNOWN_OUTCOME`. */
   abandon(error: ConclaveError | null = null): void {
     if (this.#appended.size === 0) return;
     const reason = error ?? leadershipLost();
@@ -161,7 +161,7 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
       return;
     case "secret-revoked":
       // `BUSY` makes the client repeat the request until everything that the secret holds is released. Until then, the
-      // secret could still get a lock for which it waits.
+      // secret could still be granted a lock for which its client waits.
       if (applied.isComplete) answer.ok({ type: "done" });
       else answer.fail(busy("The secret is revoked, but some of its locks and keys are left.", REPEAT_MS));
       return;

@@ -1,7 +1,7 @@
 /**
  * Reads of the replicated state. A linearizable read waits until the core has confirmed an index with a majority, and
- * until that index is applied. A stale read only waits until this node has applied the last index that its client has
- * seen. Reads are answered over several turns if necessary, so that a large read does not delay heartbeats.
+ * until that index is applied. A stale read only waits until this node has applied the highest index that its client
+ * has seen. Reads are answered over several turns if necessary, so that a large read does not delay heartbeats.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -27,7 +27,10 @@ export const MAX_BEHIND_MS = 250;
 const EXPIRY_INTERVAL_MS = 50;
 /** When a client should retry if this node is behind. The time is short, because another node may answer at once. */
 const BEHIND_RETRY_MS = 20;
-/** If a deadline is overdue by more than this, reads on the leader wait until a tick has fired that deadline. */
+/**
+ * If a deadline, such as the expiry of a key, is overdue by more than this, reads on the leader wait until a tick (see
+ * `ticker.ts`) has fired that deadline.
+ */
 const MAX_OVERDUE_MS = 20;
 
 interface Read {
@@ -63,7 +66,10 @@ export class Reads {
   #pending: PendingRead[] = [];
   /** The reads that can be answered now, oldest first. */
   readonly #ready = new List<Read>();
-  /** Reads that could be answered, but whose account has used up its processor time for now. */
+  /**
+   * Reads that could be answered, but whose account (a user with a limited secret) has used up its processor time for
+   * now.
+   */
   #paused: Read[] = [];
   #lastTicket = 0;
   readonly #alarm: Alarm;
@@ -128,7 +134,7 @@ export class Reads {
     return this.#ready.size > 0 || this.#pending.length > 0;
   }
 
-  /** Answers reads whose index is applied, for as long as a turn may take. */
+  /** Answers reads whose index is applied. After `MAX_TURN_MS`, it continues in the next turn. */
   run(): void {
     const { clock, requestAdvance } = this.#context;
     this.#releaseApplied();
@@ -221,7 +227,7 @@ export class Reads {
     read.ready = this.#ready.add(read);
   }
 
-  /** Deadlines that are close together share a timer. */
+  /** Waits at least `EXPIRY_INTERVAL_MS`, so that deadlines that are close together share a timer. */
   #setAlarm(deadlineMs: number): void {
     this.#alarm.setFor(Math.max(deadlineMs, this.#context.clock.nowMs() + EXPIRY_INTERVAL_MS));
   }
@@ -242,7 +248,7 @@ export class Reads {
     this.#setAlarm(nextMs);
   }
 
-  /** Like `#answerNext`, but pauses the read if its account has to wait. */
+  /** Like `#answerNext`, but pauses the read if its account has used up its processor time. */
   #answerWithinShare(read: Read, appliedAgeMs: number): boolean {
     const { clock } = this.#context;
     const account = read.item.item.link?.account ?? null;
@@ -267,7 +273,7 @@ export class Reads {
     const query = read.queries[read.results.length];
     const { link } = read.item.item;
     if (query === undefined) {
-      // Reports the index after the last query, because the state may have changed between the queries.
+      // Reports the applied index as of the final query, because the state might have changed between the queries.
       const index = replica.appliedIndex;
       this.#remove(read);
       read.answer.ok({ type: "results", index, results: encodeList(read.results) });

@@ -44,7 +44,8 @@ export class Renewals {
   #waiting: Renewal[] = [];
   #proposedMs = Number.NEGATIVE_INFINITY;
   /**
-   * The leases whose last renewal is answered but not applied yet, with the time of that renewal on this node's clock.
+   * The leases whose most recent renewal is answered but not applied yet, with the time of that renewal on this node's
+   * clock.
    */
   readonly #renewedMs = new Map<string, number>();
 
@@ -66,7 +67,7 @@ export class Renewals {
     const { clock, replica } = this.#context;
     this.#admission.checkRenewal(link);
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
-    // An unknown lease is renewed through the log too, because a new leader may not have applied its creation yet.
+    // An unknown lease is renewed through the log too, because a new leader might not have applied its creation yet.
     const ttlMs = replica.leases.ttlMsOf(id) ?? (link?.account == null ? 0 : ACCOUNT_TTL_MS);
     const maxWaitMs = this.#stalls.lagMs > MAX_WAIT_MS ? HURRIED_WAIT_MS : MAX_WAIT_MS;
     const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, maxWaitMs);

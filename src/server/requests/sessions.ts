@@ -15,13 +15,13 @@ import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 import type { Proposals } from "./proposals.ts";
 
-/** How many sessions one entry may end. */
+/** The maximum number of sessions that one entry ends. */
 const MAX_EXPIRED_PER_ENTRY = 1_000;
-/** The most sessions that one connection may open or hold. A normal client needs only one. */
+/** The maximum number of sessions that one connection can open or hold. A normal client needs only one. */
 const MAX_SESSIONS_PER_LINK = 1_000;
 /**
- * The most sessions that one connection with a limited secret may hold. It is lower because such a user can open many
- * connections.
+ * The maximum number of sessions that one connection with a limited secret can hold. It is lower because such a user
+ * can open many connections.
  */
 const MAX_HELD_PER_LIMITED_LINK = 16;
 const RETRY_MS = 1_000;
@@ -163,7 +163,7 @@ export class Sessions {
   #forgetEnded(): void {
     const { replica } = this.#context;
     for (const [session, peer] of this.#heldBy) {
-      // The id of a session is the index of its entry. So a session above the applied index may not be open yet.
+      // The id of a session is the index of its entry. So a session above the applied index might not be open yet.
       if (session > replica.appliedIndex || replica.hasSession(session)) continue;
       this.#heldBy.delete(session);
       this.#held.get(peer)?.delete(session);

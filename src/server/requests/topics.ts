@@ -38,36 +38,43 @@ import {
 } from "../../transport/protocol/topics.ts";
 import { MAX_TURN_MS } from "../applier.ts";
 
-/** The most subscriptions and members of one client, and of all clients. */
+/** The maximum number of subscriptions plus presence members: of one client, and of all clients. */
 const MAX_CLIENT_ENTRIES = 10_000;
 const MAX_ENTRIES = 100_000;
-/** The most members of one topic. The number is limited because each join and leave is sent to all members. */
+/**
+ * The maximum number of presence members of one topic. The number is limited because each join and leave is sent to all
+ * members.
+ */
 const MAX_MEMBERS = 1_000;
 const MAX_ID_LENGTH = 64;
 /** Matches `TYPE/ID`, the name of a virtual actor. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
 const HOSTING_SCOPE = scopeOf(ACTORS, HOSTING, "");
 /**
- * The most links to which one turn sends. Each link costs a write to a socket, and more writes would delay heartbeats.
+ * The maximum number of links to which one turn sends. Each link costs a write to a socket, and more writes would delay
+ * heartbeats.
  */
 const MAX_LINKS_PER_TURN = 200;
-/** A client that has more than this share of `maxSendBufferBytes` unread gets no messages until it has read half of that. */
+/**
+ * A client whose unread messages exceed this share of `maxSendBufferBytes` gets no more messages until they have fallen
+ * to half of that limit.
+ */
 const BUFFER_SHARE = 1 / 8;
 const BUFFER_CHECK_MS = 50;
 /** About the time that it takes to send a short message to one client. */
 const SEND_MS = 0.015;
 
-/** A client with subscriptions or members. */
+/** A client with subscriptions or presence members. */
 interface Subscriber {
   readonly peer: Peer;
   /**
-   * The address to which hosts send the answers to this client's calls. No other link ever gets it, even from a later
-   * leader.
+   * The address to which the processes that run virtual actors send the answers to this client's calls. No other link
+   * ever gets the same address, even from a later leader.
    */
   readonly address: string;
   readonly topics: Set<Topic>;
   readonly members: Set<Member>;
-  /** The number of the last turn in which something was sent to this client. */
+  /** The number of the most recent turn in which something was sent to this client. */
   turn: number;
 }
 
@@ -180,8 +187,8 @@ export class Topics {
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
-      // Ignores a request with a scope if its sender expects no answer, because only the answer can slow a sender down.
-      // Requests without a scope cause little work.
+      // Ignores a request that needs a permission (a scope) if its sender expects no answer, because only the answer
+      // can slow a sender down. Requests without a scope cause little work.
       if (delivery.answer === null && "scope" in TOPIC_REQUESTS[delivery.message.type]) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
       if (delivery.sender.peer.identity.secretIds.some(this.#options.isRevoked)) continue;
@@ -265,8 +272,8 @@ export class Topics {
   }
 
   /**
-   * Sends a call to a host. The leader adds the caller's identity and the address for the answer, because the host
-   * can't trust the caller to state them. @throws ConclaveError `BUSY`
+   * Sends a call to a host, the process that runs the virtual actor. The leader adds the caller's identity and the
+   * address for the answer, because the host can't trust the caller to state them. @throws ConclaveError `BUSY`
    */
   *#forward(host: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
     const { identity } = peer;
@@ -289,7 +296,7 @@ export class Topics {
     return yield* this.#publish("call", host, encodeValue(call));
   }
 
-  /** Returns the number of clients with subscriptions. */
+  /** Subscribes a client. Returns the number of all clients with subscriptions, whatever their topics. */
   #subscribe(kind: Kind, name: string, peer: Peer): number {
     const subscriber = this.#subscriberOf(peer);
     if (this.#topics.get(idOf(kind, name))?.subscribers.has(subscriber) !== true) {
@@ -322,8 +329,8 @@ export class Topics {
     const owner = this.#subscriberOf(peer);
     const members = this.#topics.get(idOf("members", name))?.members;
     const existing = members?.get(id);
-    // The same client may replace its member, because it can reconnect before this node notices the loss of its old
-    // link.
+    // The same client is allowed to replace its member, because it can reconnect before this node notices the loss of
+    // its old link.
     if (existing !== undefined && !isSameClient(existing.owner.peer, peer)) {
       throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
     }
@@ -478,7 +485,10 @@ export class Topics {
  */
 const unsentBytesOf = ({ peer }: Subscriber): number => Math.max(peer.bufferedBytes, peer.account?.bufferedBytes ?? 0);
 
-/** Whether two links belong to the same process. The account has to match too, because a process can claim any id. */
+/**
+ * Whether two links belong to the same process. The account has to match too, because a process can claim any process
+ * id.
+ */
 const isSameClient = (a: Peer, b: Peer): boolean => a.hello.process === b.hello.process && a.account === b.account;
 
 function hasPlaceFor({ identity }: Peer, members: ReadonlyMap<string, Member>): boolean {

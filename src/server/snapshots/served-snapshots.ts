@@ -10,8 +10,8 @@ import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 
 /**
- * How many clients may read snapshots at a time. Nodes have a separate limit of the same size, so that backups can't
- * prevent the repair of a node.
+ * The maximum number of snapshots that are kept for clients at a time. Nodes have a separate limit of the same size, so
+ * that backups can't prevent the repair of a node.
  */
 const MAX_BACKUPS = 2;
 const RETRY_MS = 1_000;
@@ -24,10 +24,10 @@ const MAX_IDLE_MS = 600_000;
 const MAX_SILENT_MS = 30_000;
 
 interface ServedSnapshot {
-  /** The id of the process, which may reconnect. */
+  /** The id of the process, by which it is recognized if it reconnects. */
   readonly process: string | null;
   readonly isNode: boolean;
-  /** The connection of the last request; null if it is lost. */
+  /** The connection of the most recent request; null if it is lost. */
   peer: Peer | null;
   /** Null until the snapshot is written. */
   index: number | null;
@@ -69,8 +69,8 @@ export class ServedSnapshots {
     const { store, replica, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
     const isNode = peer?.hello.url != null;
-    // Drops earlier requests of this process: those of a client that has lost its connection and now starts again, and
-    // all those of a node, which needs only one snapshot at a time.
+    // Drops earlier requests of this process: a client's requests whose connection was lost, because the client now
+    // starts again, and all requests of a node, because a node needs only one snapshot at a time.
     for (const backup of this.#backups) {
       if (backup.process === process && (isNode || backup.peer === null)) this.#backups.delete(backup);
     }
@@ -138,7 +138,8 @@ export class ServedSnapshots {
   handleLinkLost(peer: Peer): void {
     for (const backup of this.#backups) {
       if (backup.peer !== peer) continue;
-      // A node does not resume, but starts its repair again. Other nodes may be waiting for its place.
+      // Frees the place of a node at once, because it starts its repair again instead of resuming, and other nodes
+      // might be waiting.
       if (backup.isNode) this.#backups.delete(backup);
       backup.peer = null;
       backup.expiresAt = this.#after(MAX_SILENT_MS);

@@ -20,8 +20,8 @@ interface Fetch {
 /** A part that arrives damaged is requested at most this many times. */
 const MAX_ATTEMPTS = 3;
 /**
- * The first and the longest pause after a snapshot did not fit on the disk. The node ignores offers during the pause,
- * because each attempt fills the disk again.
+ * The first and the longest pause after a snapshot did not fit on the disk. The node ignores the leader's offers of a
+ * snapshot during the pause, because each attempt fills the disk again.
  */
 const MIN_DISK_FULL_RETRY_MS = 1_000;
 const MAX_DISK_FULL_RETRY_MS = 16_000;
@@ -32,7 +32,9 @@ export class SnapshotFetcher {
   readonly #isNeeded: (index: number) => boolean;
   /** See `SnapshotListener.onDiverged`. */
   readonly #onDiverged: (index: number) => Promise<void>;
-  /** The fetch that was requested last, and the fetch in progress. They can differ until the next part arrives. */
+  /**
+   * The fetch that was requested most recently, and the fetch in progress. They can differ until the next part arrives.
+   */
   #requested: Fetch | null = null;
   #current: Fetch | null = null;
   #diskFullRetryMs = MIN_DISK_FULL_RETRY_MS;

@@ -18,17 +18,17 @@ import type { SnapshotInfo } from "../../storage/index.ts";
 import type { Applier } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
 
-/** A snapshot is due when the log after the last snapshot has reached this share of `maxLogBytes`. */
+/** A snapshot is due when the log after the newest snapshot has reached this share of `maxLogBytes`. */
 const LOG_SHARE = 0.75;
 /**
  * A snapshot is also due after `MAX_ENTRIES` entries, because a restart has to apply them all again. That rule applies
- * only if these entries are `GROWTH_FACTOR` times as large as the last snapshot.
+ * only if these entries together are over `GROWTH_FACTOR` times as large as the newest snapshot.
  */
 const MAX_ENTRIES = 10_000;
 const GROWTH_FACTOR = 4;
 /**
- * A snapshot is also due when applying the entries since the last snapshot has taken `MAX_WORK_MS`. Small entries can
- * be slow, such as the changes of a large actor. The limit rises by 1 ms for each `BYTES_PER_WORK_MS` of the last
+ * A snapshot is also due when applying the entries after the newest snapshot has taken `MAX_WORK_MS`. Small entries can
+ * be slow, such as the changes of a large actor. The limit rises by 1 ms for each `BYTES_PER_WORK_MS` of the newest
  * snapshot, so that writing snapshots takes only a small part of the time.
  */
 const MAX_WORK_MS = 5_000;
@@ -51,13 +51,13 @@ export class SnapshotWriter {
   /** Snapshots that must not be removed, in addition to those that the core needs. */
   readonly #getHeld: () => readonly number[];
   readonly #applier: Pick<Applier, "workMs">;
-  /** The value of `Applier.workMs` when the last snapshot began. */
+  /** The value of `Applier.workMs` when the most recent snapshot began. */
   #lastWorkMs = 0;
   #writing: Promise<void> | null = null;
   #isForced = false;
   /** The callers that wait for the next snapshot. A snapshot in progress may be too old for them. */
   #requests: Request[] = [];
-  /** No snapshot is due while the log is smaller than this. */
+  /** While the log is smaller than this, `run` does not check whether its size calls for a snapshot. */
   #nextBytes = 0;
 
   constructor(context: NodeContext, getHeld: () => readonly number[], applier: Pick<Applier, "workMs">) {
@@ -97,7 +97,7 @@ export class SnapshotWriter {
     });
   }
 
-  /** Writes a new snapshot whatever the size of the log, for example because the last one is damaged. */
+  /** Writes a new snapshot whatever the size of the log, for example because the newest snapshot is damaged. */
   force(): void {
     this.#isForced = true;
     this.#context.requestAdvance();

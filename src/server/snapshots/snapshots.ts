@@ -39,7 +39,7 @@ export class Snapshots {
   readonly #fetcher: SnapshotFetcher;
   readonly served: ServedSnapshots;
   #replacement: Replacement | null = null;
-  /** The last restore. The next restore waits for it. */
+  /** The most recent restore. The next restore waits for it. */
   #restoring: Promise<void> = Promise.resolve();
   /**
    * Log files were removed up to this index. It starts at -1, because a crash may have left files that should be
@@ -97,7 +97,7 @@ export class Snapshots {
         Math.min(MAX_PART_BYTES, limits.maxMessageBytes / 2),
       );
       const info = store.all.find((one) => one.index === index);
-      // Identifies the file. Snapshots of the same state may differ in their bytes, so their parts must not be mixed.
+      // Identifies the file. Snapshots of the same state can differ in their bytes, so their parts must not be mixed.
       const source = `${raft.config.incarnation}/${info?.checksum ?? 0}`;
       return { type: "chunks", bytes, next: done ? null : next, total: info?.bytes ?? 0, source, isDiverged };
     } catch (error) {

@@ -32,7 +32,7 @@ export async function buildPage(): Promise<string> {
 
 /**
  * Allows only the script and the styles that the document has now. The page loads nothing but the recordings of nodes,
- * and only its template library may turn strings into HTML.
+ * and only its template library is allowed to turn strings into HTML.
  */
 function policyOf(html: string): string {
   const hashOf = (tag: string): string => {

@@ -54,8 +54,8 @@ export function checkContinues({ clusterId, index }: BackupHead, earlier: readon
 }
 
 /**
- * Renames a tested backup to its final name, and removes all but the newest `keep` backups. The last backup before a
- * restore or a forced cluster is never removed, because it may have data that all later backups lack.
+ * Renames a tested backup to its final name, and removes all but the newest `keep` backups. The final backup before a
+ * restore or a forced cluster is never removed, because it might have data that all later backups lack.
  * @returns the path of the new backup
  */
 export async function addBackup(

@@ -99,7 +99,8 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
         }
       };
       onEvent(await save(write, draft, values));
-      // A failure to record does not fail the backup, because a retry would save another backup, and remove an old one.
+      // A failure to record the backup's time in the cluster does not fail the backup, because a retry would save
+      // another backup, and remove an old one.
       await client?.cluster.recordBackup().catch((error) => report(error, "The backup is saved, but not recorded: "));
       return true;
     } catch (error) {

@@ -47,7 +47,8 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
   const { id, dataDir, restore, clockOffsetMs, discover, forceNewCluster, insecure } = values;
   if (discover !== undefined) {
-    // Rejects only the option. The variable CONCLAVE_RESTORE may be set on this host for the replicas.
+    // Rejects only `--restore`, and not the variable CONCLAVE_RESTORE, which might be set on this host for the
+    // replicas.
     if (command.getOptionValueSource("restore") === "cli") {
       throw invalidArgument(
         'To restore a backup, start the replicas with the option "restore", and leave out --restore.',

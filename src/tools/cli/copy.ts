@@ -33,7 +33,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const { client } = await connectByOptions(values);
   const stopping = new AbortController();
   onStop(() => stopping.abort());
-  // After the first Ctrl-C, the final comparison may wait for a store that is down. A second Ctrl-C ends that wait.
+  // After the first Ctrl-C, the final comparison might wait for a store that is down. A second Ctrl-C ends that wait.
   let interrupts = 0;
   process.on("SIGINT", () => {
     if (++interrupts > 1) process.exit(1);
@@ -79,7 +79,7 @@ function connectToEtcd(nodes: readonly string[], prefix: string): Promise<EtcdCl
   return connect({
     nodes,
     prefix,
-    // Sets no limits, because the programs may have raised theirs. Only etcd decides what is too large.
+    // Sets no limits, because the programs might have raised their limits. Only etcd decides what is too large.
     maxKeyBytes: Number.MAX_SAFE_INTEGER,
     maxValueBytes: Number.MAX_SAFE_INTEGER,
     ...(user === undefined ? {} : { user: { name, password } }),

@@ -1,4 +1,4 @@
-/** `conclave directory`: starts one directory of a cluster. */
+/** `conclave directory`: starts one directory of a cluster, a service that tells clients who leads. */
 
 import type { Command } from "commander";
 import { startConfiguredDirectory } from "../../join/directories.ts";

@@ -81,7 +81,7 @@ async function dataDirsIn(folder: string): Promise<string[]> {
   const found: string[] = [];
   for (const entry of entries.sort((a, b) => (a.name < b.name ? -1 : 1))) {
     const inner = path.join(folder, entry.name);
-    // Includes a folder that can't be read, because it may belong to a node. Its error is then reported.
+    // Includes a folder that can't be read, because it might belong to a node. Its error is then reported.
     if (entry.isDirectory() && (await isNodeFolder(disk, inner).catch(() => true))) found.push(inner);
   }
   if (found.length > 0) return found;

@@ -52,8 +52,8 @@ export async function prepareDataDirs(dirs: readonly string[], { clear }: { read
 }
 
 /**
- * Deletes all files but the lock. The identity file goes before the log, so after an interruption, the node refuses to
- * start with the remaining files.
+ * Deletes all files but the lock. The identity file is deleted before the log, so after an interruption, the node
+ * refuses to start with the remaining files.
  */
 async function deleteContents(dir: string): Promise<void> {
   for (const name of await disk.list(dir)) {

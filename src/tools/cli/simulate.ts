@@ -44,7 +44,7 @@ class SimulateCommand {
   /** The recordings for the live page; null without `--ui`. */
   readonly recordedRun: RecordedRun | null;
   readonly #startMs = performance.now();
-  /** When the last seed ended, so that the reported speed does not include the shrinking. */
+  /** When the final seed ended, so that the reported speed does not include the shrinking. */
   #endMs: number | null = null;
   /** The exit code, if the command was interrupted. */
   #interruptCode: number | null = null;

@@ -10,7 +10,7 @@ export const CloseCode = {
   protocolError: 1002,
   /** The other side sent text; links carry binary messages only. */
   unsupportedData: 1003,
-  /** The connection ended without a closing handshake. */
+  /** The connection ended without a WebSocket close frame. */
   abnormal: 1006,
   tooBig: 1009,
   internalError: 1011,
@@ -20,7 +20,7 @@ export const CloseCode = {
   /** The two sides have no protocol version in common. */
   wrongProtocol: 4001,
   wrongCluster: 4002,
-  /** The name in the hello belongs to another process, or to a node with other data. */
+  /** The name in the `Hello` belongs to another process, or to a node with other data. */
   wrongIdentity: 4003,
   /** Both sides connected at the same time; the other connection is kept. */
   duplicate: 4004,
@@ -30,11 +30,11 @@ export const CloseCode = {
   /** The other side reads more slowly than this side sends. */
   sendBufferFull: 4007,
 
-  /** The other side requires a secret, has another secret, or does not accept this one any longer. */
+  /** The other side requires a secret, has another secret, or rejects this secret as expired. */
   secretRequired: REJECTION_CODES.SECRET_REQUIRED,
   wrongSecret: REJECTION_CODES.WRONG_SECRET,
   secretExpired: REJECTION_CODES.SECRET_EXPIRED,
-  /** The secret has expired since the link was opened: connect again with a new one. */
+  /** The secret has expired while the link was open: connect again with a new one. */
   renewSecret: 4011,
 } as const;
 

@@ -59,12 +59,12 @@ export class Dialer {
     return this.#link;
   }
 
-  /** True while a link is being made: until its handshake has finished. */
+  /** True from the start of an attempt to connect until the other side has introduced itself (`Link.remote`). */
   get isDialing(): boolean {
     return this.#link !== null && this.#link.remote === null;
   }
 
-  /** The time since the last attempt to connect has started. */
+  /** The time that has passed since the most recent attempt to connect started. */
   get attemptAgeMs(): number {
     return this.#environment.clock.nowMs() - this.#dialedMs;
   }

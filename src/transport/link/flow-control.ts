@@ -8,8 +8,8 @@
 import { TrafficClass } from "./frame.ts";
 
 /**
- * The most bytes that may be sent but not yet acknowledged. The windows match the unanswered commands of a client and
- * one part of a snapshot, so neither has to wait for acknowledgements if the receiver keeps up.
+ * The window: sending pauses while this many bytes are unacknowledged. The windows match the unanswered commands of a
+ * client and one part of a snapshot, so neither has to wait for acknowledgements if the receiver keeps up.
  */
 const WINDOW_BYTES = { [TrafficClass.call]: 4 * 1024 * 1024, [TrafficClass.bulk]: 512 * 1024 } as const;
 

@@ -13,8 +13,8 @@ import { allocate, ByteReader, ByteWriter } from "../../platform/codec/bytes.ts"
 
 export const HEADER_BYTES = 10;
 /**
- * The most frames in one message. The limit is needed because an empty frame takes ten times its size in memory, and
- * may request an answer.
+ * The maximum number of frames in one message. The limit is needed because even an empty frame takes ten times its size
+ * in memory, and can request an answer.
  */
 export const MAX_FRAMES = 4_096;
 

@@ -24,12 +24,15 @@ export interface VersionRange {
 }
 
 /**
- * The term and the last entry that a node has stored on its disk. Other nodes use it to detect a disk that was rolled
- * back, see `server/membership/watermarks.ts`.
+ * The term, and the term and index of the last entry, that a node has stored on its disk. Other nodes use it to detect
+ * a disk that was rolled back, see `server/membership/watermarks.ts`.
  */
 export type Watermark = readonly [term: number, entryTerm: number, entryIndex: number];
 
-/** The failure domains of a replica. The zone is empty if it is not known. */
+/**
+ * The availability zone and the host of a replica, so that voters can be spread over them. The zone is empty if it is
+ * not known.
+ */
 export interface Place {
   readonly zone: string;
   readonly host: string;

@@ -11,8 +11,8 @@ export interface LinkLimits {
    */
   readonly connectTimeoutMs: number;
   /**
-   * The timeout for TLS and the WebSocket upgrade. The link's own handshake gets this time again, because a client may
-   * have to fetch a token.
+   * The timeout for TLS and the WebSocket upgrade. The link's own handshake (see `link.ts`) gets this time again,
+   * because a client might have to fetch a token.
    */
   readonly handshakeTimeoutMs: number;
   /** A ping is sent if nothing was received for this long. */

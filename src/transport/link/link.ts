@@ -55,7 +55,7 @@ import {
 } from "./hello.ts";
 import type { LinkLimits } from "./limits.ts";
 
-/** Counts the messages and buffers of links with limited secrets. */
+/** Counts the messages and buffers of all links of one user with a limited secret (see `mailbox/accounts.ts`). */
 export interface LinkAccount {
   /** Returns why the link has to be closed, or null. */
   handleReceived(bytes: number, frames: number): string | null;
@@ -72,13 +72,13 @@ export interface LinkOwner {
   /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
   verify(remote: Hello): Promise<LinkRejection | null>;
   /**
-   * The last check of an incoming link: decides whether the process has room for it. If so, the link opens at once.
+   * The final check of an incoming link: decides whether the process has room for it. If so, the link opens at once.
    * Returns the link's account if its secret is limited.
    */
   admit?(link: Link, identity: Identity): LinkRejection | LinkAccount | null;
   onOpen(link: Link): void;
   onFrames(link: Link, frames: readonly Frame[]): void;
-  /** Called exactly once, last. `link.remote` is null if the handshake did not finish. */
+  /** Called exactly once, after all other callbacks. `link.remote` is null if the handshake did not finish. */
   onClose(link: Link, closing: Closing): void;
 }
 
@@ -131,7 +131,7 @@ export class Link {
   #parts: ByteWriter | null = null;
   #closing: Closing | null = null;
   #lastReceivedMs: number;
-  /** The time of the ping since the last message; null if there is none. */
+  /** When a ping was sent; null if none was sent after the most recent message arrived. */
   #pingSentMs: number | null = null;
   #timer: Timer;
   #expiryTimer: Timer | null = null;
@@ -172,7 +172,7 @@ export class Link {
     );
   }
 
-  /** Makes a link of a connection that a listener has accepted. */
+  /** Creates a link from a connection that a listener has accepted. */
   static accept(owner: LinkOwner, socket: AcceptedSocket): Link {
     const link = new Link(owner, false, owner.limits.handshakeTimeoutMs, () => socket);
     link.#accepted = socket;
@@ -244,8 +244,8 @@ export class Link {
   }
 
   /**
-   * On a trusted socket, a process with the cluster's secret sends no proof, because the socket already grants all
-   * rights. The two sides may therefore have different secrets.
+   * On a trusted socket (`Socket.isTrusted`), a process with the cluster's secret sends no proof, because the socket
+   * already grants all rights. The two sides can therefore have different secrets.
    */
   get #authenticator(): Authenticator {
     const { security } = this.#owner;
@@ -353,8 +353,8 @@ export class Link {
     if (remote === null || verifier === null) return;
     this.#verify(async () => {
       const identity = await verifier.identify(proof, this.#answer, this.#exchange);
-      // Only nodes and directories may choose their name and URL. A client's URL is dropped, and its name gets a colon,
-      // which no node's name has, so it can't pose as a node.
+      // Only nodes and directories are allowed to choose their name and URL. A client's URL is dropped, and its name
+      // gets a colon, which no node's name has, so it can't pose as a node.
       const isNode = identity.right === "node";
       const claimed = isNode ? remote : { ...remote, url: null, name: `${remote.name}:${nameOf(identity)}` };
       const rejection = await this.#owner.verify(claimed);
@@ -490,8 +490,8 @@ export class Link {
       this.#pingSentMs = nowMs;
       this.#post(linkFrame(LinkKind.ping));
     }
-    // Measure from the ping instead of from the last message. After a stall of the event loop, the ping is late, and
-    // the other side still needs time to answer.
+    // Measure from the ping instead of from the most recent message. After a stall of the event loop, the ping is late,
+    // and the other side still needs time to answer.
     const leftMs = (this.#pingSentMs ?? Infinity) + limits.silenceMaxMs - limits.pingAfterMs - nowMs;
     if (leftMs <= 0) {
       this.#shut(CloseCode.silent, `nothing was received for ${Math.round(silentMs)} ms`);
@@ -507,7 +507,10 @@ export class Link {
     );
   }
 
-  /** Closes the link from this side. The connection is broken if the other side does not answer the closing handshake. */
+  /**
+   * Closes the link from this side. The socket cuts the connection if the other side does not answer the WebSocket
+   * close frame.
+   */
   #shut(code: number, reason: string): void {
     if (this.#state === "closed" || this.#state === "closing") return;
     const isConnecting = this.#state === "connecting";

@@ -1,4 +1,7 @@
-/** The connections, processor time and buffers that the holders of limited secrets use in this process. */
+/**
+ * Limits the connections, processor time and buffers that each account (a user with a limited secret) uses in this
+ * process.
+ */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -13,12 +16,12 @@ import {
 import type { Link, LinkLimits } from "../link/index.ts";
 
 const OVERDRAWN_MS = 1_000;
-/** An account that keeps sending while it has to wait for longer than this loses its connections. */
+/** An account loses its connections if it keeps sending until its `waitMs` exceeds this. */
 const MAX_WAIT_MS = 5_000;
 /** The estimated time to handle a message, in addition to the time that is measured. */
 const HANDLING_MS = 0.01;
 /**
- * The estimated time to receive a message, and below for each of its frames. Each frame may have to be answered with an
+ * The estimated time to receive a message, and for each of its frames. Each frame might have to be answered with an
  * error.
  */
 const MESSAGE_MS = 0.01;
@@ -30,7 +33,8 @@ const FRAME_MS = 0.005;
 const SMALL_BYTES = 16 * 1024;
 const BUFFER_RETRY_MS = 100;
 /**
- * An account is remembered for this time after its last link has closed, so that reconnecting does not reset its usage.
+ * An account is remembered for this time after all its links have closed, so that reconnecting does not reset its
+ * usage.
  */
 const IDLE_MS = 60_000;
 /** The share of the connections that only nodes and administrators can use. */
@@ -51,7 +55,7 @@ export class Account {
    * retries would use up the share, and no request would be handled.
    */
   readonly #receiving: TimeShare;
-  /** The time until which retries of large rejected requests are already scheduled. */
+  /** The time up to which retries of large rejected requests are scheduled. The next retry is scheduled after it. */
   #retriesEndMs = Number.NEGATIVE_INFINITY;
   readonly #sending = new Set<Pick<Link, "bufferedBytes">>();
   #incompleteBytes = 0;
@@ -85,7 +89,7 @@ export class Account {
     return this.isFlooding ? FLOODING : null;
   }
 
-  /** The time for which the process must not work for this account; 0 or less if it may. */
+  /** How long this account has to wait before the process works for it again; 0 or less if it need not wait. */
   get waitMs(): number {
     return this.bufferedBytes > this.#maxBytes ? BUFFER_RETRY_MS : this.#work.waitMs;
   }
@@ -117,7 +121,7 @@ export class Account {
     return busy("The requests of this secret have used up their share of the node.", retryMs);
   }
 
-  /** About how many bytes wait to be sent over its links. */
+  /** About how many bytes wait to be sent over the links of this account. */
   get bufferedBytes(): number {
     let bytes = 0;
     for (const link of this.#sending) {
@@ -150,7 +154,7 @@ export class Accounts {
   readonly #limits: LinkLimits;
   readonly #connections = new Shares();
   readonly #accounts = new Map<string, Account>();
-  /** For each account without links, the time at which its last link closed. The oldest comes first. */
+  /** For each account without links, the time at which its final link closed. The oldest comes first. */
   readonly #idleSinceMs = new Map<string, number>();
   #count = 0;
 

@@ -1,4 +1,7 @@
-/** The types with which actors are written and reached. */
+/**
+ * The types with which actors are written and reached. These are the internal actors of a process, such as `node` and
+ * `directory`, and not the virtual actors of `features/actors`.
+ */
 
 import type { ConclaveError } from "../../platform/errors.ts";
 import type { Identity } from "../../platform/security/rights.ts";
@@ -26,7 +29,7 @@ export interface ActorRef<M, A> {
 export interface AskOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Called with a function that aborts the question. That is much cheaper than creating a signal for each question. */
+  /** Called with a function that aborts this `ask`. That is much cheaper than creating a signal for each question. */
   readonly onOpen?: (abort: () => void) => void;
 }
 
@@ -69,7 +72,10 @@ export type Delivery<M, A, I = never> =
   /** An event that the actor's own process has posted. */
   | { readonly type: "internal"; readonly event: I };
 
-/** Handles a batch of deliveries. If it throws, all questions in the batch are answered with `ACTOR_FAILED`. */
+/**
+ * Handles a batch of deliveries. If it throws, all unanswered `ask` messages in the batch are answered with
+ * `ACTOR_FAILED`.
+ */
 export type Behaviour<M, A, I = never> = (batch: readonly Delivery<M, A, I>[]) => void | Promise<void>;
 
 export interface ActorContext<I = never> {

@@ -1,4 +1,4 @@
-/** Questions that wait for an answer. */
+/** Questions that wait for an answer. A question is a message that was sent with `ask`. */
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
@@ -13,7 +13,10 @@ import { type Codec, decodeError } from "./protocol.ts";
 export interface Settle<A> {
   ok(answer: A): void;
   fail(error: ConclaveError): void;
-  /** Records the link or endpoint that carries the question. If that carrier is lost, the question fails. */
+  /**
+   * Records the link that carries the question, or the `Endpoint` at which it waits for a link. If that carrier is
+   * lost, the question fails.
+   */
   sentOver(carrier: object, frame: Uint8Array): void;
 }
 
@@ -194,7 +197,7 @@ export class Asks {
   }
 }
 
-/** @param isSent whether the question may have arrived */
+/** @param isSent whether the question might have arrived */
 export const unreachable = (reason: string, isSent: boolean): ConclaveError =>
   new ConclaveError("UNREACHABLE", reason, { details: { isSent } });
 

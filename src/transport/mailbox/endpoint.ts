@@ -4,7 +4,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type Closing, Dialer, type Link, type LinkOwner, type RedialDelays } from "../link/index.ts";
 import type { Peer } from "./actor.ts";
 
-/** The most frames that wait for a link. */
+/** The maximum number of frames that wait for a link. */
 const MAX_WAITING = 1_000;
 
 export interface LinkWatcher {
@@ -15,7 +15,9 @@ export interface LinkWatcher {
 export class Endpoint {
   readonly url: string;
   readonly watchers = new Set<LinkWatcher>();
-  /** Whether `link-up` was emitted, and the link was not lost since. It stays true while one link replaces another. */
+  /**
+   * Whether `link-up` was emitted, and the link was not lost after that. It stays true while one link replaces another.
+   */
   isReportedUp = false;
   readonly #dialer: Dialer;
   #link: Link | null = null;

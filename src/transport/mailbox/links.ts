@@ -68,18 +68,18 @@ interface OpenLink {
 /** Room for the headers of WebSocket frames, and for control frames. */
 const WEBSOCKET_BYTES = 1024;
 const DEFAULT_MAX_CONNECTIONS = 20_000;
-/** How long `close` waits for the closing handshakes. */
+/** How long `close` waits for the other sides to confirm the closing of their links. */
 const CLOSE_TIMEOUT_MS = 1_000;
 /**
- * This side's own attempt to connect wins against an incoming connection only for this time. An older attempt may be
+ * This side's own attempt to connect wins against an incoming connection only for this time. An older attempt might be
  * stuck, and must not keep the other side out until its timeout.
  */
 const MAX_PREFERRED_DIAL_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
 /**
- * The most failures of unauthenticated peers and limited secrets that are reported per minute, so that they can't fill
- * the log.
+ * The maximum number of events per minute about failed links of unauthenticated peers and limited secrets, so that they
+ * can't fill the log.
  */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
@@ -97,9 +97,9 @@ export class Links {
   /** The accepted links that count for `#maxConnections`, with their accounts. */
   readonly #admitted = new Map<Link, Account | null>();
   #maxConnections = DEFAULT_MAX_CONNECTIONS;
-  /** The reason of the last rejection, by URL or name. */
+  /** The reason of the most recent rejection, by the URL or the name of the peer. */
   readonly #rejections = new Map<string, string>();
-  /** The reports about unknown processes in the minute that began at `sinceMs`. */
+  /** The count for `MAX_STRANGERS_REPORTED`, in the minute that began at `sinceMs`. */
   #strangers = { sinceMs: 0, reported: 0 };
   #listener: Listener | null = null;
   #isClosed = false;
@@ -170,7 +170,10 @@ export class Links {
     return endpoint;
   }
 
-  /** Keeps a link to a process, and reports to the watcher whenever it is opened or lost. Returns a function that ends this. */
+  /**
+   * Keeps a link to a process, and reports to the watcher whenever it is opened or lost. Returns a function that
+   * releases the link.
+   */
   keep(watcher: LinkWatcher, url: string): () => void {
     const endpoint = this.#endpoint(url);
     if (this.#isClosed) return () => {};
@@ -230,8 +233,9 @@ export class Links {
   }
 
   /**
-   * Both sides may connect to each other at the same time. Then the side with the smaller process id rejects the connection of
-   * the other side, before that has sent any message over it. If both connections open after all, `#isPreferred` chooses one.
+   * Both sides may connect to each other at the same time. Then the side with the smaller process id rejects the
+   * connection of the other side, before the other side has sent any message over it. If both connections open after
+   * all, `#isPreferred` chooses one.
    */
   #checkDuplicate({ url, process }: Hello): LinkRejection | null {
     if (url === null) return null;

@@ -4,12 +4,12 @@ import { withoutContext } from "../../platform/runtime/async-context.ts";
 import { restoreBuiltIns } from "../../platform/runtime/built-in-guard.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
-/** The share of the free places that one sender may take. */
+/** One sender is rejected once its deliveries in the mailbox reach this share of the free places. */
 const SHARE = 1 / 8;
 
 /**
- * A bounded queue that is drained in batches: everything that arrives in one turn of the event loop, or while the last batch is
- * being handled, is handled together.
+ * A bounded queue that is drained in batches: everything that arrives in one turn of the event loop, or while the
+ * previous batch is being handled, is handled together.
  */
 export class Mailbox<D> {
   readonly #clock: Clock;

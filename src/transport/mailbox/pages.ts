@@ -16,7 +16,10 @@ export interface UiSources {
   readonly getPage: () => Promise<string>;
   /** Returns a `Recording` (transport/protocol/recording.ts) as JSON. */
   readonly getRecording: (after: number) => string;
-  /** Whether the page of another node may read the recording: its origin is the address of a member. */
+  /**
+   * Whether a web page from this origin is allowed to read the recording, because the origin is the address of a
+   * member.
+   */
   readonly isMemberOrigin: (origin: string) => boolean;
 }
 
@@ -51,7 +54,7 @@ export function getUiHeaders(html: string) {
   return {
     "content-type": "text/html; charset=utf-8",
     "content-security-policy": `${policy}; frame-ancestors 'none'`,
-    // The address can contain a secret.
+    // The URL of the page can contain a secret, which must not be sent as the referrer.
     "referrer-policy": "strict-origin",
   };
 }
@@ -63,7 +66,7 @@ const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
       answer: () =>
         getPage().then(
           (body) => ({ headers: getUiHeaders(body), body }),
-          // The package on JSR has only sources.
+          // `getPage` fails if the page was not built, as in the package on JSR, which has only sources.
           () => ({
             status: 404,
             body: 'This installation does not contain the page. "npx --no-install conclave ui" shows it.\n',

@@ -22,8 +22,8 @@ export interface Protocol<M, A> {
   /** The traffic class of answers. By default, it depends on their size. */
   readonly answerTraffic?: TrafficClass;
   /**
-   * Returns the right that the sender of a message must have. It reads only the type, so that a forbidden message is
-   * never decoded.
+   * Returns the right that the sender of a message must have. It reads only the type of the message, so that a
+   * forbidden message is never decoded.
    */
   rightOf(encoded: Uint8Array): Right;
   /**
@@ -53,7 +53,10 @@ export function packed<T>(schema: v.GenericSchema<unknown, T>): Codec<T> {
 /** The largest message of `variants`. Decoding this many bytes can already take tens of milliseconds. */
 const MAX_VARIANT_BYTES = 1024 * 1024;
 
-/** A codec for small messages that begin with their type, so that their right is known before the rest is decoded. */
+/**
+ * A codec for small messages that begin with their type, so that the right that they require is known before the rest
+ * is decoded.
+ */
 export function variants<M extends { readonly type: string }>(
   schema: v.GenericSchema<unknown, M>,
   rights: Rights<M>,

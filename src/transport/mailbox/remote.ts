@@ -119,7 +119,8 @@ export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message:
   encodeMessage(beginFrame(Kind.tell, 0), { to, from: "" }, protocol, message);
 
 /**
- * The fields of a question that its answer needs. The body is left out, because it may keep a large message in memory.
+ * The fields of a question that its answer needs. The body is left out, because it could keep a large message in
+ * memory.
  */
 type Question = Pick<Frame, "correlation" | "traffic">;
 

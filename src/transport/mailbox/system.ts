@@ -44,7 +44,7 @@ export type ActorEvent =
       readonly type: "access-denied";
       readonly actor: string;
       readonly peer: string;
-      /** The subject or id of the secret. */
+      /** The subject of the client's secret, or else the id of that secret. */
       readonly caller: string;
       readonly remoteAddress: string | null;
       readonly reason: string;
@@ -74,13 +74,14 @@ export interface SystemOptions {
   readonly linkLimits?: Partial<LinkLimits>;
   readonly backoff?: RedialDelays;
   /**
-   * The most deliveries that wait in one mailbox. The deliveries from one link may take an eighth of the free places.
+   * The maximum number of deliveries that wait in one mailbox. The deliveries from one link can take up to an eighth of
+   * the free places.
    */
   readonly maxMailboxSize?: number;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   readonly verify?: (remote: Hello, dialedUrl: string | null) => Promise<LinkRejection | null>;
   readonly onEvent?: (event: ActorEvent) => void;
-  /** Called after every failed attempt to connect, also if it is repeated. */
+  /** Called after every failed attempt to connect, even if the reason is the same as before. */
   readonly onConnectFailed?: (url: string, closing: Closing) => void;
 }
 
@@ -89,7 +90,7 @@ const DEFAULT_MAX_MAILBOX_SIZE = 65_536;
 const MAILBOX_RETRY_MS = 50;
 /** Reports a full mailbox once in this many rejections. */
 const REJECTIONS_PER_EVENT = 1_024;
-/** The reason why a message is invalid is truncated to this length, because it may quote the message. */
+/** The reason why a message is invalid is truncated to this length, because it might quote the message. */
 const MAX_REASON_LENGTH = 300;
 const MAX_PROCESS_NAME_LENGTH = 200;
 const MAX_URGENT_BYTES = 256;
@@ -239,7 +240,7 @@ export class ActorSystem {
     return this.#links.openCount;
   }
 
-  /** Closes the links of clients whose secret is one of these, and accepts no new ones. */
+  /** Closes the links of clients whose secret has one of these ids, and rejects new links with these secrets. */
   rejectSecrets(ids: ReadonlySet<string>): void {
     const { revokedSecrets } = this.#options.environment.security ?? {};
     if (revokedSecrets === undefined || ids.size === 0) return;
@@ -403,7 +404,7 @@ export class ActorSystem {
   }
 }
 
-/** Returns a message, or why its sender may not send it. @throws if the message is not valid */
+/** Returns a message, or why its sender is not allowed to send it. @throws if the message is not valid */
 function decodeIfAllowed<M>(
   protocol: Protocol<M, unknown>,
   payload: Uint8Array,

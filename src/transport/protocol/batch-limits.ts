@@ -6,7 +6,10 @@
 import { isForRootMachine } from "./target.ts";
 
 const MAX_COMMANDS = 1_024;
-/** Commands of machines with a name take about ten times as long as those of the store, and longer for each byte. */
+/**
+ * Lower limits for named machines. Their commands take about ten times as long as the commands of the key-value store,
+ * and longer for each byte.
+ */
 const MAX_NAMED_COMMANDS = 128;
 const MAX_NAMED_BYTES = 64 * 1024;
 

@@ -9,7 +9,10 @@ const messageSchema = v.object({ type: v.literal("leader"), view: leaderViewSche
 
 export type ClientMessage = v.InferOutput<typeof messageSchema>;
 
-/** The right that each message to a client requires. Only a node may name the leader, because the client connects to it. */
+/**
+ * The right that each message to a client requires. Only a node or a directory is allowed to name the leader, because
+ * the client connects to the URL that it is told.
+ */
 export const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node" };
 
 const message = variants(messageSchema, CLIENT_RIGHTS);

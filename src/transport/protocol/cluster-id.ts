@@ -14,14 +14,14 @@ const RESTORED = ".restored";
 
 type Founders = readonly { readonly id: string }[];
 
-/** @param founders none for a cluster that is bootstrapped */
+/** @param founders the nodes that start the cluster together; empty for a cluster that is bootstrapped */
 export const createClusterId = (random: Random, founders: Founders): string => `${hashOf(founders)}-${random.id()}`;
 
-/** Returns the id of a cluster that continues with the data of this one. */
+/** Returns the id of a cluster that continues with the data of the cluster `ofId`. */
 export const createSuccessorId = (random: Random, ofId: string, generation: number, isFromBackup: boolean): string =>
   `${originOf(ofId)}.${generation}.${random.id()}${isFromBackup ? RESTORED : ""}`;
 
-/** 0 for a cluster that has started empty. */
+/** Returns `GENERATION`; 0 for a cluster that was neither forced nor restored. */
 export const generationOf = (clusterId: string): number => Number(clusterId.split(".")[1]) || 0;
 
 /** The id of the first generation. Restores and forced clusters keep it. */

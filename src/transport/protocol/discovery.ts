@@ -7,7 +7,7 @@ const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
 
 export const DISCOVERY_MESSAGES = [
-  /** Returns a `ReplicaDescription`. `member` is the URL of the sender, if that is a replica with a cluster. */
+  /** Returns a `ReplicaDescription`. `member` is the URL of the sender, if the sender is a replica with a cluster. */
   v.object({ type: v.literal("describe"), member: v.nullable(address) }),
   /**
    * From an operator: the receiver bootstraps a cluster. With `isForced`, it forces a new cluster from its own data.

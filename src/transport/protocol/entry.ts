@@ -26,8 +26,8 @@ export interface CommandBatch {
 }
 
 /**
- * Returns the secret for the sessions of a client. On one host, it begins with the id of the client's process, so that
- * the node can end these sessions when that process ends.
+ * Returns the secret for the sessions of a client. If `processId` is given, the secret begins with the id of the
+ * client's process, so that the node can end these sessions when that process ends.
  */
 export const sessionSecretOf = (randomId: string, processId?: string): string =>
   processId === undefined ? randomId : `${processId}.${randomId}`;
@@ -46,8 +46,8 @@ export interface OutcomeHash {
 }
 
 /**
- * The hashes of the leader's outcomes since the last record, up to the entry `through`. Other nodes compare their own
- * outcomes with them, see `machine/outcomes.ts`.
+ * The hashes of the leader's outcomes after the previous record, up to the entry `through`. Other nodes compare their
+ * own outcomes with them, see `machine/outcomes.ts`.
  */
 export interface OutcomeRecord {
   readonly type: "record-outcomes";
@@ -60,7 +60,10 @@ export interface OutcomeRecord {
 export type Payload =
   | CommandBatch
   | OutcomeRecord
-  /** Opens a session; its id is the index of this entry. Only its client knows the secret, so no other can use the session. */
+  /**
+   * Opens a session; its id is the index of this entry. Only its client knows the secret, so no other client can use
+   * the session.
+   */
   | { readonly type: "open-session"; readonly secret?: string; readonly principal?: Principal }
   /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
@@ -75,8 +78,8 @@ export type Payload =
   | { readonly type: "end-processes"; readonly ids: readonly string[] }
   | MachineSwitch
   /**
-   * Sets the quota of the state. `canRaise` is false if the leader has not heard from all members, and the entry can
-   * then only lower the quota.
+   * Sets the quota of the state. `canRaise` is false if the leader does not know the largest quota of every member, and
+   * the entry can then only lower the quota.
    */
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
@@ -85,14 +88,14 @@ export type Payload =
   | { readonly type: "adopt-state"; readonly node: string }
   /** A backup was saved at the time of this entry. */
   | { readonly type: "record-backup" }
-  /** From now on no process may connect with the secret that has this id. */
+  /** Revokes the secret that has this id. From now on, no process can connect with it. */
   | { readonly type: "revoke-secret"; readonly id: string };
 
 /** The times of an entry. The leader sets them when it appends the entry, and both are 0 before that. */
 export interface EntryTimes {
   /** The leader's wall clock, in milliseconds since 1970. It can go back from one entry to the next. */
   readonly timeMs: number;
-  /** The leader's monotonic clock. It can be compared only with that in other entries of the same term. */
+  /** The leader's monotonic clock. It can be compared only with the `clockMs` of other entries of the same term. */
   readonly clockMs: number;
 }
 
@@ -109,11 +112,11 @@ export interface HostClock {
   readonly id: string;
   /** The time on the host's clock at which the leader's monotonic clock showed 0. */
   readonly originMs: number;
-  /** The most by which `originMs` may be wrong. */
+  /** The maximum error of `originMs`. */
   readonly errorMs: number;
 }
 
-/** The clocks by which a leader measures the time since the last entry of another process. */
+/** The clocks by which a leader measures how much time has passed since an earlier process wrote the newest entry. */
 export interface Downtime {
   readonly host: HostClock;
   /** The time since the last write to the database, by the database's own clock; 0 if the storage has no clock. */
@@ -129,7 +132,7 @@ export const readHostClock = (reader: ByteReader): HostClock => ({
   errorMs: reader.u32(),
 });
 
-/** The most readings in an entry or a message. */
+/** The maximum number of `ClockReading`s in an entry or a message. */
 export const MAX_READINGS = 8;
 
 /** The first byte of a payload. Messages to a node have other kinds, see `node.ts`. */
@@ -238,8 +241,8 @@ export const principalBytes = (principal?: Principal): number => withPrincipal(N
 const NO_BYTES = new Uint8Array(0);
 
 /**
- * Whether a sender needs no record in the log. That is so if it has the cluster's own secret, or if the cluster has no
- * secret.
+ * Whether `withPrincipal` has nothing to append for a sender. That is so if it has the cluster's own secret, or if the
+ * cluster has no secret.
  */
 export const isAnonymous = ({ caller, secretIds }: Principal): boolean => caller === null && secretIds.length === 0;
 
@@ -356,7 +359,7 @@ export function decodePayload(bytes: Uint8Array): Payload {
   return isTraced ? { ...batch, traceparents } : batch;
 }
 
-/** Version 00 of the W3C trace context. Neither the id of the trace nor that of the span may be zero. */
+/** Version 00 of the W3C trace context. Neither the id of the trace nor that of the span is allowed to be zero. */
 const TRACEPARENT = /^00-(?!0{32})[\da-f]{32}-(?!0{16})[\da-f]{16}-[\da-f]{2}$/;
 
 export const isTraceparent = (text: string): boolean => TRACEPARENT.test(text);
@@ -430,7 +433,7 @@ export type Outcome =
   | { readonly type: "applied"; readonly result: Uint8Array }
   /** The command was not applied, because an earlier command is missing. The client has to send both again. */
   | { readonly type: "gap" }
-  /** The command was applied before, or skipped by its client, and its result is no longer kept. */
+  /** The command was applied before, or its client has given up on it, and its result is no longer kept. */
   | { readonly type: "forgotten" }
   /** The command has changed nothing, because the quota has no room for it. */
   | ({ readonly type: "over-quota" } & QuotaOwner)
@@ -458,7 +461,10 @@ export type Applied =
       readonly hasEffect: boolean;
     }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
-  /** `isComplete` is false while the secret's leases still have attachments that later entries will end. */
+  /**
+   * `isComplete` is false while the secret's leases still have attachments, such as locks and keys, that later entries
+   * will end.
+   */
   | { readonly type: "secret-revoked"; readonly isComplete: boolean }
   | { readonly type: "state-adopted"; readonly node: string }
   | { readonly type: "backup-recorded" }
@@ -519,8 +525,8 @@ export function decodeList(bytes: Uint8Array, maxCount: number): Uint8Array[] {
 }
 
 /**
- * The most commands that are decoded from one batch. No real client sends this many, but a message has room for
- * millions, which would take seconds to read.
+ * The maximum number of commands that are decoded from one batch. No real client sends this many, but a message has
+ * room for millions, which would take seconds to read.
  */
 const MAX_COMMANDS = 100_000;
 

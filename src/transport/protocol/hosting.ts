@@ -1,11 +1,17 @@
-/** The part of the status that a node has only on one host, and with PostgreSQL. */
+/**
+ * The part of the status that a node has only if the processes of one host, or of one PostgreSQL database, take turns
+ * to run it.
+ */
 
 import * as v from "valibot";
 
-/** The most processes that are listed. */
+/** The maximum number of processes in `Hosting.processes`. */
 export const MAX_PROCESSES = 100;
 
-/** Where the node of one host, or of PostgreSQL, keeps its data and runs. */
+/**
+ * Where the data is, and which process runs the node, if the processes of one host or of one PostgreSQL database share
+ * a node.
+ */
 export interface Hosting {
   /** The path of the folder, or the database and the schema. It has no password. */
   readonly storage: string;

@@ -6,7 +6,9 @@ import { isUrl } from "../mailbox/index.ts";
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const text = v.pipe(v.string(), v.maxLength(255));
 
-/** The address of a process. Checked when a message is decoded, so that it can be used without checks. */
+/**
+ * The address of a process. Checked when a message is decoded, so that the receiver can use it without further checks.
+ */
 export const address = v.pipe(
   text,
   v.check((url) => isUrl(url), "not a valid address"),

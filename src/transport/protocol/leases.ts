@@ -23,7 +23,7 @@ export const LEASE_ID = /^[\w-]{1,64}$/;
 
 export type LeaseCommand = { readonly id: string } & (
   | { readonly type: "open"; readonly ttlMs: number }
-  /** Applies a command of a machine, which may attach something to the handle. */
+  /** Applies a command of a machine, which can attach something, such as a lock or a key, to the handle. */
   | { readonly type: "call"; readonly handle: number; readonly call: Uint8Array }
   /** Ends the attachments of one handle. */
   | { readonly type: "release"; readonly handle: number }

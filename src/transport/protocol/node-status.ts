@@ -10,11 +10,12 @@ export interface NodeStatus {
   /** The version of Conclave that the node runs. */
   readonly version: string;
   /**
-   * The node's role in Raft. `joining` means that the node does not vote until every other node has registered it.
-   * `stopped` means that the node was closed or has failed, see `failure`.
+   * The node's role in Raft. `joining` means that the node is neither a voter nor a learner yet: it waits for the other
+   * nodes in its first start, or for the leader to add it. `stopped` means that the node was closed or has failed, see
+   * `failure`.
    */
   readonly role: "joining" | "learner" | "follower" | "pre-candidate" | "candidate" | "leader" | "stopped";
-  /** When the node took this role, in Unix time by its own clock. */
+  /** When the node took this role, in milliseconds since 1970, by its own clock. */
   readonly roleSince: number;
   /** Why the node has stopped by itself; null if it runs or was closed. */
   readonly failure: { readonly code: string; readonly message: string } | null;
@@ -33,9 +34,9 @@ export interface NodeStatus {
   /** The last entry that its newest snapshot includes. */
   readonly snapshotIndex: number;
   /**
-   * The result of the last comparison of the replicated states. `sound`: no difference was found. `disputed`: the states of the
-   * nodes differ, and no majority agrees. `diverged`: the majority has another state than this node, which rejects requests
-   * until it is repaired.
+   * The result of the most recent comparison of the replicated states. `sound`: no difference was found. `disputed`:
+   * the states of the nodes differ, and no majority agrees. `diverged`: the majority has another state than this node,
+   * which rejects requests until it is repaired.
    */
   readonly state: "sound" | "disputed" | "diverged";
   /** True if the disk with the log is full. The node writes nothing until space is free. */
@@ -50,7 +51,8 @@ export interface NodeStatus {
   readonly failureTolerance: number;
   /**
    * The health of each member, as this node sees it. `healthy`: it responds, keeps up and has disk space. `proven`: it
-   * has been healthy for 10 s. With `discover`, the leader's view decides which replicas vote.
+   * has been healthy for 10 s, or for 3 s in a new cluster. With `discover`, the leader's view decides which replicas
+   * vote.
    */
   readonly health: Readonly<Record<string, "proven" | "healthy" | "unhealthy">>;
   /** Whether the node has a link to each of the other members. */

@@ -25,13 +25,13 @@ export const NODE_ACTOR = "node";
  * - `linearizable`: returns the latest acknowledged value.
  * - `lease`: the same, but only if the clocks of the nodes do not drift more than `maxClockDrift` in the configuration allows.
  *   Faster (section 6.4.1 of the Raft thesis).
- * - `stale`: returns a value that may be older, but never older than what this client has already read or written.
+ * - `stale`: returns a value that might be outdated, but is never older than what this client has read or written.
  */
 export type Consistency = "linearizable" | "lease" | "stale";
 
-/** The most queries in one message. */
+/** The maximum number of queries in one message. */
 export const MAX_QUERIES = 2_048;
-/** The most nodes in one message. */
+/** The maximum number of nodes in a `peers` message. */
 export const MAX_PEERS = 64;
 
 const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
@@ -55,10 +55,10 @@ const controlAnswerSchema = v.variant("type", [
     type: v.literal("chunks"),
     bytes,
     next: v.nullable(count),
-    /** The size of the snapshot, and the node that has written it. Chunks of different nodes do not fit together. */
+    /** The size of the snapshot, and an id of its file. Chunks with different `source` do not fit together. */
     total: count,
     source: v.string(),
-    /** The sender is a diverged node in the state `adopting`, so the state in the snapshot may be wrong. */
+    /** The sender is a diverged node in the state `adopting`, so the state in the snapshot might be wrong. */
     isDiverged: v.exactOptional(v.boolean()),
   }),
   /** The answer to a `poll`. `result` is null if the state machine had no answer within `waitMs`. */
@@ -81,18 +81,18 @@ const incarnation = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const REPLICA_STATES = ["replaying", "serving", "restoring", "diverged", "adopting", "stopping", "stopped"] as const;
 const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 
-/** The most state machines of a cluster, and the most versions of each that a node supports. */
+/** The maximum number of state machines of a cluster, and of versions that a node supports for each machine. */
 const MAX_MACHINES = 1_000;
 const MAX_VERSIONS = 1_000;
 const versions = v.pipe(v.array(count), v.maxLength(MAX_VERSIONS));
-/** The most membership changes in one request. */
+/** The maximum number of membership changes in one request. */
 const MAX_CHANGES = 64;
 
 /** The secret of a session. Only its client knows it, so no other client can use the session. */
 const secret = v.pipe(v.string(), v.maxLength(64));
 
 const conflictSchema = v.variant("type", [
-  /** The receiver is one of `memberCount` members of the sender's cluster, but has the id of another. */
+  /** The receiver is one of `memberCount` members of the sender's cluster, but has the id of another cluster. */
   v.object({ type: v.literal("other-cluster"), clusterId: text, memberCount: count, hasLeader: v.boolean() }),
   /** The receiver has started with less on its disk than it had earlier, so its disk was rolled back. */
   v.object({ type: v.literal("rolled-back"), watermark }),
@@ -112,7 +112,7 @@ const clockMs = v.pipe(count, v.maxValue(2 ** 42));
 const controlSchema = v.variant("type", [
   /** Opens a session for commands. */
   v.object({ type: v.literal("open-session"), secret }),
-  /** Keeps a session while the link is open. */
+  /** Keeps a session from expiring while the link is open. */
   v.object({ type: v.literal("keep-session"), session: count, secret }),
   /** Restarts the time to live of a lease, or fails with `LOST`. It does not wait for the client's commands. */
   v.object({ type: v.literal("renew-lease"), id: v.pipe(v.string(), v.regex(LEASE_ID)) }),
@@ -127,7 +127,10 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("recording"), after: count }),
   /** The sender has registered the receiver with its incarnation, durably. Sent when a link between members opens. */
   v.object({ type: v.literal("recognized") }),
-  /** The sender has registered another incarnation of the receiver, which has lost its disk and must join again. */
+  /**
+   * The sender knows no member with the receiver's name and incarnation, for example because the receiver has lost its
+   * disk.
+   */
   v.object({ type: v.literal("unrecognized") }),
   /**
    * From a node that is new, has another address, or has lost its disk: adds it as a learner, which becomes a voter when it has
@@ -161,10 +164,10 @@ const controlSchema = v.variant("type", [
   }),
   /** From a node that receives nothing from a leader: asks whether it was removed. */
   v.object({ type: v.literal("am-i-a-member") }),
-  /** The receiver was removed by the entry `index`. */
+  /** The committed configuration at `index` lacks the receiver. The reply to `am-i-a-member`. */
   v.object({ type: v.literal("not-a-member"), index: count }),
   /**
-   * From a node without a leader: the nodes to which it is connected. The receiver may learn a new URL of a member from
+   * From a node without a leader: the nodes to which it is connected. The receiver can learn a new URL of a member from
    * this.
    */
   v.object({
@@ -178,7 +181,7 @@ const controlSchema = v.variant("type", [
     type: v.literal("machines"),
     machines: v.pipe(v.array(v.object({ name, versions, downgrades: versions })), v.maxLength(MAX_MACHINES)),
   }),
-  /** The state of the sender's replica: over each new link, and after each change. */
+  /** The state of the sender's replica. Sent over each new link, after each change, and periodically. */
   v.object({ type: v.literal("replica-state"), state: v.picklist(REPLICA_STATES) }),
   /** The digest of the sender's state after the entry `index`. Only digests of the same form can be compared. */
   v.object({ type: v.literal("state-digest"), index: count, form: v.pipe(v.string(), v.maxLength(32)), digest }),
@@ -186,7 +189,10 @@ const controlSchema = v.variant("type", [
    * Lets the members compare their states. Answered when the leader has applied the entry that triggers the comparison.
    */
   v.object({ type: v.literal("compare") }),
-  /** Rejects a derived secret from now on. Answered when that is committed. */
+  /**
+   * Rejects a derived secret from now on. Answered when that is applied, and fails with `BUSY` until the secret's locks
+   * and keys are released.
+   */
   v.object({ type: v.literal("revoke-secret"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
   /** The cluster continues with the state of this node. Answered when that decision is committed. */
   v.object({ type: v.literal("adopt-state") }),
@@ -195,13 +201,16 @@ const controlSchema = v.variant("type", [
   /** Changes the members. Answered when the change is complete. */
   v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(MAX_CHANGES)) }),
   /**
-   * Returns the members. With `ofLeader`, only the leader answers, because another node may know an older list, or
+   * Returns the members. With `ofLeader`, only the leader answers, because another node might know an older list, or
    * none.
    */
   v.object({ type: v.literal("members"), ofLeader: v.exactOptional(v.literal(true)) }),
-  /** From a client: takes a snapshot that includes all acknowledged commands, and keeps it while the client reads it. */
+  /**
+   * From a client that makes a backup, or a node that repairs its state: takes a snapshot that includes all
+   * acknowledged commands, and keeps it while the sender reads it.
+   */
   v.object({ type: v.literal("take-snapshot") }),
-  /** The client has read the snapshot, which can be deleted. */
+  /** The sender has read the snapshot, so the node no longer has to keep it. */
   v.object({ type: v.literal("release-snapshot"), index: count }),
   /** Reports that the client has stored a backup. Answered when the time of the backup is committed. */
   v.object({ type: v.literal("record-backup") }),
@@ -396,8 +405,8 @@ function rightOf(bytes: Uint8Array): Right {
 type ScopesOfCall = (target: Target) => Iterable<Scope>;
 
 /**
- * The most keys in a message of a limited secret, because each key is compared with all names in the secret's grants.
- * Clients split a longer batch.
+ * The maximum number of keys in a message from a client with a limited secret. It is limited because each key is
+ * compared with all names in the secret's grants. Clients split a longer batch.
  */
 const MAX_KEYS = MAX_QUERIES;
 

@@ -1,4 +1,4 @@
-/** The records of a node's last minutes, for the live page (`src/server/ui`). */
+/** What a node has recorded about its recent states, events and messages, for the live page (`src/server/ui`). */
 
 import type { Hosting } from "./hosting.ts";
 import type { MemberView, NodeStatus } from "./node.ts";
@@ -39,7 +39,10 @@ export type Recorded =
   | { readonly type: "received"; readonly from: string; readonly message: RecordedMessage }
   /** An event of the node, see `NodeEvent`. */
   | { readonly type: "event"; readonly event: { readonly type: string; readonly [field: string]: unknown } }
-  /** The slowest write and flush since the last such record, once per second; null if there was none. */
+  /**
+   * The longest time that a command took until it was applied, and the longest flush to disk, in the past second; null
+   * if there was none.
+   */
   | { readonly type: "durations"; readonly commitMs: number | null; readonly flushMs: number | null };
 
 /** A recorded fact and its time, by the clock of the node: in milliseconds since 1970, with fractions. */

@@ -5,8 +5,8 @@ import { CLIENT_ACTOR, clientProtocol } from "./client.ts";
 import type { LeaderView } from "./leader.ts";
 
 /**
- * The most notifications in one turn. Notifying thousands of clients at once would delay heartbeats, and cause an
- * election.
+ * The maximum number of notifications in one turn. Notifying thousands of clients at once would delay heartbeats, and
+ * cause an election.
  */
 const MAX_PER_TURN = 100;
 

@@ -32,12 +32,12 @@ export interface Target {
 }
 
 /**
- * The most keys of a call. That is more than the longest transaction has, and enough for the queues and groups of the
- * largest flow of jobs.
+ * The maximum number of keys of a call. That is more than the longest transaction has, and enough for the queues and
+ * groups of the largest flow of jobs.
  */
 const MAX_KEYS = 2_000;
 
-/** Without keys, a call concerns everything. */
+/** The `keys` of a call that has no key, and so concerns the whole state of its machine. */
 const EVERYTHING = [""] as const;
 
 export function writeTarget(writer: ByteWriter, { type, machine, name, keys }: Target): ByteWriter {
@@ -54,7 +54,7 @@ export function readTarget(reader: ByteReader): Target {
   const machine = reader.knownText();
   const name = reader.knownText();
   const count = reader.count();
-  // Most calls have one key.
+  // A shortcut for the common case of one key.
   if (count === 1) return { type, machine, name, keys: [reader.shortText()] };
   if (count > MAX_KEYS) throw new RangeError(`a call can't have ${count} keys`);
   const keys: string[] = [];

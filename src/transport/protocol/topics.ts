@@ -23,7 +23,10 @@ import { type Codec, NO_ANSWER, type Protocol } from "../mailbox/index.ts";
 /** The name of the actor, both on nodes and on clients. */
 export const TOPICS_ACTOR = "topics";
 
-/** The largest value of a member. All values of a topic are sent to each client that requests its members. */
+/**
+ * The maximum size of the value of a presence member. All values of a topic are sent to each client that requests its
+ * members.
+ */
 export const MAX_MEMBER_BYTES = 1024;
 
 export interface TopicMessage<Type extends string> {
@@ -56,9 +59,9 @@ export const TOPIC_REQUESTS = {
   /** Adds a member, or replaces the one with that id, until the link is lost. */
   join: { right: "write", scope: [TOPICS, { verb: "write" }] },
   leave: { right: "write" },
-  /** Sends a call of an actor to a host, as a `Forwarded`. */
+  /** Sends a call of an actor to a host (a process that runs virtual actors), as a `Forwarded`. */
   call: { right: "write", scope: [ACTORS, { verb: ["write", "host"] }] },
-  /** Asks the host in `id` what its actors do. */
+  /** Asks the host in `id` for the status of its actors. */
   "ask-host": { right: "read", scope: [ACTORS, HOSTING] },
   /** Sends the answer of a host to `Forwarded.replyTo`. */
   answer: { right: "write", scope: [ACTORS, HOSTING] },
@@ -99,11 +102,11 @@ export const isSending = (type: TopicRequestType): boolean =>
  * fields.
  */
 export interface Forwarded extends Pick<Principal, "caller" | "secretIds"> {
-  /** The name of the actor. The leader has checked that the sender may call it. Null for `ask-host`. */
+  /** The name of the actor. The leader has checked that the sender is allowed to call it. Null for `ask-host`. */
   readonly name: string | null;
   /** The address of the sender's link, for the answer. */
   readonly replyTo: string;
-  /** The account of the sender; null if it may run actors itself. */
+  /** The account of the sender; null if its secret is not limited, or allows it to run actors itself. */
   readonly account: string | null;
   /** The value that the sender has sent. */
   readonly body: Uint8Array;
@@ -167,7 +170,10 @@ export const topicsProtocol: Protocol<TopicRequest, number> = {
   },
 };
 
-/** For the actor on clients. Broadcasts are bulk data, so that answers to calls do not wait for them. */
+/**
+ * For the actor on clients. All notifications are bulk data, so that the answers to commands and queries do not wait
+ * for them.
+ */
 export const subscriberProtocol: Protocol<TopicNotification, never> = {
   message: codecOf(NOTIFICATION_TYPES),
   answer: NO_ANSWER,

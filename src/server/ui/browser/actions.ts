@@ -1,5 +1,6 @@
 /**
- * The actions on nodes, such as "Kill": whether the page may run them, and the texts that describe their consequences.
+ * The actions on nodes, such as "Kill": whether the page is allowed to run them, and the texts that describe their
+ * consequences.
  */
 
 import type { Access, NodeAction } from "../../../transport/protocol/live-data.ts";
@@ -60,7 +61,7 @@ export function describeConsequence({ type, id }: NodeAction, moment: Moment): s
   }
 }
 
-/** Returns a text that says how many of `count` voters may fail, if `up` of them work. */
+/** Returns a text that says how many of `count` voters can fail, if `up` of them work. */
 function failuresText(count: number, up: number): string {
   const spare = up - Math.floor(count / 2) - 1;
   if (spare < 0) return "too few of them work for a majority";

@@ -6,7 +6,7 @@ export interface Election {
   /** When the previous leader was lost, or the first candidate asked for votes. */
   readonly fromMs: number;
   readonly wonMs: number;
-  /** The part that slow playback shows: from the last attempt to shortly after the victory. */
+  /** The part that slow playback shows: from the winning attempt to shortly after the victory. */
   readonly slowFromMs: number;
   readonly slowToMs: number;
   readonly winner: string;
@@ -56,7 +56,8 @@ export function findElections(history: History): readonly Election[] {
   let starts: EventAt[] = [];
   for (const found of history.events) {
     if (STARTS.includes(found.event.type)) starts.push(found);
-    // The attempts of a node end when it follows a leader, whose own records are lost if its process has ended.
+    // Drops the attempts of a node when it follows a leader. The `leader-elected` event of that leader can be missing,
+    // because its records are lost if its process has ended.
     if (found.event.type === "following") starts = starts.filter(({ node }) => node !== found.node);
     if (found.event.type !== "leader-elected") continue;
     elections.push(electionOf(history, starts, found));

@@ -11,11 +11,11 @@ export interface EntryTimes {
   readonly diskMs: ReadonlyMap<string, number>;
 }
 
-/** The progress of an entry, as known at a moment. All times are in milliseconds since the entry was appended. */
+/** The progress of an entry, as known at a moment. All times are in milliseconds after the entry was appended. */
 interface EntryProgress {
   /** Null while the entry is not committed. */
   readonly committedMs: number | null;
-  /** For each node that has the entry on its disk, the time at which it was written. */
+  /** For each node that has the entry on its disk, how long that took. */
   readonly diskMs: ReadonlyMap<string, number>;
 }
 
@@ -75,7 +75,7 @@ function durationOf({ appendedMs, committedMs, diskMs }: EntryTimes, majority: n
 export function progressOf(times: EntryTimes, { voters, majority }: Moment, untilMs: number): EntryProgress {
   const { appendedMs, committedMs, diskMs } = times;
   const majorityMs = voters.flatMap(({ id }) => diskMs.get(id) ?? []).sort((a, b) => a - b)[majority - 1];
-  // Never shows a commit before the majority's writes, although the aligned clocks may be off by a fraction of a
+  // Never shows a commit before the majority's writes, although the aligned clocks can be off by a fraction of a
   // millisecond.
   const exactMs = committedMs === null ? null : Math.max(committedMs, majorityMs ?? 0);
   return {
@@ -102,7 +102,10 @@ export function timesOf(history: History, index: number): EntryTimes | null {
   return { index, appendedMs, committedMs: first(({ commitIndex }) => commitIndex >= index), diskMs: new Map(disks) };
 }
 
-/** Returns the time at which `isTrue` began to hold, or null if it held always or never. It must hold from then on. */
+/**
+ * Returns the time at which `isTrue` began to hold, or null if it held always or never. Once `isTrue` holds for a
+ * state, it must hold for all later states.
+ */
 function firstTime({ states }: NodeHistory, isTrue: (state: StateAt) => boolean): number | null {
   const first = firstWhere(states, isTrue);
   return first === 0 ? null : (states[first]?.atMs ?? null);

@@ -50,7 +50,7 @@ export interface Outage {
   readonly fromMs: number;
   readonly toMs: number | null;
   readonly isDown: boolean;
-  /** The time at which the page noticed the outage. In a hidden tab, that can be long after the last answer. */
+  /** The time at which the page noticed the outage. In a hidden tab, that can be long after the node's final answer. */
   readonly noticedMs: number;
 }
 
@@ -170,7 +170,7 @@ export class History {
   }
 
   /**
-   * Returns the time at which the other nodes lost their links to the node `id`. Returns null if the last event about
+   * Returns the time at which the other nodes lost their links to the node `id`. Returns null if the newest event about
    * that node in the period is a new link.
    */
   linkLostMs(id: string, fromMs: number, toMs: number): number | null {

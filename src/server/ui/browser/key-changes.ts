@@ -32,7 +32,7 @@ export class KeyChanges {
     this.#before = now;
     if (before === null || before.items === null || now.items === null) return;
     const old = new Map(before.items.map(({ key, revision }) => [key, revision]));
-    // A key beyond the end of the page is neither new nor deleted: it may have moved from or to the next page.
+    // A key beyond the end of the page is neither new nor deleted: it might have moved from or to the next page.
     const isCovered = (key: string, { items, more }: Part<KeyView>): boolean =>
       more !== true || key <= (items?.at(-1)?.key ?? "");
     const present = new Set(now.items.map(({ key }) => key));

@@ -9,8 +9,8 @@ import { html, nothing, render, type TemplateResult } from "./template.ts";
 const POLL_MS = 1_000;
 const MAX_POLL_MS = 10_000;
 /**
- * The pause between two requests is this many times as long as the last request took, because a search in a long queue
- * is work for the leader.
+ * The pause between two requests is this many times as long as the previous request took, because a search in a long
+ * queue is work for the leader.
  */
 const PAUSE_FACTOR = 5;
 

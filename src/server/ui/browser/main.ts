@@ -28,11 +28,13 @@ import { verdictOf } from "./verdict.ts";
 
 /** The live view is this far behind the present, so that the records of all nodes have arrived. */
 const DELAY_MS = 700;
-/** Limits drawing to about 30 frames per second, because the page may stay open for days. */
+/** Limits drawing to about 30 frames per second, because the page might stay open for days. */
 const FRAME_MS = 30;
 const TEXT_INTERVAL_MS = 100;
 const CHART_INTERVAL_MS = 250;
-/** The playback rate that is assumed for drawing messages during a pause. It shows the messages of the last 10 ms. */
+/**
+ * The playback rate that is assumed for drawing messages during a pause. It shows the messages of the preceding 10 ms.
+ */
 const PAUSED_RATE = 0.02;
 
 const pageUrl = location.href.replace(/\/?([?#].*)?$/, "/");
@@ -47,7 +49,7 @@ let view: View = address.view;
 /** The moment that the address names. It is shown as soon as the history has arrived, and then becomes null. */
 let requestedMs = address.atMs;
 let selected: string | null = null;
-/** A replay begins this long before the last loss of a leader. */
+/** A replay begins this long before the final loss of a leader in the recording. */
 const LEAD_IN_MS = 2_000;
 let rangeMs = 60_000;
 let range: Range = { fromMs: 0, toMs: 1 };

@@ -37,7 +37,7 @@ export interface Moment {
   readonly voters: readonly NodeView[];
   /** The number of voters that make a majority. */
   readonly majority: number;
-  /** The leader of the newest term. The leader of an older term may not know yet that it is replaced. */
+  /** The leader of the newest term. The leader of an older term might not know yet that it is replaced. */
   readonly leader: NodeView | null;
   /** The time since which no node knows a leader. It is `atMs` if a node knows a leader. */
   readonly leaderlessMs: number;
@@ -117,7 +117,8 @@ function contactOf(
   outage: Outage | undefined,
   state: StateAt | null,
 ): Contact {
-  // A node that has never answered may still work, for example behind a firewall. The links of other nodes tell.
+  // A node that has never answered might still work, for example behind a firewall. The links of other nodes show
+  // whether it does.
   if ((history.nodes.get(id)?.answeredMs ?? 0) === 0) return hasLinks(history, id, atMs) ? "unknown" : "down";
   if (outage !== undefined) return outage.isDown ? "down" : "silent";
   return state === null ? "unknown" : "up";
@@ -192,7 +193,7 @@ export function votesFor(history: History, candidate: NodeView, atMs: number): r
   return [...votes];
 }
 
-/** Returns the rate at which entries were committed in the last `spanMs`. */
+/** Returns the rate at which entries were committed in the `spanMs` before `atMs`. */
 export function commitsPerSecond(history: History, atMs: number, spanMs = 1_000): number {
   const before = highestCommit(history, atMs - spanMs);
   return before === 0 ? 0 : (Math.max(0, highestCommit(history, atMs) - before) * 1_000) / spanMs;

@@ -9,8 +9,8 @@ import { History } from "./history.ts";
 const POLL_MS = 250;
 const TIMEOUT_MS = 2_000;
 /**
- * A node counts as silent when another node has answered more polls than this since the node's last answer. A timer can't decide
- * that, because on a busy host the browser and the server of the page are slow, too.
+ * A node counts as silent when another node has answered more polls than this since the node's most recent answer. A
+ * timer can't decide that, because on a busy host the browser and the server of the page are slow, too.
  */
 const SILENT_POLLS = 5;
 /** A running node records something every second, so records that are older than this are not the present. */
@@ -28,7 +28,7 @@ interface Source {
   isBusy: boolean;
   /** True once the page knows the state of the node: it has answered, has refused the connection, or is silent. */
   isTried: boolean;
-  /** For each other source, the number of its answers since the last answer of this source. */
+  /** For each other source, the number of its answers since the most recent answer of this source. */
   readonly answersOfOthers: Map<Source, number>;
   /** Whether everything of a replay was received. */
   hasEnded: boolean;
@@ -49,7 +49,7 @@ export class Recordings {
   readonly clocks = new Clocks();
   readonly #pageUrl: string;
   readonly #sources = new Map<string, Source>();
-  /** The source on the server of this page. It is polled separately until its node has told its id. */
+  /** The source on the server of this page. It is polled separately until the id of its node is known. */
   readonly #first: Source;
   #firstId: string | null = null;
   /** The URL that the list of members has for the node of `#first`. */
@@ -113,7 +113,7 @@ export class Recordings {
     return isOther ? `${own.origin}${page.pathname.replace(/\/$/, "")}` : null;
   }
 
-  /** The time of the last answer of any node, on the time axis. */
+  /** The time of the most recent answer of any node, on the time axis. */
   get answeredMs(): number {
     return this.clocks.toAxis(this.#answeredMs);
   }
@@ -181,8 +181,8 @@ export class Recordings {
     if (endMs === null) {
       this.clocks.add(id, sentMs, receivedMs, recording.nowMs);
       const aheadMs = this.clocks.aheadMs(id);
-      // Uses the node's time of the answer, not `receivedMs`. A frozen tab receives an answer late, and the node may
-      // have stopped since.
+      // Uses the node's time of the answer, not `receivedMs`. A frozen tab receives an answer late, and the node might
+      // have stopped in the meantime.
       this.history.add(recording, aheadMs, recording.nowMs - aheadMs);
     } else {
       const lastMs = records.at(-1)?.atMs ?? recording.startedMs;
@@ -199,7 +199,7 @@ export class Recordings {
       if (id === this.#firstId) this.#ownUrl = url;
       const known = this.#sources.get(id);
       if (known === undefined) this.#sources.set(id, createSource(url));
-      // Keeps the page's own URL for its own node. Behind a proxy, the URL in the list of members may not reach it.
+      // Keeps the page's own URL for its own node. Behind a proxy, the URL in the list of members might not reach it.
       else if (id !== this.#firstId || new URL(url).origin === new URL(this.#pageUrl).origin) known.url = url;
     }
     const members = this.history.members.at(-1)?.members ?? [];

@@ -16,13 +16,13 @@ export interface Verdict {
 interface Advice {
   readonly text: string;
   readonly command: string;
-  /** The nodes that may be down or cut off, if the advice is about bringing a node back. */
+  /** The nodes that might be down or cut off, if the advice is about bringing a node back. */
   readonly nodes?: readonly NodeView[];
 }
 
 /** The other nodes learn of a new leader within this time. */
 const NEW_LEADER_MS = 1_000;
-/** An election that takes longer does not succeed by itself. */
+/** If an election takes longer than this, the page assumes that it will not succeed by itself. */
 const MAX_ELECTION_MS = 5_000;
 const STATUS_COMMAND = "npx --no-install conclave client status";
 
@@ -60,8 +60,8 @@ function ofCluster(moment: Moment): Verdict {
 }
 
 /**
- * Returns the verdict on one host and with PostgreSQL, where processes take turns to run a single node. It does not
- * mention the node's id, term or majority, because these mean nothing to an operator.
+ * Returns the verdict for a deployment on one host or with PostgreSQL, where processes take turns to run a single node.
+ * It does not mention the node's id, term or majority, because these mean nothing to an operator.
  */
 function ofSharedNode({ leader, atMs }: Moment, { storage, holder, sinceMs }: NonNullable<Moment["hosting"]>): Verdict {
   const data = `The data is in ${storage}.`;

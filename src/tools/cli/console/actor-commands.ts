@@ -1,4 +1,7 @@
-/** Commands that show actors and their processes, abort methods, and handle calls that are set aside. */
+/**
+ * Commands that show actors and their processes, abort methods, and handle calls that were set aside because they
+ * crashed their processes.
+ */
 
 import { inspect } from "node:util";
 import type { Actor } from "../../../features/actors/definition.ts";
@@ -28,7 +31,7 @@ import {
 /** Limits for display. The names and errors of actors come from other processes, and can have any length. */
 const MAX_NAME_LENGTH = 1_024;
 const MAX_TEXT_LENGTH = 300;
-/** The slots that are read at the same time. */
+/** How many slots (the shards into which actors are divided) are read at the same time. */
 const SLOTS_AT_ONCE = 16;
 const MAX_COMPLETIONS = 100;
 

@@ -17,7 +17,10 @@ import {
 import { timeText } from "./listing.ts";
 import { byteSize, colourOf, colours, leaderText, table } from "./text.ts";
 
-/** Backups need the storage and all state machines, which would double the time that each command takes to start. */
+/**
+ * Loaded on demand, because backups need the storage and all state machines, which would double the time that each
+ * command takes to start.
+ */
 const loadBackups = () => import("../../../backup.ts");
 
 const leader: ConsoleCommand = {

@@ -8,11 +8,11 @@ import type { Identity } from "../../../platform/security/rights.ts";
 
 export interface ConsoleCommand {
   readonly name: string;
-  /** Names that users of other tools may type instead. */
+  /** Other names for the command, which users of other tools are likely to type. */
   readonly aliases?: readonly string[];
   readonly usage: string;
   readonly help: string;
-  /** The fewest and the most arguments that are not options. */
+  /** The minimum and the maximum number of arguments that are not options. */
   readonly words: readonly [min: number, max: number];
   /** The options, such as `--node`. Each has a description of its value, or null if it is a flag. */
   readonly options?: Readonly<Record<string, string | null>>;
@@ -148,7 +148,7 @@ export async function nodeOption(
   const node = options.get("--node");
   if (node === undefined) return {};
   if (nodes.includes(node)) return { node };
-  // Without a leader, the members are unknown. The id is accepted then, because the node may still answer.
+  // Without a leader, the members are unknown. The id is accepted then, because the node might still answer.
   const members = await client.cluster.members({ signal, timeoutMs: MEMBERS_TIMEOUT_MS }).catch(() => null);
   if (members === null || members.some(({ id }) => id === node)) return { node };
   throw invalidArgument(`There is no node "${node}". The members are ${members.map(({ id }) => id).join(", ")}.`);

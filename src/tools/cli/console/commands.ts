@@ -92,8 +92,8 @@ export function errorText(error: unknown): string {
 }
 
 /**
- * Hides the arguments of this process that may contain a secret. Errors of commander and of the operating system quote
- * arguments, sometimes as a part of a path.
+ * Hides the arguments of this process that might contain a secret. Errors of commander and of the operating system
+ * quote arguments, sometimes as a part of a path.
  */
 const redactArguments = (text: string): string =>
   process.argv

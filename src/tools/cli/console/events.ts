@@ -107,7 +107,7 @@ const node = (id: string): string => colourOf(id)(id);
 const nodes = (ids: readonly string[]): string => ids.map(node).join(", ");
 
 /**
- * Returns the level and text of an event. The strings in the event are escaped, because they may come from another
+ * Returns the level and text of an event. The strings in the event are escaped, because they can come from another
  * process, which must not be able to forge a log line.
  */
 export const describeEvent = (event: ProcessEvent): LogMessage => describe(escaped(event));

@@ -12,7 +12,7 @@ export function ownIdentity(): Identity {
   return identityOf(secret === undefined ? [] : parseSecret(secret).grants.map(parseGrant));
 }
 
-/** Narrows `prefix` to the prefixes that the secret may list. The results are sorted, and do not overlap. */
+/** Narrows `prefix` to the prefixes that the secret is allowed to list. The results are sorted, and do not overlap. */
 export function readablePrefixes(
   { grants }: Identity,
   machine: string,

@@ -40,7 +40,7 @@ const MAX_DATA_LENGTH = 10_000;
 const MAX_INDENT = 12;
 const NO_OPEN_JOBS = { active: 0, waiting: 0, delayed: 0, "waiting-children": 0 };
 
-/** Completes a queue, and then the id of one of its first jobs in these states. */
+/** Completes the name of a queue, and then the id of one of its first jobs in these states. */
 export const completeJob =
   (states: readonly JobState[] = STATES) =>
   async (words: readonly string[], context: ConsoleContext): Promise<readonly string[]> => {
@@ -210,7 +210,7 @@ const job = listingCommand({
     const found = await context.client.queue(queue).getJob(id, { signal: context.signal });
     if (found === null) return noSuchJob(queue, id);
     const { state, group, waitingFor, parent, children, resultError, stacktrace } = found;
-    // A secret may be allowed to read its job, but not the queue.
+    // A secret can be allowed to read its job, but not the queue.
     const summary = await readQueue(queue, context).catch((error) =>
       hasCode(error, "FORBIDDEN") ? undefined : Promise.reject(error),
     );

@@ -133,7 +133,7 @@ export interface Page<Item> {
 }
 
 /**
- * Reads the first items whose names start with one of the prefixes, which are sorted.
+ * Reads the first items whose names start with one of the prefixes, which have to be sorted.
  *
  * @throws ConclaveError `FORBIDDEN` if there are no prefixes
  */
@@ -164,7 +164,7 @@ export interface Names<Item> {
   read(prefix: string, page: { readonly after: string; readonly limit: number }): Promise<Page<Item>>;
 }
 
-/** Reads one page of the names that the secret may list. */
+/** Reads one page of the names that the secret is allowed to list. */
 export async function readNames<Item extends { readonly name: string }>(
   args: Arguments,
   { identity = UNRESTRICTED }: ConsoleContext,

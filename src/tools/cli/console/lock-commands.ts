@@ -54,7 +54,7 @@ const readLocks = (args: Arguments, context: ConsoleContext) =>
   });
 
 /**
- * Describes a holder or a waiter. The client reports `process` itself, and only `caller` is verified by the cluster.
+ * Describes a holder or a waiter. The client chooses `process` itself, and only `caller` is verified by the cluster.
  */
 function ownerText({ process, caller, value }: LockItem["owners"][number]): string {
   const parts = [

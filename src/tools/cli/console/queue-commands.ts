@@ -16,7 +16,7 @@ import {
   STATES,
 } from "./queue-listings.ts";
 
-/** The jobs that are retried at the same time. */
+/** How many jobs are retried at the same time. */
 const BATCH = 200;
 const REMOVABLE_STATES = STATES.filter((state) => state !== "active");
 
@@ -66,8 +66,8 @@ const retryJobs: ConsoleCommand = {
     const [name, group] = [options.get("--name"), options.get("--group")];
     const filter = { ...(name !== undefined && { name }), ...(group !== undefined && { group }) };
     const request = { limit: Number.POSITIVE_INFINITY, isBrief: true, signal, ...filter };
-    // All failed jobs are listed first, so that a job that fails again is not retried twice. The list ends with the
-    // oldest job.
+    // All failed jobs are listed first, so that a job that fails again is not retried twice. `getJobs` returns the
+    // newest job first, so the list is reversed.
     const ids = (await jobs.getJobs({ state: "failed", ...request })).map(({ id }) => id).reverse();
     let [retried, skipped] = [0, 0];
     for (let i = 0; i < ids.length; i += BATCH) {

@@ -30,7 +30,7 @@ export const jsonText = (value: unknown): string =>
 /** A cell that is longer than this does not widen its column. It only pushes the rest of its own row to the right. */
 const MAX_COLUMN_WIDTH = 100;
 
-/** Aligns columns. The first row is the header, unless it is empty. Cells may have colours. */
+/** Aligns columns. The first row is the header, unless it is empty. Cells can have colours. */
 export function table(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
   for (const row of rows) {

@@ -80,7 +80,7 @@ function takeOperations(words: string[]): TransactionOperation[] {
 }
 
 /**
- * Removes and returns one operation. Counts words instead of searching for separators, because a value may be ";" or
+ * Removes and returns one operation. Counts words instead of searching for separators, because a value can be ";" or
  * "else".
  */
 function takeOperation(words: string[]): TransactionOperation {

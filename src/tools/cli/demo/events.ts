@@ -13,7 +13,7 @@ const ROUTINE: readonly ProcessEvent["type"][] = [
   "quorum-regained",
 ];
 
-/** These are no failures while the whole cluster stops, because a node then loses all other nodes. */
+/** These events are hidden while the whole cluster stops, because each node then loses all other nodes. */
 const EXPECTED_AT_STOP: readonly ProcessEvent["type"][] = ["quorum-lost", "leadership-transfer-failed"];
 
 /** Shorter delays of the event loop are common while five processes start on one host. */
@@ -33,6 +33,6 @@ export function formatDemoLog(options: LogOptions, entry: LogEntry, isStopping: 
   if (!isDefault || entry.process === "cluster") return formatLog(options, entry);
   if (isStopping) return formatLog({ ...options, logLevel: "error" }, entry);
   if (isNoise(event)) return null;
-  // The announcement of the directory is the last step of an election.
+  // Shows `leader-announced` although its level is debug, because it is the final step of an election.
   return formatLog(event.type === "leader-announced" ? { ...options, logLevel: "debug" } : options, entry);
 }

@@ -59,7 +59,7 @@ async function readLog(disk: Disk, folder: string, id: string, reports: readonly
   const log = { id, entries, base, lastIndex };
   const report = reports.find((one) => one.id === id);
   if (report === undefined || "error" in report) return { ...log, role: "down", commitIndex: state?.commitIndex ?? 0 };
-  // The commit index on the disk lags behind that in memory.
+  // Takes the commit index from the node's status, because the commit index on the disk lags behind.
   return { ...log, role: report.role, commitIndex: Math.min(report.commitIndex, report.durableIndex) };
 }
 

@@ -21,7 +21,7 @@ const TIMEOUT = { timeoutMs: 2_000 };
 interface DataRequest {
   /** The start of the names of keys and services. */
   readonly prefix: string;
-  /** The last key of the page before; "" for the first page. */
+  /** The last key of the previous page; "" for the first page. */
   readonly after: string;
 }
 

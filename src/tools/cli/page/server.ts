@@ -98,7 +98,10 @@ const page = (answer: (request: PageRequest) => PageContent | Promise<PageConten
   },
 });
 
-/** Returns a function that reads the recording of a node. Without a node, it reads that of the first node that answers. */
+/**
+ * Returns a function that reads the recording of a node. If `node` is null, it reads the recording of the first node
+ * that answers.
+ */
 function recordingReader(client: Client, urls: readonly string[]) {
   /** The URLs of all members, by id. */
   const members = new Map<string, string>();

@@ -10,8 +10,8 @@ import { integer } from "./command.ts";
 export const CONFIG_FILE = "cluster.config.json";
 
 /**
- * The option has no default value, because an invitation may replace the default file, but not a file that the user
- * names.
+ * The option has no default value, because an invitation in CONCLAVE_SECRET can stand in for a missing default file,
+ * but not for a file that the user names.
  */
 export const CONFIG_OPTION = new Option("--config <file>", `the cluster's configuration (default: "${CONFIG_FILE}")`);
 export const DATA_DIR_OPTION = new Option("--data-dir <dir>", "a node stores its data in DIR/ID").default(

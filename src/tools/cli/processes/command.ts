@@ -72,7 +72,7 @@ export const exitCodeOf = (reason: StopReason): number =>
   reason === "orphaned" ? 1 : 128 + os.constants.signals[reason];
 
 /**
- * How long a process may take to stop after its parent has ended. The time is short because the launcher for an older
+ * How long a process is given to stop after its parent has ended. The time is short because the launcher for an older
  * Node adds a level of child processes, and all levels have to end within two seconds. It is longer on Windows, where a
  * supervisor has no signals, and so uses this path for every orderly stop.
  */
@@ -100,8 +100,8 @@ export function onStop(stop: (reason: StopReason) => void): void {
     stopOnce("orphaned");
   };
   process.on("disconnect", onOrphaned);
-  // The parent may have ended before this call. Deno and Bun can't show that: they also report false for a process that
-  // never had a channel to its parent.
+  // The parent might have ended before this call. Deno and Bun can't detect that: they also report false for a process
+  // that never had a channel to its parent.
   if (process.connected === false && !("Deno" in globalThis || "Bun" in globalThis)) onOrphaned();
   if (isSupervised) process.stdin.on("end", onOrphaned).on("error", onOrphaned).resume();
 }

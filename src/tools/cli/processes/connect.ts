@@ -79,7 +79,7 @@ interface Connection {
 }
 
 /**
- * Connects to the cluster that the options name. On one host and with PostgreSQL, this process runs the node itself
+ * Connects to the cluster that the options name. With `--data-dir` or `--postgres`, this process runs the node itself
  * while no program does.
  * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`; and the errors of `join` if this process runs the node
  */

@@ -7,7 +7,7 @@
 
 import { createServer } from "node:net";
 
-/** Systems use ports from 32,768 or 49,152 on for outgoing connections. */
+/** The range ends below 32,768, because systems use ports from 32,768 or 49,152 on for outgoing connections. */
 const FIRST_PORT = 12_000;
 const END_PORT = 32_000;
 const BLOCK_SIZE = 32;

@@ -24,7 +24,7 @@ interface SupervisedProcess {
   isPaused: boolean;
   /** The node is cut off from the other nodes, see `isolate`. */
   isIsolated: boolean;
-  /** The last line for `withPartition`, until the node has echoed it. */
+  /** The line that was most recently sent to `withPartition`; null once the node has echoed it. */
   unconfirmed: string | null;
 }
 
@@ -53,7 +53,7 @@ export class Supervisor {
     return [...this.#processes.keys()];
   }
 
-  /** Whether Ctrl-C has ended a child that was still starting. The same Ctrl-C may reach this process later. */
+  /** Whether Ctrl-C has ended a child that was still starting. The same Ctrl-C might reach this process later. */
   get wasInterrupted(): boolean {
     return this.#wasInterrupted;
   }
@@ -186,7 +186,7 @@ export class Supervisor {
         if (event.type === "failed") {
           failure = { code: isErrorCode(event.code) ? event.code : "CLOSED", message: event.error };
         }
-        // A node's process may also run a directory, which listens first.
+        // Checks the name, because a node's process can also run a directory, which listens first.
         if (event.type === "listening" && entry.process === name) resolve();
       });
       createInterface({ input: child.stderr }).on("line", (line) => {

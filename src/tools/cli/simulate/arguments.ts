@@ -86,7 +86,7 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
     options: {
       ...(events === undefined ? {} : { events }),
       ...(nodes === undefined ? {} : { nodes }),
-      // `simulate` rejects unknown names.
+      // The names are not checked here, because `simulate` rejects unknown names.
       ...(args.features === undefined ? {} : { features: args.features.split(",") }),
       ...(kinds === undefined ? {} : { faultKinds: kinds.split(",") as FaultKind[] }),
       ...(faults === undefined ? {} : { faults }),
