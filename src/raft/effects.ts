@@ -183,8 +183,8 @@ export type RaftEvent =
   /** A follower has all committed entries, for the first time after this leader was elected or the follower joined. */
   | { readonly type: "follower-caught-up"; readonly term: Term; readonly follower: NodeId; readonly index: LogIndex }
   /**
-   * This server reaches only `reachable`, which are too few voters to elect a leader or to commit. `isStarting`: it has not led
-   * or followed a leader since its start.
+   * This server reaches only `reachable`, which are too few voters to elect a leader or to commit. `isStarting`: it has
+   * not led or followed a leader since its start.
    */
   | {
       readonly type: "quorum-lost";

@@ -386,8 +386,8 @@ export function handleLinkUp(raft: Raft, effects: Effects, peer: NodeId): void {
 }
 
 /**
- * A follower that has lost the link to its leader, or to the candidate that has its vote, starts an early pre-vote: that
- * server has probably crashed.
+ * A follower that has lost the link to its leader, or to the candidate that has its vote, starts an early pre-vote:
+ * that server has probably crashed.
  */
 export function handleLinkLost(raft: Raft, effects: Effects, peer: NodeId): void {
   const { role } = raft;

@@ -128,8 +128,8 @@ export interface NodeContext extends NodeResources {
   /** Passes an input to the Raft core, in this turn or in the next one. */
   readonly submit: (input: RaftInput) => void;
   /**
-   * Requests a turn in which the parts that depend on the state run (see `node.ts`), for example to continue work that would
-   * take too long in this one.
+   * Requests a turn in which the parts that depend on the state run (see `node.ts`), for example to continue work that
+   * would take too long in this one.
    */
   readonly requestAdvance: () => void;
   /** Reads entries from the log file. Returns none if the log was compacted past `from`. */

@@ -84,7 +84,9 @@ export type StateEvent =
    * list is empty if the difference was found before the last start.
    */
   | { readonly type: "diverged"; readonly index: number; readonly others: readonly string[] }
-  /** Commands of a machine had other outcomes on this node than on the leader. The node copies the state of the leader. */
+  /**
+   * Commands of a machine had other outcomes on this node than on the leader. The node copies the state of the leader.
+   */
   | {
       readonly type: "outcomes-differ";
       readonly machine: string;

@@ -381,7 +381,10 @@ export class NodeActor {
     return this.#isLeader && !this.#context.state.isStopped ? this.#context.raft.term : null;
   }
 
-  /** Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers leadership. */
+  /**
+   * Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers
+   * leadership.
+   */
   setDiskFull(isFull: boolean): void {
     const { raft, peers } = this.#context;
     this.#parts.admission.setDiskFull(raft.config.id, isFull);

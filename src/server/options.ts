@@ -74,8 +74,9 @@ export interface NodeOptions extends ReplayOptions {
   /** The name of this node. */
   readonly id: string;
   /**
-   * The nodes in the configuration, the same on all of them. A new cluster starts with these members. After that the log says
-   * who the members are, and these URLs are used only if no leader is found, for example after a move to another subnet.
+   * The nodes in the configuration, the same on all of them. A new cluster starts with these members. After that the
+   * log says who the members are, and these URLs are used only if no leader is found, for example after a move to
+   * another subnet.
    */
   readonly members: readonly (Member & { readonly priority?: number | undefined })[];
   /** The URL of this node, if it is not the one in `members`. */
@@ -148,7 +149,9 @@ export interface NodeOptions extends ReplayOptions {
   readonly hasGracePeriod?: boolean | undefined;
   /** @internal Records the node's activity for the live page. The simulator passes a recorder with its virtual time. */
   readonly recorder?: Recorder | undefined;
-  /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */
+  /**
+   * The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end.
+   */
   readonly onFatal: (error: ConclaveError) => void;
 }
 

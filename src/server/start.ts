@@ -1,4 +1,6 @@
-/** Starts a node: locks its data directory, opens its identity, and begins a new run whenever it changes its cluster. */
+/**
+ * Starts a node: locks its data directory, opens its identity, and begins a new run whenever it changes its cluster.
+ */
 
 import type { ConclaveError } from "../platform/errors.ts";
 import { sleep } from "../platform/runtime/abort.ts";

@@ -51,7 +51,9 @@ export function encodeBackupHeader({ cluster, clusterId, savedAt, entries = 0 }:
   return writer.finish();
 }
 
-/** Writes a backup to a new file, durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, and what the pieces throw */
+/**
+ * Writes a backup to a new file, durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, and what the pieces throw
+ */
 export async function writeBackupFile(
   disk: Disk,
   path: string,

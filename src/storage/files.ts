@@ -76,8 +76,8 @@ export const REJOIN_ADVICE =
   "from the others.";
 
 /**
- * The remedy if a node's own data is damaged or incomplete. With an older copy, the node could vote twice in one term, and
- * would lack entries that it has acknowledged.
+ * The remedy if a node's own data is damaged or incomplete. With an older copy, the node could vote twice in one term,
+ * and would lack entries that it has acknowledged.
  */
 export const DAMAGE_ADVICE =
   `If a majority of the cluster runs without this node, ${REJOIN_ADVICE} ` +

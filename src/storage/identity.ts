@@ -37,7 +37,9 @@ const identitySchema = v.strictObject({
   incarnation: v.string(),
   /** Tells clusters of the same name apart. Null until this node has founded or joined one. */
   clusterId: v.nullable(v.string()),
-  /** Id, URL and priority of the members with which the cluster started; none if this node joins an existing cluster. */
+  /**
+   * Id, URL and priority of the members with which the cluster started; none if this node joins an existing cluster.
+   */
   initialMembers: v.array(v.tuple([v.string(), v.string(), v.number()])),
   /** The most recent URL of this node. A node that is not in the configuration finds it here at its next start. */
   url: v.nullable(v.string()),

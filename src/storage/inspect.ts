@@ -68,8 +68,8 @@ export interface Inspection extends LogReport {
   /** The index at which the state of this node has diverged from the majority's; null if it has not. */
   readonly divergedAt: number | null;
   /**
-   * The first damage that keeps the node from starting: in the log, in the newest snapshot, or a gap between the two. The
-   * report does not cover the log after it. Null if the node can start.
+   * The first damage that keeps the node from starting: in the log, in the newest snapshot, or a gap between the two.
+   * The report does not cover the log after it. Null if the node can start.
    */
   readonly damage: Damage | null;
 }

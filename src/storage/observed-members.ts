@@ -18,7 +18,9 @@ const memberSchema = v.strictObject({
   watermark: v.pipe(v.tuple([v.number(), v.number(), v.number()]), v.readonly()),
 });
 
-/** The highest watermark of another member, and the process that has reached it. See `server/membership/watermarks.ts`. */
+/**
+ * The highest watermark of another member, and the process that has reached it. See `server/membership/watermarks.ts`.
+ */
 export type ObservedMember = v.InferOutput<typeof memberSchema>;
 
 const contentSchema = v.strictObject({ sequence: v.number(), members: v.array(memberSchema), checksum: v.number() });

@@ -127,7 +127,8 @@ export function verifySnapshot(disk: Disk, path: string, salt: number, start = 0
 }
 
 /**
- * Returns the pieces that were written. The snapshot is complete and intact only if the iteration ends without an error.
+ * Returns the pieces that were written. The snapshot is complete and intact only if the iteration ends without an
+ * error.
  *
  * @param start the offset of the snapshot in the file
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`

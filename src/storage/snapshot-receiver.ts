@@ -1,6 +1,6 @@
 /**
- * Receives a snapshot from another node. Every chunk is written to the disk as it arrives, so that an interrupted transfer
- * is resumed after the last complete chunk, even after a restart.
+ * Receives a snapshot from another node. Every chunk is written to the disk as it arrives, so that an interrupted
+ * transfer is resumed after the last complete chunk, even after a restart.
  */
 
 import { crc32 } from "node:zlib";
@@ -93,9 +93,9 @@ export class SnapshotReceiver {
   /**
    * Appends the bytes that `SnapshotStore.readChunks` has returned for `offset` on the other node.
    *
-   * @throws ConclaveError `DATA_CORRUPT` if any chunk is damaged or not the next one. None of the bytes are kept; request
-   * them again from `offset`, which is 0 if the earlier chunks belong to another snapshot. `DATA_TOO_NEW`. `DISK_FULL`,
-   * `DISK_FAILED`; it can be called again. `CLOSED`
+   * @throws ConclaveError `DATA_CORRUPT` if any chunk is damaged or not the next one. None of the bytes are kept;
+   * request them again from `offset`, which is 0 if the earlier chunks belong to another snapshot. `DATA_TOO_NEW`.
+   * `DISK_FULL`, `DISK_FAILED`; it can be called again. `CLOSED`
    */
   write(bytes: Uint8Array): Promise<void> {
     return this.#run(async () => {

@@ -1,6 +1,6 @@
 /**
- * The snapshots of a node. The index of a snapshot is that of the last entry that it covers. Each snapshot is a file, which is
- * complete as soon as it has its final name.
+ * The snapshots of a node. The index of a snapshot is that of the last entry that it covers. Each snapshot is a file,
+ * which is complete as soon as it has its final name.
  */
 
 import { ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
@@ -104,8 +104,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Records durably that the state of this node differed from that of the majority at an entry. So the state in its snapshots
-   * may be wrong. Their index, term and configuration are valid.
+   * Records durably that the state of this node differed from that of the majority at an entry. So the state in its
+   * snapshots may be wrong. Their index, term and configuration are valid.
    *
    * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`; it can be called again
    */
@@ -145,8 +145,8 @@ export class SnapshotStore {
   /**
    * Writes a snapshot. If that fails, the other snapshots are unchanged.
    *
-   * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, `INVALID_ARGUMENT` if the configuration is too large; and what `pieces`
-   * throws
+   * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, `INVALID_ARGUMENT` if the configuration is too large; and what
+   * `pieces` throws
    */
   async write(header: SnapshotHeader, pieces: Pieces): Promise<SnapshotInfo> {
     const path = this.#pathOf(header.index);
@@ -186,8 +186,8 @@ export class SnapshotStore {
    * Reads whole chunks for another node: as many as fit in `maxBytes`, and at least one.
    *
    * @param offset 0, or `next` of the previous result
-   * @throws ConclaveError `COMPACTED` if there is no such snapshot, `DATA_CORRUPT` if it is damaged, `INVALID_ARGUMENT` if it
-   * is intact and no chunk starts at `offset`, `DISK_FAILED`
+   * @throws ConclaveError `COMPACTED` if there is no such snapshot, `DATA_CORRUPT` if it is damaged, `INVALID_ARGUMENT`
+   * if it is intact and no chunk starts at `offset`, `DISK_FAILED`
    */
   async readChunks(index: number, offset: number, maxBytes: number): Promise<Chunks> {
     const path = this.#existing(index);
@@ -205,8 +205,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Starts or resumes receiving a snapshot from another node, even after a restart. There is one receiver at a time: this
-   * closes the previous one, and deletes its file if it belongs to another snapshot.
+   * Starts or resumes receiving a snapshot from another node, even after a restart. There is one receiver at a time:
+   * this closes the previous one, and deletes its file if it belongs to another snapshot.
    *
    * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`
    */

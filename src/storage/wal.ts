@@ -109,8 +109,8 @@ export class Wal {
   /**
    * Opens the log in an existing folder, and passes its records to `handler`. Truncates a torn write.
    *
-   * @throws ConclaveError `DATA_CORRUPT` with file and offset of other damage, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`
-   * if there is no space for the first segment
+   * @throws ConclaveError `DATA_CORRUPT` with file and offset of other damage, `DATA_TOO_NEW`, `DISK_FAILED`,
+   * `DISK_FULL` if there is no space for the first segment
    */
   static async open(disk: Disk, folder: string, options: WalOptions, handler: LogHandler): Promise<Wal> {
     const data = { disk, folder, salt: options.salt };
@@ -146,12 +146,12 @@ export class Wal {
   }
 
   /**
-   * Appends a batch. The promise resolves when the batch is durable, in the order of the calls. On a full disk it waits for
-   * space.
+   * Appends a batch. The promise resolves when the batch is durable, in the order of the calls. On a full disk it waits
+   * for space.
    *
-   * @throws ConclaveError `DISK_FAILED`, also for every later call: after a failed flush, the content of the disk is uncertain.
-   * `DATA_CORRUPT` if another program has deleted the log. `DISK_FULL` if the log is closed before there is space.
-   * `CLOSED`. RangeError if an entry would leave a gap
+   * @throws ConclaveError `DISK_FAILED`, also for every later call: after a failed flush, the content of the disk is
+   * uncertain. `DATA_CORRUPT` if another program has deleted the log. `DISK_FULL` if the log is closed before there is
+   * space. `CLOSED`. RangeError if an entry would leave a gap
    */
   append(batch: Batch): Promise<void> {
     if (this.#failure !== null) return Promise.reject(this.#failure);
@@ -167,8 +167,8 @@ export class Wal {
   }
 
   /**
-   * Reads the entries from `from` through `through`: at least one, and no more than fit in `maxBytes` with their overhead.
-   * Returns none if the first one is overwritten during the read.
+   * Reads the entries from `from` through `through`: at least one, and no more than fit in `maxBytes` with their
+   * overhead. Returns none if the first one is overwritten during the read.
    *
    * @param termAt returns the term of the valid entry at an index: the file may also hold entries that were overwritten
    * @throws ConclaveError `COMPACTED` if the first entry was deleted, `DATA_CORRUPT`, `DISK_FAILED`
@@ -178,8 +178,8 @@ export class Wal {
   }
 
   /**
-   * Deletes the oldest segments that hold no entry after `through`, but never the newest segment. A snapshot that covers
-   * the entry at `through` must be durable.
+   * Deletes the oldest segments that hold no entry after `through`, but never the newest segment. A snapshot that
+   * covers the entry at `through` must be durable.
    *
    * @throws ConclaveError `DISK_FAILED`; the log stays usable, and the next call tries again. `CLOSED`
    */

@@ -96,8 +96,8 @@ export function directoryActor(
   };
 
   /**
-   * Checks that a message about a node comes from that node. Otherwise any client could claim a very high term, after which the
-   * claims of real leaders would be rejected.
+   * Checks that a message about a node comes from that node. Otherwise any client could claim a very high term, after
+   * which the claims of real leaders would be rejected.
    */
   const checkSender = (name: string, url: string | null, peer: Peer | null): void => {
     const owner = currentOwnerOf(name);
@@ -109,7 +109,10 @@ export function directoryActor(
     if (hello.url !== null && url !== null && url !== hello.url) throw forbidden(name);
   };
 
-  /** Only a node can register its own name. Any other name belongs to the first link that registers it, until the link is lost. */
+  /**
+   * Only a node can register its own name. Any other name belongs to the first link that registers it, until the link
+   * is lost.
+   */
   const checkRegistration = ({ name, url }: DirectoryEntry, peer: Peer | null): void => {
     if (currentOwnerOf(name) !== null) {
       checkSender(name, url, peer);

@@ -16,7 +16,10 @@ export interface DirectoryOptions {
   readonly url: string;
   readonly host: string;
   readonly port: number;
-  /** The configured nodes. Only they can register their names and claim to be the leader, until one of them reports other members. */
+  /**
+   * The configured nodes. Only they can register their names and claim to be the leader, until one of them reports
+   * other members.
+   */
   readonly members: readonly Member[];
   readonly allowedOrigins: readonly string[];
   readonly limits: Limits;

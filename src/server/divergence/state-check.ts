@@ -1,7 +1,8 @@
 /**
- * Checks that the nodes have the same replicated state. The leader writes an entry to the log. Each node computes a digest of
- * its state at that entry, in short slices, and sends it to the others. A node whose digest differs from that of a majority is
- * repaired (`state-repair.ts`). If no majority agrees, an operator has to decide which state is right (`adoption.ts`).
+ * Checks that the nodes have the same replicated state. The leader writes an entry to the log. Each node computes a
+ * digest of its state at that entry, in short slices, and sends it to the others. A node whose digest differs from that
+ * of a majority is repaired (`state-repair.ts`). If no majority agrees, an operator has to decide which state is right
+ * (`adoption.ts`).
  */
 
 import { Digest } from "../../machine/index.ts";
@@ -161,7 +162,10 @@ export class StateCheck {
     this.#digests.set(id, [...others, digest].sort((a, b) => a.index - b.index).slice(-MAX_DIGESTS));
   }
 
-  /** Captures the state now, and computes its digest later. Skips the check if the digest of an earlier one is not complete. */
+  /**
+   * Captures the state now, and computes its digest later. Skips the check if the digest of an earlier one is not
+   * complete.
+   */
   #compute(index: number): void {
     const { clock, replica, onEvent } = this.#context;
     if (this.#computation !== null || this.#context.state.isStopped) return;

@@ -25,8 +25,9 @@ import { restoreBackup } from "./restore.ts";
 export type BootstrapNodeOptions = GenerationOptions & Pick<NodeOptions, "cluster" | "id" | "machine" | "restore">;
 
 /**
- * Prepares the data directory of a node that is not running, and has never been a member. Its next start then leads a new cluster
- * as soon as a majority of the configured nodes has started. With `restore`, that cluster has the state of a backup.
+ * Prepares the data directory of a node that is not running, and has never been a member. Its next start then leads a
+ * new cluster as soon as a majority of the configured nodes has started. With `restore`, that cluster has the state of
+ * a backup.
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if there is data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
  * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`; and as `restoreBackup`

@@ -1,6 +1,6 @@
 /**
- * Changes of the members, on the leader: requests to join and to change the configuration, until they are complete or have
- * failed. Only one change is made at a time.
+ * Changes of the members, on the leader: requests to join and to change the configuration, until they are complete or
+ * have failed. Only one change is made at a time.
  */
 
 import { checkProtocolVersion } from "../../machine/index.ts";
@@ -55,8 +55,8 @@ export class MembershipChanges {
   /**
    * Adds a node to the cluster, or records its new URL or incarnation.
    *
-   * @throws ConclaveError `NOT_LEADER`, `FORBIDDEN`, `NAME_TAKEN`, `BUSY`, `DISK_FULL`; `DATA_TOO_NEW` if the node has an older
-   * release, which can't read the log
+   * @throws ConclaveError `NOT_LEADER`, `FORBIDDEN`, `NAME_TAKEN`, `BUSY`, `DISK_FULL`; `DATA_TOO_NEW` if the node has
+   * an older release, which can't read the log
    */
   join(request: JoinRequest, peer: Peer, answer: Answer<NodeAnswer>): void {
     const { id, url, incarnation, wasMember, isInOwnLog } = request;
@@ -82,8 +82,8 @@ export class MembershipChanges {
   }
 
   /**
-   * Writes the incarnations of the members to the log, so that every node notices if one loses its disk, and corrects the URL
-   * of this node. Called at every maintenance.
+   * Writes the incarnations of the members to the log, so that every node notices if one loses its disk, and corrects
+   * the URL of this node. Called at every maintenance.
    */
   recordIncarnations(): void {
     const { raft, peers, identity, url: ownUrl } = this.#context;

@@ -1,6 +1,6 @@
 /**
- * Owns the state in `member-state.ts`: finds out whether this node has to join the cluster, may vote, or was removed. The
- * configurations in the log decide who is a member.
+ * Owns the state in `member-state.ts`: finds out whether this node has to join the cluster, may vote, or was removed.
+ * The configurations in the log decide who is a member.
  */
 
 import { ConclaveError, hasCode } from "../../platform/errors.ts";

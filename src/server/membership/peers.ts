@@ -122,7 +122,10 @@ export class Peers {
     return this.#linked.get(peer.hello.name) === peer && this.isMember(peer) === true;
   }
 
-  /** Determines which members are connected, after a change of the links or the members. Returns the changes for the core. */
+  /**
+   * Determines which members are connected, after a change of the links or the members. Returns the changes for the
+   * core.
+   */
   update(): RaftInput[] {
     const inputs: RaftInput[] = [];
     for (const id of new Set([...this.#connected.keys(), ...this.#linked.keys()])) {

@@ -1,6 +1,6 @@
 /**
- * Notices when the event loop was blocked: by a long computation, by garbage collection, or because the host was suspended. It
- * sets a timer, and checks how late the timer fires, or how late it already is.
+ * Notices when the event loop was blocked: by a long computation, by garbage collection, or because the host was
+ * suspended. It sets a timer, and checks how late the timer fires, or how late it already is.
  */
 
 import type { NodeContext } from "../context.ts";

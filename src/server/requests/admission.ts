@@ -1,6 +1,7 @@
 /**
- * Decides whether a command or a read may enter this node. A rejected request has changed nothing, and its error tells the
- * client what to do: ask the leader (`NOT_LEADER`), ask another node (`DIVERGED`), or retry later (`BUSY`, `DISK_FULL`).
+ * Decides whether a command or a read may enter this node. A rejected request has changed nothing, and its error tells
+ * the client what to do: ask the leader (`NOT_LEADER`), ask another node (`DIVERGED`), or retry later (`BUSY`,
+ * `DISK_FULL`).
  */
 
 import { busy, ConclaveError } from "../../platform/errors.ts";

@@ -20,8 +20,8 @@ import type { Backlog, BacklogItem, Origin } from "./backlog.ts";
 /** The size of the length field before each item of an encoded list. */
 const LENGTH_BYTES = 4;
 /**
- * How long a stale read waits for this node to apply what the client has seen. Clients wait longer before they ask another
- * node.
+ * How long a stale read waits for this node to apply what the client has seen. Clients wait longer before they ask
+ * another node.
  */
 export const MAX_BEHIND_MS = 250;
 const EXPIRY_INTERVAL_MS = 50;

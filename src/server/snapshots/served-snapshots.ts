@@ -1,6 +1,6 @@
 /**
- * Snapshots that are kept for other processes while they read them: for clients that make a backup, and for nodes that repair
- * their state.
+ * Snapshots that are kept for other processes while they read them: for clients that make a backup, and for nodes that
+ * repair their state.
  */
 
 import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * Fetches a snapshot from another node, in parts, over the link that all messages use. Heartbeats pass between the parts, a
- * slow node receives at its own speed, and after a lost link the fetch resumes where it stopped.
+ * Fetches a snapshot from another node, in parts, over the link that all messages use. Heartbeats pass between the
+ * parts, a slow node receives at its own speed, and after a lost link the fetch resumes where it stopped.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";

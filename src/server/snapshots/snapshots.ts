@@ -110,8 +110,8 @@ export class Snapshots {
   }
 
   /**
-   * Replaces a wrong state by the snapshot of another node, even if that has a lower index than the state. The log must contain
-   * the last entry of the snapshot, and that entry must be committed.
+   * Replaces a wrong state by the snapshot of another node, even if that has a lower index than the state. The log must
+   * contain the last entry of the snapshot, and that entry must be committed.
    *
    * @param isNeeded checked again when the snapshot has arrived: the leader may have replaced the state first
    * @returns whether the state was replaced

@@ -1,4 +1,6 @@
-/** `conclave bootstrap`: prepares the data directory of one node, so that a new cluster starts without all of its nodes. */
+/**
+ * `conclave bootstrap`: prepares the data directory of one node, so that a new cluster starts without all of its nodes.
+ */
 
 import * as path from "node:path";
 import { type Command, Option } from "commander";

@@ -1,4 +1,6 @@
-/** `conclave client`: a prompt on a terminal, a single command from the arguments, or one command per line from a pipe. */
+/**
+ * `conclave client`: a prompt on a terminal, a single command from the arguments, or one command per line from a pipe.
+ */
 
 import { createInterface } from "node:readline";
 import type { Command } from "commander";

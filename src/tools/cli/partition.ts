@@ -1,4 +1,6 @@
-/** Breaks the links between nodes that `conclave start` has started, to show how a cluster behaves during a partition. */
+/**
+ * Breaks the links between nodes that `conclave start` has started, to show how a cluster behaves during a partition.
+ */
 
 import { createInterface } from "node:readline";
 import type { Config } from "../../platform/config/index.ts";

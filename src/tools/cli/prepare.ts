@@ -31,8 +31,8 @@ export async function writeDemoConfig(file: string): Promise<boolean> {
 const { disk } = realEnvironment;
 
 /**
- * Checks that no process uses the data directories of a cluster, and deletes their contents with `clear`. It locks all of
- * them before it deletes anything, so that a running cluster loses nothing.
+ * Checks that no process uses the data directories of a cluster, and deletes their contents with `clear`. It locks all
+ * of them before it deletes anything, so that a running cluster loses nothing.
  *
  * @throws ConclaveError `DATA_LOCKED`, `DISK_FULL`, `DISK_FAILED`
  */

@@ -1,4 +1,7 @@
-/** `conclave secret`: prints a new secret for a cluster, or one with fewer rights that is derived from the cluster's secret. */
+/**
+ * `conclave secret`: prints a new secret for a cluster, or one with fewer rights that is derived from the cluster's
+ * secret.
+ */
 
 import { type Command, Option } from "commander";
 import { invalidArgument } from "../../platform/errors.ts";

@@ -53,7 +53,9 @@ export class FlowControl {
     this.#sendWaiting();
   }
 
-  /** Counts received bytes. Returns how many of them to acknowledge now; 0 if it is too early for an acknowledgement. */
+  /**
+   * Counts received bytes. Returns how many of them to acknowledge now; 0 if it is too early for an acknowledgement.
+   */
   receive(bytes: number): number {
     this.#receivedBytes += bytes;
     if (this.#receivedBytes < this.#windowBytes / 4) return 0;

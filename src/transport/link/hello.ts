@@ -1,8 +1,8 @@
 /**
  * The hello: the first message of each side of a link.
  *
- * It is a list of fields, each a tag (u8), a length (u16) and a value. Its sender is not authenticated yet, so decoding takes
- * linear time and memory. Fields with unknown tags are skipped: later versions of the protocol can add some.
+ * It is a list of fields, each a tag (u8), a length (u16) and a value. Its sender is not authenticated yet, so decoding
+ * takes linear time and memory. Fields with unknown tags are skipped: later versions of the protocol can add some.
  */
 
 import { ByteReader, ByteWriter, decodeText, encodeText } from "../../platform/codec/bytes.ts";

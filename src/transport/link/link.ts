@@ -90,7 +90,10 @@ type State = "connecting" | "hello" | "verifying" | "proof" | "accepted" | "open
 
 /** The largest message of a handshake. It can contain a token. */
 export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_SECRET_LENGTH + 1024;
-/** Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its own. */
+/**
+ * Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its
+ * own.
+ */
 const MAX_JOINED_BYTES = 64 * 1024;
 
 /**

@@ -40,7 +40,9 @@ export class Endpoint {
     return this.#dialer.link;
   }
 
-  /** Returns the link that carries the frame, this endpoint if the frame waits for a link, or null if it can't be sent. */
+  /**
+   * Returns the link that carries the frame, this endpoint if the frame waits for a link, or null if it can't be sent.
+   */
   send(frame: Uint8Array): Link | Endpoint | null {
     if (this.#link !== null) return this.#link.send(frame) ? this.#link : null;
     if (this.#isStopped || this.#waiting.length >= MAX_WAITING) return null;

@@ -153,7 +153,9 @@ export class Links {
     return processes;
   }
 
-  /** Sends a frame to the process at a URL. Returns the link or endpoint that carries it, or null if it can't be sent. */
+  /**
+   * Sends a frame to the process at a URL. Returns the link or endpoint that carries it, or null if it can't be sent.
+   */
   send(url: string, frame: Uint8Array): object | null {
     return this.#isClosed ? null : (this.#endpoints.get(url) ?? this.#endpoint(url)).send(frame);
   }

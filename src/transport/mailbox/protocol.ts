@@ -9,7 +9,10 @@ import { mayHaveSecret, redact } from "../../platform/security/redact.ts";
 import type { Right, Rights, Scope } from "../../platform/security/rights.ts";
 import type { TrafficClass } from "../link/index.ts";
 
-/** Turns a value into bytes and back. `decode` gets a view of the received message, and throws if the bytes are not valid. */
+/**
+ * Turns a value into bytes and back. `decode` gets a view of the received message, and throws if the bytes are not
+ * valid.
+ */
 export interface Codec<T> {
   write(writer: ByteWriter, value: T): void;
   decode(bytes: Uint8Array): T;

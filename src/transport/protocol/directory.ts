@@ -31,7 +31,9 @@ const messageSchema = v.variant("type", [
   v.object({ type: v.literal("list") }),
   /** Returns the current leader, and sends every change to the sender from then on. */
   v.object({ type: v.literal("subscribe") }),
-  /** From the leader of this term. Rejected with `STALE_CLAIM` if there is a newer term, or another leader in this one. */
+  /**
+   * From the leader of this term. Rejected with `STALE_CLAIM` if there is a newer term, or another leader in this one.
+   */
   v.object({ type: v.literal("claim"), term, id: text, url: address }),
   /** From a node: the members of the cluster, as of the entry `index`. */
   v.object({ type: v.literal("members"), index: term, members: v.pipe(v.array(entrySchema), v.maxLength(1_000)) }),

@@ -65,7 +65,9 @@ export type Payload =
    * the session.
    */
   | { readonly type: "open-session"; readonly secret?: string; readonly principal?: Principal }
-  /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
+  /**
+   * Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues.
+   */
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
   /**
    * Fires the deadlines that are due at the time of this entry. The first tick of a leader also has readings of the

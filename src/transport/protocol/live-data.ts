@@ -1,4 +1,7 @@
-/** The answers of `conclave ui` and `conclave start` to the live page (`src/server/ui`), as JSON. Nodes do not serve them. */
+/**
+ * The answers of `conclave ui` and `conclave start` to the live page (`src/server/ui`), as JSON. Nodes do not serve
+ * them.
+ */
 
 import type { CommandWords } from "./listing.ts";
 import type { MachineDescription } from "./machine-calls.ts";

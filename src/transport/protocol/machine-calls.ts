@@ -1,4 +1,6 @@
-/** The encoding of calls of the machines made with `defineMachine`, of their results, and of the changes that they emit. */
+/**
+ * The encoding of calls of the machines made with `defineMachine`, of their results, and of the changes that they emit.
+ */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { isObject, isPlainObject, setProperty } from "../../platform/codec/plain-value.ts";
@@ -149,7 +151,10 @@ function withOtherKeys(args: unknown, field: string | undefined, keys: readonly 
   return args;
 }
 
-/** Why a call was rejected: by the machine's code, by a check of the node, or because the cluster does not use the machine. */
+/**
+ * Why a call was rejected: by the machine's code, by a check of the node, or because the cluster does not use the
+ * machine.
+ */
 export interface CallRejection {
   readonly type: "rejected" | "error" | "inactive";
   /**

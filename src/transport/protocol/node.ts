@@ -133,9 +133,9 @@ const controlSchema = v.variant("type", [
    */
   v.object({ type: v.literal("unrecognized") }),
   /**
-   * From a node that is new, has another address, or has lost its disk: adds it as a learner, which becomes a voter when it has
-   * caught up. `wasMember`: the node was a member with its current data directory, and must not be added as a new one.
-   * `isInOwnLog`: the node's committed log has it as a member, with this incarnation.
+   * From a node that is new, has another address, or has lost its disk: adds it as a learner, which becomes a voter
+   * when it has caught up. `wasMember`: the node was a member with its current data directory, and must not be added as
+   * a new one. `isInOwnLog`: the node's committed log has it as a member, with this incarnation.
    */
   v.object({
     type: v.literal("join"),
@@ -307,7 +307,10 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   "state-digest": "node",
 };
 
-/** The first byte of a message. Batches start with other kinds below 16, and Raft messages with `FIRST_RAFT_KIND` or above. */
+/**
+ * The first byte of a message. Batches start with other kinds below 16, and Raft messages with `FIRST_RAFT_KIND` or
+ * above.
+ */
 const Kind = { control: 0, queries: 16 } as const;
 export const FIRST_RAFT_KIND = 32;
 /** The first byte of an answer. */

@@ -1,6 +1,6 @@
 /**
- * The encoding of Raft messages. The decoder makes all checks that do not need the log, so that the algorithm receives only
- * messages that a node could have sent.
+ * The encoding of Raft messages. The decoder makes all checks that do not need the log, so that the algorithm receives
+ * only messages that a node could have sent.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";

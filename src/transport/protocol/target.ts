@@ -13,8 +13,8 @@
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 
 /**
- * `bytes`: a call of a program's own state machine. `changes`: requests changes that a machine has emitted. `interface`:
- * requests the version and the commands of a machine, or the descriptions of all.
+ * `bytes`: a call of a program's own state machine. `changes`: requests changes that a machine has emitted.
+ * `interface`: requests the version and the commands of a machine, or the descriptions of all.
  */
 const KINDS = { bytes: 0, command: 1, query: 2, changes: 3, interface: 4 } as const;
 const TYPES = Object.keys(KINDS) as (keyof typeof KINDS)[];
@@ -25,9 +25,7 @@ export interface Target {
   readonly machine: string;
   /** The name of the command or query; "" if the type has none. */
   readonly name: string;
-  /**
-   * The keys of the call; "" if it has none. Its machine declares what they stand for, see `StateMachine.scopesOf`.
-   */
+  /** The keys of the call; "" if it has none. Its machine declares what they stand for, see `StateMachine.scopesOf`. */
   readonly keys: readonly string[];
 }
 
@@ -46,7 +44,9 @@ export function writeTarget(writer: ByteWriter, { type, machine, name, keys }: T
   return writer;
 }
 
-/** Reads the target. The remaining bytes are for the machine. @throws RangeError, TypeError if the target is not valid */
+/**
+ * Reads the target. The remaining bytes are for the machine. @throws RangeError, TypeError if the target is not valid
+ */
 export function readTarget(reader: ByteReader): Target {
   const kind = reader.u8();
   const type = TYPES[kind];
@@ -62,7 +62,9 @@ export function readTarget(reader: ByteReader): Target {
   return { type, machine, name, keys };
 }
 
-/** Returns the target of a command or query without decoding the rest. @throws RangeError, TypeError if it is not valid */
+/**
+ * Returns the target of a command or query without decoding the rest. @throws RangeError, TypeError if it is not valid
+ */
 export const targetOf = (call: Uint8Array): Target => readTarget(new ByteReader(call));
 
 /** Returns the name of the machine that a call is for. Faster than `targetOf`. @throws like `targetOf` */
@@ -82,7 +84,10 @@ export function describeCall(call: Uint8Array): Pick<Target, "machine" | "name" 
   }
 }
 
-/** Returns true if a call is for the root machine, which has no name. Faster than `targetOf`, which that machine calls later. */
+/**
+ * Returns true if a call is for the root machine, which has no name. Faster than `targetOf`, which that machine calls
+ * later.
+ */
 export const isForRootMachine = ({ 1: machineLength }: Uint8Array): boolean => machineLength === 0;
 
 export const isChangesQuery = ([kind]: Uint8Array): boolean => kind === KINDS.changes;

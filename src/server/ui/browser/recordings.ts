@@ -103,8 +103,8 @@ export class Recordings {
   }
 
   /**
-   * The address of this page that the other nodes accept, if it differs: browsers treat `localhost` and `127.0.0.1` as different
-   * sites.
+   * The address of this page that the other nodes accept, if it differs: browsers treat `localhost` and `127.0.0.1` as
+   * different sites.
    */
   get localUrl(): string | null {
     const page = new URL(this.#pageUrl);

@@ -1,4 +1,6 @@
-/** Runs the actions of the live page: commands of its listings, changes of the members, and experiments with processes. */
+/**
+ * Runs the actions of the live page: commands of its listings, changes of the members, and experiments with processes.
+ */
 
 import * as v from "valibot";
 import { invalidArgument } from "../../../platform/errors.ts";

@@ -38,8 +38,8 @@ export const CLOCK_OFFSET_OPTION = new Option(
 ).argParser(integer(0, Number.MAX_SAFE_INTEGER));
 
 /**
- * Reads the configuration of the cluster: from the given file, from the default one if it exists, or from the invitation in
- * CONCLAVE_SECRET.
+ * Reads the configuration of the cluster: from the given file, from the default one if it exists, or from the
+ * invitation in CONCLAVE_SECRET.
  *
  * @throws ConclaveError `CONFIG_INVALID`
  */
