@@ -36,7 +36,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
 
 /**
  * Lets a new cluster start as soon as a majority of its nodes runs. Otherwise the first start needs all of them. With
- * `restore`, the new cluster has the state of that backup.
+ * `restore`, the new cluster starts with the state of that backup.
  *
  * Call it once in the life of a cluster, for one node that is not running. Do not call it at every start of your
  * program, because it could start a second cluster after a disk was lost.

@@ -6,8 +6,8 @@ import type { Client, NodeStatus } from "../client.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 
 /**
- * The node of this process. On one host and with `storage`, the node may run in another process until this process
- * takes over.
+ * The node of this process. On one host and with `storage`, the node might be running in another process, until this
+ * process takes over.
  */
 export interface ClusterNode {
   /** The id of the node. On one host, it is "local" in all processes. */

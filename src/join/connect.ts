@@ -1,4 +1,4 @@
-/** The `connect` that "conclave" exports. Unlike that of "conclave/client", it also accepts `dataDir` and `storage`. */
+/** Unlike the `connect` of "conclave/client", the `connect` of "conclave" also accepts `dataDir` and `storage`. */
 
 import { type Client, connect as connectToAddresses } from "../client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "../features/options.ts";
@@ -12,9 +12,11 @@ import { checkStorage, type NodeStorage } from "./storage.ts";
 
 /** The options of `connect` for a script whose program calls `join` on one host, or with `storage`. */
 export interface ScriptOptions extends FollowOptions {
-  /** The data directory of the program on one host, by default ".conclave". A relative path is found as in `join`. */
+  /**
+   * The data directory of the program on one host, by default ".conclave". A relative path is resolved as in `join`.
+   */
   readonly dataDir?: string | undefined;
-  /** The database of the program. */
+  /** The same `storage` that the program passes to `join`. */
   readonly storage?: NodeStorage | undefined;
 }
 
@@ -40,7 +42,7 @@ const NETWORK_OPTIONS = ["secret", "tls", "insecure", "environment"];
  * await client.queue("mails").push({ to: "ann@example.com" });
  * ```
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or none names a cluster; `SECRET_INVALID`; with
+ * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or no option names a cluster; `SECRET_INVALID`; with
  * `storage` also `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` and `DATA_TOO_NEW`
  */
 export async function connect(options: ConnectOptions | ScriptOptions): Promise<Client> {

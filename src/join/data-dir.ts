@@ -14,7 +14,7 @@ const NODE_MODULES = /(?<=[\\/])node_modules(?:[\\/].*)?$/;
 /** The files that make a folder a project: for npm and Bun, and for Deno. */
 const PROJECT_FILES = ["package.json", "deno.json", "deno.jsonc"];
 
-/** Returns an absolute path, because the program may change its working directory later. */
+/** Returns an absolute path, because the program might change its working directory later. */
 export const resolveDataDir = (dataDir: string, ...below: readonly string[]): string =>
   path.resolve(path.resolve().replace(STANDALONE, ""), dataDir, ...below);
 
@@ -33,7 +33,7 @@ const getOwnOrigin = (): ProcessOrigin => ({
 });
 
 interface SharedFolder {
-  /** Absolute. The folder may not exist yet. */
+  /** Absolute. The folder might not exist yet. */
   readonly path: string;
   /**
    * If `path` does not exist: an existing folder of the same name in an outer project, such as the root of a workspace.
@@ -75,8 +75,8 @@ async function findProjects({ workingDirectory, home, script }: ProcessOrigin): 
 }
 
 /**
- * Resolves symbolic links, because a crontab may name a link to the script. Links within `node_modules` stay
- * unresolved, because they may lead out of the project.
+ * Resolves symbolic links, because a crontab might name a symbolic link to the script. Paths within `node_modules` stay
+ * unresolved, because the result could be outside the project.
  */
 const followLinks = async (file: string): Promise<string> =>
   !NODE_MODULES.test(file) && (await exists(file)) ? realpath(file).catch(() => file) : file;

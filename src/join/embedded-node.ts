@@ -63,8 +63,8 @@ export async function startOnThisThread(
     ...sharedOptionsOf(config, options, environment),
   });
   let leaving = Promise.resolve();
-  // Once the shared server has closed, clients can't connect, so this node must not lead. A replica that is leaving
-  // finishes that first, because it needs its links for it.
+  // Once the shared server has closed, clients can't connect, so this node must not lead. The transfer waits for
+  // `leaving`, because a replica needs its connections to other nodes to give its vote away.
   onServerClose = () => leaving.then(node.transferLeadership);
   const leaveAtExit = (): boolean => !node.keepsVote();
   const leave = (): Promise<boolean> => {

@@ -136,7 +136,8 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     throw error;
   }
   /**
-   * Reports "stopped" as soon as closing begins. The node may still lead, but the program must not act as the leader.
+   * Reports "stopped" as soon as closing begins. The node might still be the leader, but the program must not act as
+   * the leader.
    */
   const status = (): NodeStatus => {
     const last = node.status();

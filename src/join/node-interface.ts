@@ -18,16 +18,16 @@ export interface Shape<Own = unknown> {
    * the URL of a module in the same folder.
    */
   readonly threadFile: { readonly name: string; readonly beside: string | undefined };
-  /** A reason why the node can't have a thread that is specific to this kind of deployment. */
+  /** Set if this kind of deployment can't run its node in a worker thread. The text gives the reason. */
   readonly obstacle?: string | undefined;
-  /** @param onTurn is called after each turn of the node */
+  /** @param onTurn is called each time the node has processed a batch of inputs */
   start(given: EmbeddedNodeOptions<Own>, loopback: Loopback, onTurn?: () => void): Promise<EmbeddedNode>;
 }
 
 export interface EmbeddedNodeOptions<Own = unknown> {
   /**
-   * A worker thread gets a copy of these options. Their functions still run on the program's thread, so the worker
-   * thread gets promises from them.
+   * A worker thread gets a copy of these options. Options that are functions still run on the program's thread, so in
+   * the worker thread they return promises.
    */
   readonly options: JoinOptions & Pick<DiscoveryOptions, "claim"> & Own;
   readonly hooks: JoinHooks;
@@ -38,8 +38,8 @@ export interface EmbeddedNodeOptions<Own = unknown> {
    */
   readonly environment: Environment;
   /**
-   * Returns the content of a secret or certificate file that was read before. A file may be a pipe, which can be read
-   * only once.
+   * Returns the content of a secret or certificate file that was read before. The file is not read again, because it
+   * might be a pipe, which can be read only once.
    */
   readonly readSecret?: (path: string, source: string) => string;
   /** Called when the node has stopped because of an error. */
@@ -51,13 +51,13 @@ export interface EmbeddedNode {
   /** The network for the program's client. It reaches this node without a socket. */
   readonly network: Network;
   status(): NodeStatus;
-  /** Resolves when the program may start to use the node. See `StartedNode`. */
+  /** Resolves when the program can start to use the node. See `StartedNode.settle`. */
   settle(): Promise<void>;
-  /** Lets a replica give its vote away, see `RunningNode`. Returns false if the replica keeps its vote. */
+  /** Lets a replica give its vote away, see `RunningNode.leave`. Returns false if the replica keeps its vote. */
   leave(): Promise<boolean>;
   /**
-   * Like `leave`, but synchronous, for the exit of the process. A node without a thread can't leave then, so it only
-   * returns whether it has left before.
+   * Like `leave`, but synchronous, for the exit of the process. A node without a worker thread can't leave during the
+   * exit, so the method only returns whether the node has already left.
    */
   leaveAtExit(): boolean;
   close(): Promise<void>;

@@ -34,7 +34,7 @@ export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<Connec
   /** The name of the cluster. With `config`, set the name there instead. Default: "conclave". */
   readonly cluster?: string;
   /**
-   * The most memory that the replicated state may use, in bytes, at least 4 MiB. The lowest value among all members
+   * The memory limit of the replicated state, in bytes. Must be at least 4 MiB. The lowest value among all members
    * applies. With `config`, set the quota there instead. Default: about a quarter of this process's heap limit, or of
    * its container's memory if that is less.
    */
@@ -46,7 +46,7 @@ export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<Connec
   readonly url?: string;
   /** The host name or IP address on which to listen. Default: the host of the URL. */
   readonly host?: string;
-  /** URLs of running members through which a new node joins the cluster. Later starts need none. */
+  /** URLs of running members through which a new node joins the cluster. Only the first start needs this option. */
   readonly joinUrls?: readonly string[];
   /**
    * Starts a new cluster from the data of this node alone, as `--force-new-cluster` does. Use it only when a majority
@@ -81,8 +81,8 @@ export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<Connec
    * handles all other requests and WebSockets. The program closes the server, before or after the node. A URL with
    * wss:// needs this option.
    *
-   * No other process may share the port: `join` rejects with `ADDRESS_IN_USE` in workers of a cluster (`node:cluster`, pm2
-   * in cluster mode), but does not notice a server that listens with `reusePort`.
+   * Other processes must not share the port: `join` rejects with `ADDRESS_IN_USE` in workers of a cluster
+   * (`node:cluster`, pm2 in cluster mode), but does not notice a server that listens with `reusePort`.
    */
   readonly server?: Server;
   /**
@@ -156,9 +156,9 @@ export interface JoinHooks
   readonly port?: number;
   /** Replaces all state machines. */
   readonly machine?: StateMachine;
-  /** Replaces the configured limits. They may be lower than a configuration allows. */
+  /** Replaces the configured limits, even with values that are too low for a configuration. */
   readonly limits?: Limits;
-  /** Replaces the configured quota. It may be lower than a configuration allows. */
+  /** Replaces the configured quota, even with a value that is too low for a configuration. */
   readonly quotaBytes?: number | undefined;
 }
 

@@ -60,7 +60,7 @@ export const REPLICA_OPTIONS: OptionTypes<ReplicaOptions> = {
 /** The longest wait until DNS lists the address of a new container. */
 const MAX_LISTED_MS = 30_000;
 const LOOKUP_RETRY_MS = 500;
-/** The zone is limited because the hello message of each link contains it. */
+/** The length is limited, because the first message (hello) on each connection between nodes contains the zone. */
 const MAX_ZONE_CHARS = 255;
 
 export const isReplica = <Options extends object = ReplicaOptions>(options: object | null): options is Options =>
@@ -139,9 +139,9 @@ async function findOwnAddress(
 }
 
 /**
- * Chooses the address at which other replicas reach this host. An own address that DNS lists wins. If DNS lists none
- * yet, the result is the own address that shares the longest prefix with a listed address, or the only own address.
- * Returns undefined if the choice is ambiguous.
+ * Chooses the address at which other replicas reach this host. Prefers an address in `own` that DNS lists. Otherwise
+ * chooses the address in `own` that shares the longest prefix with a listed address, or the only non-local address if
+ * DNS lists nothing. Returns undefined if the choice is ambiguous.
  */
 export function chooseOwnAddress(own: readonly string[], listed: readonly string[]): string | undefined {
   const byVersion = own.toSorted((a, b) => ipVersionOf(a) - ipVersionOf(b));

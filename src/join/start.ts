@@ -1,4 +1,7 @@
-/** Starts a node as a configuration describes it, with its directories. `join` and `conclave node` both use it. */
+/**
+ * Starts a node as a configuration describes it, with its directories (name servers). `join` and `conclave node` both
+ * use it.
+ */
 
 import * as path from "node:path";
 import { type Config, hostOf, portOf } from "../platform/config/index.ts";
@@ -42,7 +45,7 @@ export interface ConfiguredNodeOptions
   readonly host?: string | undefined;
   /** The port on which to listen, if it is not that of the URL. */
   readonly port?: number | undefined;
-  /** Returns the network of the node, once its URL is known. Directories use the network of the environment. */
+  /** Returns the network of the node, once its URL is known. The directories use `environment.network` instead. */
   createNetwork(url: string): Network;
   /** Returns the `onEvent` of the directory at a URL. */
   getDirectoryListener(url: string): DirectoryOptions["onEvent"];

@@ -38,7 +38,7 @@ const OTHER_OPTIONS = [
 export interface StorageOptions extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url"> {
   readonly storage: NodeStorage;
   /**
-   * A port on which this process listens while it runs the node. Browsers, `/metrics` and direct links from other
+   * A port on which this process listens while it runs the node. Browsers, `/metrics` and direct connections from other
    * replicas use it. A port requires a secret. Default: the port of `url`. Without either option, all messages go
    * through the database.
    */

@@ -17,13 +17,13 @@ const BLOCKED =
 
 /**
  * Emits a process warning for each event that needs an operator's attention. That includes errors that state machines
- * throw: clients do not get their texts, because the texts may differ between nodes.
+ * throw: clients do not get the messages of such errors, because the messages can differ between nodes.
  */
 export function warnOfFailures(event: NodeEvent): void {
   const report = (text: string, detail?: string): void => warn(event.type, text, detail);
   if (event.type === "machine-failed") report(`A state machine has failed: ${event.error}`);
-  // These two use the console, because a process warning is printed asynchronously. By then the process may have
-  // exited, or may hang in the command.
+  // `vote-kept` and `command-resumed` use the console, because a process warning is printed asynchronously. By then the
+  // process might have exited, or might be hanging in the command.
   else if (event.type === "vote-kept") console.warn(`ConclaveWarning: ${VOTE_KEPT}`);
   else if (event.type === "command-resumed") console.warn(`ConclaveWarning: ${describeResumed(event)}`);
   else if (event.type === "command-not-deterministic")

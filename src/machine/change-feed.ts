@@ -8,7 +8,7 @@ import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 export interface FeedChange {
   /** A key of the store, or a topic. Watches select changes by it. */
   readonly key: string;
-  /** Each change has the next revision. */
+  /** One more than the revision of the previous change. */
   readonly revision: number;
   /** Set if the next change is part of the same transaction. A transaction is read and dropped as a whole. */
   readonly more?: true;
@@ -31,7 +31,7 @@ export interface FeedQuery {
   /** Null for all changes. */
   readonly key: string | null;
   readonly fromRevision: number;
-  /** The most changes of a page. It is exceeded to complete a transaction. */
+  /** The maximum number of changes in a page. A page can have more, because it never splits a transaction. */
   readonly limit: number;
 }
 
@@ -40,7 +40,7 @@ const MAX_PAGE_BYTES = 256 * 1024;
 const MAX_PAGE_SCANNED = 10_000;
 /** After this many changes of other keys, a waiting watch gets an empty page, and continues from a later revision. */
 const MAX_BEHIND = 1_000;
-/** The memory of a change beside its bytes and its key. */
+/** The estimated memory of a change, in addition to `bytesOf` and its key. */
 const CHANGE_BYTES = 256;
 
 export class ChangeFeed<Change extends FeedChange> {
@@ -53,12 +53,15 @@ export class ChangeFeed<Change extends FeedChange> {
   /** The bytes of all changes ever added, including the dropped changes. */
   #addedBytes = 0;
   #memoryBytes = 0;
-  /** The last argument of `trim`. It may influence watches but not the state, because snapshots do not contain it. */
+  /**
+   * The limit most recently passed to `trim`. Only `isOutdated` reads it. It must not affect the state, because
+   * snapshots do not contain it.
+   */
   #maxMemoryBytes = Number.POSITIVE_INFINITY;
-  /** For exact matches: the last revision of each key that still has changes. */
+  /** For exact matches: the latest revision of each key that still has changes. */
   readonly #lastOfKey: Map<string, number> | null;
   #lastRevision: number;
-  /** The last dropped change is part of a transaction whose other changes have to be dropped, too. */
+  /** True if the most recently dropped change is part of a transaction whose other changes have to be dropped, too. */
   #isCut = false;
 
   /** @param lastRevision the revision before that of the first change */
@@ -82,7 +85,7 @@ export class ChangeFeed<Change extends FeedChange> {
     return this.#changes.length - this.#first;
   }
 
-  /** The size of the changes that are kept. */
+  /** The sum of `bytesOf` for the changes that are kept. */
   get bytes(): number {
     return this.#bytesFrom(this.firstRevision);
   }
@@ -92,7 +95,7 @@ export class ChangeFeed<Change extends FeedChange> {
     return this.#memoryBytes;
   }
 
-  /** True if the last transaction has all of its changes. */
+  /** False while the newest transaction still lacks some of its changes. */
   get isComplete(): boolean {
     return this.#changes.at(-1)?.more !== true;
   }
@@ -112,7 +115,10 @@ export class ChangeFeed<Change extends FeedChange> {
     this.#dropBeyond(Number.POSITIVE_INFINITY);
   }
 
-  /** Drops the oldest changes until the others fit into the memory that the quota leaves for them. */
+  /**
+   * Drops the oldest changes until the feed fits into `maxMemoryBytes`, which is the memory that the quota leaves for
+   * it.
+   */
   trim(maxMemoryBytes: number): void {
     this.#maxMemoryBytes = maxMemoryBytes;
     if (this.#memoryBytes > maxMemoryBytes) this.#dropBeyond(maxMemoryBytes);
@@ -136,7 +142,7 @@ export class ChangeFeed<Change extends FeedChange> {
     const page = this.read(query);
     if (page.type === "compacted" || page.changes.length > 0) return page;
     // After a long scan, returns an empty page with a later revision. Otherwise the watch would scan the same changes
-    // again and again, and never reach the changes behind them.
+    // again and again, and never reach the later changes.
     const hasScannedMany = this.#mayHaveChanges(query) && page.nextRevision - query.fromRevision >= MAX_BEHIND;
     return hasScannedMany || this.isOutdated(query.fromRevision) ? page : null;
   }

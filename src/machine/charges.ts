@@ -1,11 +1,11 @@
 /**
  * The bytes that each account has added to the state, so that one account can't take the room of other accounts
- * (`shares.ts`). An account is the holder of a limited secret, such as a user with an access token.
+ * (`shares.ts`). An account identifies a client with limited rights, such as a user with an access token.
  *
- * A charge is kept for each account and each key of a command, such as a key of the store or the name of a queue. When
- * the data of a key shrinks, the freed bytes are refunded first to the caller, then to unlimited secrets, and then to
- * the accounts with the smallest charges on that key. A producer therefore gets its room back when a worker deletes its
- * jobs, but not through the traffic of other producers.
+ * A charge is kept for each pair of an account and the key that a command works on, such as a key of the store or the
+ * name of a queue. When the data of a key shrinks, the freed bytes are refunded first to the caller, then to clients
+ * without an account (`UNLIMITED`), and then to the accounts with the smallest charges on that key. A producer
+ * therefore gets its room back when a worker deletes its jobs, but not through the traffic of other producers.
  */
 
 import type { ByteReader } from "../platform/codec/bytes.ts";
@@ -18,7 +18,9 @@ interface Charge {
   readonly machine: string;
   /** "" for commands without a key. The bytes that such a command frees are refunded across all keys of the machine. */
   readonly key: string;
-  /** `UNLIMITED` for the bytes that unlimited secrets have added to a key on which accounts have charges too. */
+  /**
+   * `UNLIMITED` for the bytes that clients without an account have added to a key on which accounts have charges too.
+   */
   readonly account: string;
   readonly bytes: number;
 }
@@ -42,7 +44,10 @@ const idOf = ({ machine, key, account }: Charge): string => `${machine} ${accoun
 const sizeOfCharge = ({ key, account }: Charge): number => CHARGE_BYTES + 2 * (sizeOfText(key) + sizeOfText(account));
 
 export class Charges {
-  /** The bytes of each account, with the memory of its charges. `Deadlines` and `Leases` add its timers and attachments. */
+  /**
+   * The bytes of each account, with the memory of its charges. `Deadlines` and `Leases` add the account's timers and
+   * attachments.
+   */
   readonly shares: Shares = new Shares();
   readonly #ordered: Tree<Charge, undefined> = emptyTree(compare);
   readonly #byId = new Map<string, Charge>();

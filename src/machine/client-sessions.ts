@@ -21,7 +21,7 @@ export class ClientSessions {
   readonly #sessions: SessionTree;
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
-  /** The size of the sessions without their stored results. `#storedBytes` is the size of these results. */
+  /** The size of the sessions without their stored results, which `#storedBytes` counts. */
   #ownBytes = 0;
   #storedBytes = 0;
   readonly #countShares = new Shares();
@@ -78,8 +78,8 @@ export class ClientSessions {
   }
 
   /**
-   * Applies the commands of a batch that are next in its session. Returns an outcome for every command of the batch,
-   * including repeated commands, or null if the session does not exist.
+   * Applies those commands of a batch whose sequence numbers the session expects next. Returns an outcome for every
+   * command of the batch, including repeated commands, or null if the session does not exist.
    */
   applyBatch(batch: CommandBatch, quotaBytes: number, apply: (position: number) => Outcome): Outcome[] | null {
     const session = this.#getWritable(batch.session);
@@ -110,7 +110,7 @@ export class ClientSessions {
     return this.#sessions.clone();
   }
 
-  /** Returns the session, after copying it if a snapshot may share it. */
+  /** Returns the session, after copying it if a snapshot might share the object. */
   #getWritable(id: number): Session | undefined {
     const session = this.#sessions.get(id);
     if (session === undefined || session.snapshotCount === this.#snapshotCount) return session;
@@ -131,7 +131,7 @@ export class ClientSessions {
   }
 }
 
-/** Returns the outcome of a command, which may have been applied earlier. */
+/** Returns the outcome of a command, which might have been applied earlier. */
 function outcomeOf(session: Session, number: number): Outcome {
   if (number >= session.next) return { type: "gap" };
   return session.outcomes[number - firstStoredNumber(session)] ?? { type: "forgotten" };

@@ -1,15 +1,16 @@
 /**
  * The time of the cluster, which every replica computes from the log.
  *
- * Each entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known. The
- * monotonic clocks of different leaders can't be compared. The first entry of a new leader therefore says how long ago
- * the previous leader's clock showed a certain value: see `server/leader-clocks.ts`. The new leader lacks this reading
- * only if every node that voted for it has restarted since, or has missed the previous term. Only then is the time
- * taken from the wall clocks of the two leaders.
+ * Each log entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known.
+ * The monotonic clocks of different leaders can't be compared. The first entry of a new leader therefore says how long
+ * ago the previous leader's clock showed a certain value: see `server/leader-clocks.ts`. The new leader lacks this
+ * reading only if every node that voted for it has restarted since the previous term, or has missed that term. Only
+ * then is the time taken from the wall clocks of the two leaders.
  *
  * A wall clock can be set, so time that only wall clocks show does not count for leases. That is a problem on one host
- * and with PostgreSQL, where processes take turns to run the only node, and each of them may end before a lease
- * expires. There, the time between two leaders counts as far as a second clock confirms it: see `confirmedMs`.
+ * and with PostgreSQL, where processes take turns to run the only node, and each process might end before a lease
+ * expires. There, the time between two leaders counts for leases, but only as much of it as a second clock confirms:
+ * see `confirmedMs`.
  */
 
 import type { ClockReading, Downtime, EntryTimes, HostClock } from "../transport/protocol/entry.ts";
@@ -25,7 +26,8 @@ export interface ClusterTime extends EntryTimes {
    */
   readonly uptimeMs: number;
   /**
-   * The clock of that leader's host. Null if the downtime after the leader's last entry must not count for `uptimeMs`.
+   * The clock of the computer on which the leader of `term` ran. Null if the downtime after the leader's last entry
+   * must not count for `uptimeMs`.
    */
   readonly host: HostClock | null;
 }
@@ -47,8 +49,8 @@ export function advanceTime(
   const reading = term === last.term ? { clockMs, ageMs: 0 } : readings.find((one) => one.term === last.term);
   const wallMs = last.timeMs === 0 ? 0 : timeMs - last.timeMs;
   const passedMs = Math.max(0, reading === undefined ? wallMs : reading.clockMs + reading.ageMs - last.clockMs);
-  // A reading from before the last entry may be very old. Another node's clock has measured its age, and the drift of
-  // that clock could make the result too large.
+  // A reading from before the previous entry might be very old. Another node's clock has measured its age, and the
+  // drift of that clock could make the result too large.
   const isCertain = reading !== undefined && reading.clockMs >= last.clockMs;
   const downMs = reading === undefined ? Math.min(passedMs, confirmedMs(last, clockMs, downtime)) : 0;
   const uptimeMs = last.uptimeMs + (isCertain ? passedMs : downMs);
@@ -57,7 +59,7 @@ export function advanceTime(
 }
 
 /**
- * Returns the time since the last entry, as a second clock confirms it. That is the host's monotonic clock if both
+ * Returns the time since the previous entry, as a second clock confirms it. That is the host's monotonic clock if both
  * leaders have run on the same host, and otherwise the storage's clock. If the host has restarted in between, its clock
  * shows less time than has passed, which is safe.
  */

@@ -1,4 +1,7 @@
-/** Passes the commands, timers and attachments of an entry to the machine of a replica, each with its context. */
+/**
+ * Passes the commands, timers and attachments (see `leases.ts`) of a log entry to the machine of a replica, each with
+ * its context.
+ */
 
 import { messageOf } from "../platform/errors.ts";
 import { tracing } from "../platform/runtime/tracing.ts";
@@ -18,8 +21,8 @@ export interface ReplicaTracer {
   /** The id of the node. */
   readonly node: string;
   /**
-   * The last entry in the log when the node started. Entries up to this index are not traced, because the node may have
-   * applied them before its restart.
+   * The last entry in the log when the node started. Entries up to this index are not traced, because the node might
+   * have applied them before its restart.
    */
   readonly afterIndex: number;
 }
@@ -34,7 +37,7 @@ export class CommandRunner {
   readonly #outcomes: Outcomes;
   readonly #onFailure: OnMachineFailure;
   #index = 0;
-  /** The number of commands, timers and attachments that the machine has got from the entry. */
+  /** The number of commands, timers and attachments of the current entry that were passed to the machine so far. */
   #position = 0;
   #deadlines!: Deadlines;
   #leases!: Leases;
@@ -48,8 +51,8 @@ export class CommandRunner {
   }
 
   /**
-   * Must precede all other calls for an entry. The deadlines and leases are passed each time, because a snapshot may
-   * have replaced them.
+   * Must precede all other calls for an entry. The deadlines and leases are passed each time, because restoring a
+   * snapshot replaces these objects.
    */
   beginEntry(index: number, deadlines: Deadlines, leases: Leases, revokedSecrets: ReadonlySet<string>): void {
     this.#index = index;

@@ -15,12 +15,12 @@ import { packPieces } from "./pieces.ts";
 
 /**
  * A `timer` counts `ClusterTime.elapsedMs`. A `lease` and a `monotonic` timer count `uptimeMs`. A tick has a separate
- * limit for each kind, so that no number of timers can delay the end of a lease.
+ * limit for each kind, so that a backlog of timers can't delay the end of a lease.
  */
 const KINDS = ["lease", "monotonic", "timer"] as const;
 export type DeadlineKind = (typeof KINDS)[number];
 /**
- * In a snapshot, each piece has the code of a kind. These two further codes mark the pieces with `#ties`, and with
+ * In a snapshot, each piece has the code of a kind. These two additional codes mark the pieces with `#ties`, and with
  * `ClusterTime.host`.
  */
 const [TIES, HOST] = [KINDS.length, KINDS.length + 1];
@@ -29,7 +29,7 @@ export interface Deadline {
   readonly kind: DeadlineKind;
   readonly id: string;
   readonly data: Uint8Array;
-  /** The account for which the memory of a timer counts. */
+  /** The account (see `charges.ts`) that is charged for the memory of a timer. */
   readonly account: string | null;
   /** The due time, as `elapsedMs` or `uptimeMs`, depending on the kind. */
   readonly dueMs: number;
@@ -39,19 +39,22 @@ export interface Deadline {
 
 type Order = Tree<Deadline, undefined>;
 
-/** Bounds the work of a tick. */
+/** The maximum number of deadlines of each kind that one tick fires. */
 export const MAX_FIRED_PER_KIND = 500;
 const NO_DATA = new Uint8Array(0);
 
-/** Timers of both kinds share their ids, and leases have their own. */
+/** Both kinds of timers share one namespace for their ids, and leases have another. */
 const tieKey = (kind: DeadlineKind, id: string): string => (kind === "lease" ? "L" : "T") + id;
 
 const newOrder = (): Order => emptyTree((a, b) => a.dueMs - b.dueMs || a.sequence - b.sequence);
 
 export class Deadlines {
-  /** Delays count from this time. */
+  /** The time of the entry that is being applied, or was applied most recently. Delays count from this time. */
   time: ClusterTime = NO_TIME;
-  /** The process that has sent the commands of the present entry; "" if the node would not notice when it ends. */
+  /**
+   * The id of the process that has sent the commands of the current entry; "" if the node would not notice when that
+   * process ends.
+   */
   sender = "";
   /** The interface for the machine. */
   readonly timers: Timers = {
@@ -65,7 +68,7 @@ export class Deadlines {
   /** The memory of the timers. */
   readonly sizes = new DeferredSizes((id) => this.#timers.get(id)?.data);
   readonly #orders: Record<DeadlineKind, Order> = { lease: newOrder(), monotonic: newOrder(), timer: newOrder() };
-  /** By id. Timers of both kinds share their ids. */
+  /** The timers of both kinds, by id. */
   readonly #timers = new Map<string, Deadline>();
   readonly #leases = new Map<string, Deadline>();
   /** The process to which a deadline is tied, by `tieKey`. The deadline falls due at once when that process ends. */
@@ -82,12 +85,12 @@ export class Deadlines {
     return this.#timers.size + this.#leases.size;
   }
 
-  /** Whether any deadline counts the uptime. */
+  /** Whether any deadline is measured in `uptimeMs`. */
   get needsUptime(): boolean {
     return this.size > this.#orders.timer.size;
   }
 
-  /** How long after `time` a tick would fire a deadline; infinite if there is none. */
+  /** The time from `time` until a tick can fire the first deadline; infinite if there are no deadlines. */
   get firstDueInMs(): number {
     let leftMs = Number.POSITIVE_INFINITY;
     for (const kind of KINDS) {
@@ -108,7 +111,10 @@ export class Deadlines {
     return this.#orders[kind].keys();
   }
 
-  /** Sets or replaces a deadline. It stays tied to its process. @throws like `checkTimer` */
+  /**
+   * Sets or replaces a deadline. If the old deadline was tied to a process (see `tie`), the new deadline is too.
+   * @throws like `checkTimer`
+   */
   set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array, account: string | null = null): void {
     checkTimer(id, delayMs);
     this.#remove(this.#byId(kind).get(id));
@@ -126,7 +132,7 @@ export class Deadlines {
     else this.#ties.set(tieKey(kind, id), this.sender);
   }
 
-  /** Makes the deadlines due that are tied to these processes. */
+  /** Makes all deadlines that are tied to one of `processes` due immediately. */
   endProcesses(processes: ReadonlySet<string>): void {
     for (const [key, process] of this.#ties.entries()) {
       if (!processes.has(process)) continue;
@@ -144,10 +150,10 @@ export class Deadlines {
   }
 
   /**
-   * Removes and yields deadlines that are due. The caller may set and clear others in between.
+   * Removes and yields deadlines that are due. The caller is allowed to set and clear deadlines during the iteration.
    *
-   * A deadline is due only after its millisecond has ended. So rounding never shortens a delay, and a deadline never
-   * fires in the entry that has set it.
+   * A deadline is due only after its millisecond has ended. Rounding therefore never shortens a delay, and a deadline
+   * never fires in the entry that has set it.
    */
   *takeDue(): Generator<Deadline> {
     for (const kind of KINDS) {
@@ -180,7 +186,7 @@ export class Deadlines {
     }
   }
 
-  /** Copies the data, because a view would keep its whole entry or piece in memory. */
+  /** Copies the data, because a view would keep the whole log entry or snapshot piece in memory. */
   #add(kind: DeadlineKind, id: string, dueMs: number, data: Uint8Array = NO_DATA, account: string | null = null): void {
     const copy = data.byteLength === 0 ? NO_DATA : new Uint8Array(data);
     const deadline = { kind, id, data: copy, account, dueMs, sequence: ++this.#sequence };
@@ -224,7 +230,10 @@ export function checkTimer(id: string, delayMs: number): void {
   if (!(delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`invalid delay: ${delayMs} ms`);
 }
 
-/** Each piece has the time, and then deadlines of one kind, or ties. The host comes last. */
+/**
+ * Each piece has the time, followed by either deadlines of one kind or ties. The final piece has `time.host`, if that
+ * is set.
+ */
 function* piecesOf(
   tag: number,
   time: ClusterTime,

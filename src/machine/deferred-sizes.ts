@@ -1,8 +1,14 @@
-/** The memory of timers and of attachments to leases. The replica keeps them, but they count for their machines. */
+/**
+ * The memory of timers and of attachments to leases. The replica keeps them, but the quota counts them as memory of the
+ * machine that has set them.
+ */
 
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
 
-/** Separates the name of a machine from the id of its timer or the topic of its change. Names do not contain it. */
+/**
+ * Separates the name of a machine from the id of its timer or the topic of its change. Names of machines never contain
+ * it.
+ */
 export const COLON = ":";
 
 /** The memory of a timer or an attachment, including its entries in the indexes. */
@@ -12,7 +18,10 @@ const ITEM_BYTES = 192;
 export const sizeOfDeferred = (id: string, data?: Uint8Array): number =>
   ITEM_BYTES + sizeOfText(id) + (data === undefined || data.byteLength === 0 ? 0 : BINARY_BYTES + data.byteLength);
 
-/** The timers or attachments that a command is about to set, with the ids within its machine. Null clears one. */
+/**
+ * The timers or attachments that a command is about to set, by id without the machine's prefix. Null clears the timer
+ * or attachment.
+ */
 export type DeferredChanges = ReadonlyMap<string, { readonly data: Uint8Array } | null>;
 
 export class DeferredSizes {

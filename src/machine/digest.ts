@@ -5,7 +5,9 @@ import { createHash } from "node:crypto";
 export class Digest {
   readonly #hash = createHash("sha256");
 
-  /** Adds a piece. Its length is hashed too, so the same bytes in other pieces give another digest. */
+  /**
+   * Adds a piece. Its length is hashed too, so splitting the same bytes into different pieces gives a different digest.
+   */
   add(piece: Uint8Array): void {
     this.#hash.update(`${piece.byteLength}:`).update(piece);
   }

@@ -3,8 +3,9 @@
  * ends when its client releases it, or at its deadline. Each renewal postpones the deadline, and the deadline falls due
  * at once if the client's process is known to have ended. When a lease ends, its attachments fire like timers.
  *
- * A client has one lease for each time to live, which its locks and other features share. Each of these has a handle on
- * the lease. An attachment belongs to one handle, and a handle can be released without ending the lease.
+ * A client has one lease for each time to live, which its locks and other features share. Each lock, or other use of
+ * the lease, has a numbered handle. An attachment belongs to one handle, and a handle can be released without ending
+ * the lease.
  */
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -37,7 +38,7 @@ const ENDED = 0;
  * See `revokeAll`.
  */
 const REVOKED = 1;
-/** The deadline until which new leases may have to wait, see `revokeAll`. No lease can have this id. */
+/** The deadline until which new leases might have to wait, see `revokeAll`. No lease can have this id. */
 const GRACE_PERIOD = "grace period";
 const GRACE_PERIOD_MS = 60_000;
 /** The memory of a lease with its deadline. */
@@ -53,7 +54,7 @@ interface AttachmentKey {
 interface Attachment extends AttachmentKey {
   readonly data: Uint8Array;
   /**
-   * The client that has made the attachment, and whose account is charged for it. It may differ from the lease's owner,
+   * The client that has made the attachment, and whose account is charged for it. It can differ from the lease's owner,
    * because any client that knows the id of a lease can use it.
    */
   readonly holder: Principal;
@@ -87,9 +88,12 @@ export class Leases {
   /** The memory of the attachments. */
   readonly sizes = new DeferredSizes((id) => this.#byId.get(id)?.data);
   readonly #deadlines: Pick<Deadlines, "set" | "clear" | "tie" | "dueInMs">;
-  /** The time to live by the id of the lease. */
+  /** The time to live of each lease, by id. */
   readonly #leases: Tree<string, number> = emptyTree();
-  /** By the id of the lease: the client that has used it last, if that client has a derived secret. */
+  /**
+   * By the id of the lease: the client that has used the lease most recently. Clients for which `isAnonymous` is true
+   * are left out.
+   */
   readonly #holders: Tree<string, Principal> = emptyTree();
   #holderBytes = 0;
   readonly #shares = new Shares();
@@ -149,8 +153,8 @@ export class Leases {
         return encodeLeaseResult("empty");
       case "call":
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
-        // Updates the holder, because the client may have a renewed token. The lease never passes to another account,
-        // which might have no room for it.
+        // Updates `#holders`, because the client might have renewed its access token. The lease never passes to another
+        // account, which might have no room for it.
         if (this.#holders.get(id)?.account === principal.account) this.#setHolder(id, principal);
         return this.#call(id, command.handle, principal, command.call, apply);
       case "release":
@@ -183,8 +187,9 @@ export class Leases {
   }
 
   /**
-   * Ends every lease that was last used with a revoked secret, or that has an attachment made with that secret. The
-   * same goes for secrets derived from it. Returns false if attachments are left to fire.
+   * Ends every lease that was most recently used with a revoked secret, or that has an attachment made with that
+   * secret. Secrets derived from the revoked secret count as revoked too. Returns false if attachments are left to
+   * fire.
    */
   endAllOf(secretId: string, fire: Fire): boolean {
     const ids = new Set<string>();
@@ -196,13 +201,14 @@ export class Leases {
   }
 
   /**
-   * Revokes all leases after a restore or a forced new cluster. The entries after this state are lost, so clients may
-   * hold things that this state does not show. No lease can be renewed any longer, and that is how its client learns of
-   * the loss. A lost entry may have renewed a lease, so its attachments stay for one more time to live.
+   * Revokes all leases after a restore or a forced new cluster. The entries after this state are lost, so clients might
+   * hold locks and other things that this state does not show. No lease can be renewed any longer, and that is how its
+   * client learns of the loss. A lost entry might have renewed a lease, so its attachments stay for one more time to
+   * live.
    *
-   * A lost entry may also have opened a lease whose holder has not noticed the loss yet. A new lease therefore has to
-   * wait for its own time to live or the longest time to live so far, whichever is longer. It waits for at most the
-   * grace period.
+   * A lost entry might also have opened a lease whose holder has not noticed the loss yet. A new lease therefore has to
+   * wait for its own time to live or the longest time to live so far, whichever is longer. It waits for at most
+   * `GRACE_PERIOD_MS`, and not at all if `hasGracePeriod` is false.
    */
   revokeAll(firstToken: number, hasGracePeriod: boolean): void {
     if (hasGracePeriod) this.#deadlines.set("lease", GRACE_PERIOD, GRACE_PERIOD_MS);
@@ -284,7 +290,7 @@ export class Leases {
     return next?.lease === lease && (next.handle === handle || handle === ANY_HANDLE) ? next : null;
   }
 
-  /** Copies the data, because a view would keep its whole entry or piece in memory. */
+  /** Copies the data, because a view would keep the whole log entry or snapshot piece in memory. */
   #add(lease: string, handle: number, id: string, data: Uint8Array = NO_DATA, holder: Principal = UNRESTRICTED): void {
     const attachment = { lease, handle, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data), holder };
     this.#byId.set(id, attachment);
@@ -309,7 +315,7 @@ export class Leases {
   }
 }
 
-/** Each piece has the head, and then leases, their holders, or attachments. */
+/** Each piece has `head`, and then leases, their holders, or attachments. */
 function* piecesOf(
   head: Uint8Array,
   leases: Tree<string, number>,

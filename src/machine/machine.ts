@@ -56,14 +56,18 @@ export interface StateMachine {
   readonly bytes?: number;
   /** @internal The memory that evicting all cache entries would free, including the memory of their timers. */
   readonly cacheBytes?: number;
-  /** @internal Whether this machine contains users' machines, which report to `ApplyContext.outcomes`. */
+  /**
+   * @internal Whether this machine contains machines that the application has defined, which report to
+   * `ApplyContext.outcomes`.
+   */
   readonly hasOutcomes?: boolean;
   /** @internal Drops old changes and evicts cache entries until they fit into `room`. Called after every entry. */
   trim?(room: Room, getContext: (machine: string) => ApplyContext): void;
   /** Applies one command and returns its result. Must not throw: return a result that describes the error instead. */
   apply(command: Uint8Array, context: ApplyContext): Uint8Array;
   /**
-   * Called on the leader before a command enters the log. Unlike `apply`, it may depend on the configuration of the node.
+   * Called on the leader before a command enters the log. Unlike `apply`, it is allowed to depend on the configuration
+   * of the node.
    *
    * @throws ConclaveError if the command is rejected, for example `TOO_LARGE`
    */
@@ -77,8 +81,8 @@ export interface StateMachine {
   /** Answers a query without changing the state. */
   query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array;
   /**
-   * Answers a query that may have to wait for a change, such as that of a watch. Returns null to wait: the query is
-   * then repeated after further entries were applied. Without this method, such queries fail with `BAD_MESSAGE`.
+   * Answers a query that might have to wait for a change, such as the query of a watch. Returns null to wait: the query
+   * is then repeated after further entries were applied. Without this method, such queries fail with `BAD_MESSAGE`.
    */
   poll?(query: Uint8Array, sender?: Sender): Uint8Array | null;
   /**
@@ -102,19 +106,20 @@ export interface StateMachine {
   readonly snapshotFormat?: number;
   /**
    * Replaces the state with that of a snapshot. Must not change the current state before the last piece has been read:
-   * the pieces come from the disk one by one, and reading them may fail.
+   * the pieces come from the disk one by one, and reading them can fail.
    *
    * @throws if the pieces are not a valid snapshot, or can't be read
    */
   restore(pieces: AsyncIterable<Uint8Array>): Promise<void>;
   /**
    * Called when a backup is restored or a new cluster is forced. The entries after this state are then lost, although
-   * clients may have seen their results. Numbers that must stay unique, such as revisions and fencing tokens, have to
-   * continue after `lastUsed`. That keeps them unique if they have grown by less than a million per second.
+   * clients might have seen their results. Numbers that must stay unique, such as revisions and fencing tokens, have to
+   * continue after `lastUsed`. `lastUsed` is derived from the time, so this keeps the numbers unique if they have grown
+   * by less than a million per second.
    */
   skipNumbers?(lastUsed: number): void;
   /**
-   * Handles a timer that is due, or an attachment whose lease has ended. It may change the state like a command. The
+   * Handles a timer that is due, or an attachment whose lease has ended. It can change the state like a command. The
    * timer or attachment is removed first, so it fires once even if this method throws.
    */
   fire?(id: string, data: Uint8Array, context: ApplyContext, kind?: DeferredKind): void;
@@ -145,7 +150,7 @@ export type DeferredKind = "timer" | "attachment";
 /** Passed to `query`, for a state with things that expire. */
 export interface QueryTime {
   /**
-   * `ApplyContext.elapsedMs` of the last applied entry. Timers that were due before that time may not have fired yet.
+   * `ApplyContext.elapsedMs` of the last applied entry. Timers that were due before that time might not have fired yet.
    */
   readonly elapsedMs: number;
   /**
@@ -180,7 +185,8 @@ export interface ApplyContext extends Sender {
   readonly position: number;
   /**
    * The time of day at the leader that received the command, in milliseconds since 1970. It can jump forwards or
-   * backwards when the leader changes or a clock is set. To measure durations, subtract `elapsedMs`.
+   * backwards when the leader changes or a clock is set. To measure a duration, use the difference between two values
+   * of `elapsedMs`.
    */
   readonly loggedAt: number;
   /**
@@ -196,7 +202,7 @@ export interface ApplyContext extends Sender {
   readonly attachments: Attachments;
   /** @internal The W3C `traceparent` of the command, if it has one. */
   readonly traceparent?: string | undefined;
-  /** @internal Receives the outcomes of the commands of users' machines. */
+  /** @internal Receives the outcomes of the commands of machines that the application has defined. */
   readonly outcomes?: Outcomes | undefined;
   /** @internal The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
@@ -249,16 +255,16 @@ export interface Timers {
 /** The options of a timer. */
 export interface TimerOptions {
   /**
-   * If true, a wrong wall clock can't make the timer fire early. In return, a restart of all nodes of a cluster with
-   * several nodes delays the timer by the time since the last write. Use this if the timer takes something away from a
-   * client that relies on it until then. Default false.
+   * If true, a wrong wall clock can't make the timer fire early. The cost is that, in a cluster with several nodes, a
+   * restart of all nodes delays the timer by the time between the last write and the restart. Use this if the timer
+   * takes something away from a client that relies on it until then. Default false.
    */
   readonly monotonic?: boolean;
   /** @internal The timer also fires early if the process that has sent the command is known to have ended. */
   readonly endsWithProcess?: boolean;
 }
 
-/** Receives the topic of each change of the state, or null if all topics may have changed. */
+/** Receives the topic of each change of the state, or null if any topic might have changed. */
 export type ChangeListener = (topic: string | null) => void;
 
 /** The name and version of a machine that was made with `defineMachine`. */
@@ -280,7 +286,7 @@ export interface SupportedMachine {
   readonly isPinned?: boolean;
 }
 
-/** Returns the scope of a call that has no entry in `access`. Such a call may read or change the whole machine. */
+/** Returns the scope of a call that has no entry in `access`. Such a call might read or change the whole machine. */
 export const undeclaredScope = ({ type, machine }: Target): Scope =>
   scopeOf(
     machine || KEY_VALUE_STORE,

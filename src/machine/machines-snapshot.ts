@@ -11,7 +11,7 @@ import type { SnapshotLoader } from "./typed/typed-machine.ts";
  */
 const Piece = { names: 1, named: 2, root: 3 } as const;
 
-/** The parts of a machine with a name that `Machines` needs. */
+/** The interface that `Machines` needs from each machine other than the root machine. */
 export interface NamedMachine extends Omit<StateMachine, "restore"> {
   readonly version: number;
   readonly bytes: number;
@@ -86,7 +86,7 @@ export class NamedMachinesReader {
   readonly pins = new Map<string, PinState>();
   readonly #create: (name: string, version: number) => NamedMachine;
   readonly #machines = new Map<string, NamedMachine>();
-  /** The loaders of the machines in the order of the first piece; null before that. */
+  /** The loaders of the machines in the order of the first piece; null until that piece was read. */
   #loaders: readonly SnapshotLoader[] | null = null;
   #isFinished = false;
 

@@ -68,8 +68,8 @@ export class Machines implements StateMachine {
   #active: ReadonlyMap<string, NamedMachine> = new Map();
   #pins = new Map<string, PinState>();
   /**
-   * The last argument of `skipNumbers`. It also applies to a machine that is activated later, because that machine may
-   * have been active in the entries that were lost.
+   * The number most recently passed to `skipNumbers`. It also applies to a machine that is activated later, because
+   * that machine might have been active in the entries that were lost.
    */
   #lastUsed = 0;
   /** A cache by the name of the machine, so that each command need not create these closures again. */
@@ -147,7 +147,7 @@ export class Machines implements StateMachine {
     return this.#active.get(name)?.query(query, time, sender) ?? encodeInactive(type, this.#notActive(name));
   }
 
-  /** @throws ConclaveError `BAD_MESSAGE` if the query is for the root machine, and that has no method `poll` */
+  /** @throws ConclaveError `BAD_MESSAGE` if the query is for a root machine that has no method `poll` */
   poll(query: Uint8Array, sender?: Sender): Uint8Array | null {
     const { type, machine: name } = targetIn(query);
     if (name !== "") {
@@ -242,7 +242,8 @@ export class Machines implements StateMachine {
     const present = this.#active.get(name);
     let lastUsed = this.#pins.get(name)?.lastUsed ?? 0;
     if (version === NO_VERSION && present instanceof TypedMachine) {
-      // Skips one revision, so that an old subscriber fails instead of continuing with the changes of a new state.
+      // Skips one revision, so that if the machine is added again, an old subscriber fails instead of continuing with
+      // the changes of a new state.
       lastUsed = present.lastUsed + 1;
       this.#active = new Map([...this.#active].filter(([other]) => other !== name));
     } else if (version !== null && version < from) this.#switchTo(name, version, context);
@@ -368,7 +369,10 @@ function machineIn(bytes: Uint8Array): string {
   }
 }
 
-/** The timers and attachments of one machine: their ids start with its name, which may be empty. */
+/**
+ * The timers and attachments of one machine: their ids start with the machine's name, which is empty for the root
+ * machine.
+ */
 interface Namespace extends Pick<ApplyContext, "timers" | "attachments"> {
   /** The replica's context, to which these timers and attachments forward their calls. */
   readonly outer: ApplyContext;

@@ -1,7 +1,7 @@
 /**
- * Checks that the commands of users' machines have the same outcomes on every replica, and at every replay of the log.
- * A replica hashes the outcome of each command: its result or the code of its failure, and everything that it changes.
- * Soon afterwards, the leader writes its own hashes into the log, in an entry called a record
+ * Checks that the commands of the application's machines have the same outcomes on every replica, and at every replay
+ * of the log. A replica hashes the outcome of each command: its result or the code of its failure, and everything that
+ * it changes. Soon afterwards, the leader writes its own hashes into the log, in an entry called a record
  * (`server/divergence/outcome-check.ts`). A replica keeps its hashes until it applies that record, and then compares
  * them.
  *
@@ -22,7 +22,7 @@ export interface EntryOutcomes extends OutcomeHash {
   readonly commands: readonly string[];
 }
 
-/** One run of a command. An entry can have several: `position` counts them. */
+/** One run of a command. A log entry can have several runs, and `position` numbers them. */
 export interface CommandRun {
   readonly machine: string;
   readonly command: string;
@@ -35,8 +35,8 @@ export interface ReplayOptions {
   /**
    * Lets a node start although replaying the log now gives other outcomes than before. Pass the index from the message
    * of `MACHINE_CHANGED`. The node then copies the state of the leader. If the node is the cluster's only member, it
-   * continues with the new outcomes, and the acknowledged outcomes are lost. It does so only if the difference begins
-   * at this index or before it.
+   * continues with the new outcomes, and the acknowledged outcomes are lost. The option only takes effect if the first
+   * difference is at or before this index.
    */
   readonly acceptReplay?: number | undefined;
   /**
@@ -65,7 +65,7 @@ const describeCommands = ({ machine, commands, index }: Omit<EntryOutcomes, "has
 export class Outcomes {
   /** The entries up to this index count as a replay, because this process has not seen a leader commit them. */
   replayEnd = Number.POSITIVE_INFINITY;
-  /** The last entry that the node knew of when it began the replay. */
+  /** The highest log index that the node knew of when it began the replay. */
   lastLogIndex = 0;
   /** Called before each command. */
   onRun: (run: CommandRun, isSkipped: boolean) => void = () => {};
@@ -79,17 +79,26 @@ export class Outcomes {
   /** The session of the running command; 0 for a timer. */
   session = 0;
   options: ReplayOptions = {};
-  /** The calls that a later record in the log names as skipped. This node skips them too, without `skipCommands`. */
+  /**
+   * The calls that a later record (a `record-outcomes` entry) names as skipped. This node skips them too, without
+   * `skipCommands`.
+   */
   skippedByLeader: Pick<ReadonlySet<string>, "size" | "has"> = new Set();
   /** If true, a replay with other outcomes does not stop the node, because its state will be replaced or adopted. */
   isReplayAccepted = false;
-  /** The skipped commands without a record. */
+  /** The skipped commands that no record covers yet. */
   #skipped: CommandRun[] = [];
-  /** The outcomes without a record, in the order of the log. This is the only part that is replicated. */
+  /** The outcomes that no record covers yet, in the order of the log. This is the only field that snapshots contain. */
   #pending: EntryOutcomes[] = [];
-  /** The index of the snapshot from which the state was restored. The outcomes up to it may come from other code. */
+  /**
+   * The index of the snapshot from which the state was restored. The outcomes up to this index come from the snapshot,
+   * so another version of the program might have computed them.
+   */
   #restoredIndex = 0;
-  /** By session: the last entry without a record in which one of its commands has run. */
+  /**
+   * For each session, the index of the latest entry in which one of its commands has run, until a record covers that
+   * entry.
+   */
   readonly #sessions = new Map<number, number>();
 
   /** The first entry whose outcomes have no record; Infinity if there is none. */
@@ -99,7 +108,7 @@ export class Outcomes {
 
   /**
    * Whether replayed commands of this machine, by default of any machine, still wait for their record. Until then,
-   * their outcomes may differ from the acknowledged outcomes.
+   * their outcomes might differ from the acknowledged outcomes.
    */
   isUnchecked(machine?: string): boolean {
     if (this.firstPendingIndex > this.replayEnd) return false;
@@ -107,8 +116,8 @@ export class Outcomes {
   }
 
   /**
-   * Whether a command of the session may have an outcome without a record. Answers to the session then have to wait,
-   * because even a retry would return that outcome.
+   * Whether a command of the session might have an outcome that no record covers yet. Answers to the session then have
+   * to wait, because even a retry would return that outcome.
    */
   awaitsRecord(session: number): boolean {
     return this.firstPendingIndex <= this.#restoredIndex || this.#sessions.has(session);
@@ -125,8 +134,8 @@ export class Outcomes {
   }
 
   /**
-   * Returns whether a command gets a trial now. The only member of a cluster has no other node to compare with, so it
-   * runs each command twice now and then.
+   * Returns whether a command gets a trial (an extra run that changes nothing) now. The only member of a cluster has no
+   * other node to compare with, so it runs each command twice now and then.
    */
   isTrialDue({ machine, command, index }: CommandRun): boolean {
     if (this.onTrialDiffers === null || index <= this.replayEnd || this.#tried.size >= MAX_TRIALS) return false;
@@ -169,7 +178,8 @@ export class Outcomes {
   /**
    * Applies the record at `index`. Returns the first outcomes that differ from it, if any do.
    *
-   * @throws ConclaveError `MACHINE_CHANGED` if they were replayed, and no operator has accepted that
+   * @throws ConclaveError `MACHINE_CHANGED` if the differing outcomes come from a replay, and `acceptReplay` does not
+   * cover them
    */
   compare(record: OutcomeRecord, index: number): Applied {
     const { through } = record;

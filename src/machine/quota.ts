@@ -15,7 +15,7 @@ import { ACCOUNTS, type QuotaOwner } from "../transport/protocol/entry.ts";
 import type { Charges } from "./charges.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
-/** The memory that all replicas may use for their state. */
+/** The memory that each replica is allowed to use for its state. */
 export interface Quota {
   /** The size of the quota. Infinity until a leader has set it. */
   readonly bytes: number;

@@ -63,10 +63,10 @@ export interface ReplicaSnapshot {
 }
 
 export class Replica {
-  /** The time of day of the last backup that was recorded or restored; 0 if there was none. */
+  /** The time of day of the most recent backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
   readonly outcomes = new Outcomes();
-  /** Only a test cluster sets this. It may change the time of an entry, before the entry is applied. */
+  /** Only a test cluster sets this. It can change the time of an entry, before the entry is applied. */
   adjustTime: ((deadlines: Deadlines, last: ClusterTime) => void) | null = null;
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
@@ -192,14 +192,14 @@ export class Replica {
     return this.#sessions.get(id) !== undefined;
   }
 
-  /** Returns how many more sessions an account may open. */
+  /** Returns how many more sessions an account is allowed to open. */
   sessionRoomOf(account: string | null, maxSessions: number): number {
     return this.#sessions.roomOf(account, maxSessions);
   }
 
   /**
    * False if the session has ended, or belongs to another client. True for an id above the applied index, because the
-   * entry that opens that session may not be applied yet.
+   * entry that opens that session might not be applied yet.
    */
   canUseSession(id: number, secret = ""): boolean {
     const session = this.#sessions.get(id);
@@ -223,7 +223,7 @@ export class Replica {
     const decoded = this.#decode(index, payload);
     const times = timesOf(payload);
     if (decoded === null || times === null) return null;
-    // The next two kinds of entries must not advance the time. They may come before the first tick of their term, which
+    // The next two kinds of entries must not advance the time. They can come before the first tick of their term, which
     // is the entry that relates the new leader's clock to the old leader's.
     if (decoded.type === "record-outcomes") return this.outcomes.compare(decoded, index);
     if (decoded.type === "adopt-state") {
@@ -368,7 +368,7 @@ export class Replica {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
     this.#machine.skipNumbers?.(index);
-    // Lost entries may have renewed leases, so the time since the last entry of this state must not count.
+    // Lost entries might have renewed leases, so the time since the last entry of this state must not count.
     this.#deadlines.time = { ...this.time, host: null };
     this.#leases.revokeAll(index, hasGracePeriod);
     this.#sessions = new ClientSessions();
@@ -377,7 +377,7 @@ export class Replica {
   }
 
   /**
-   * Returns a snapshot of the current state. Entries may be applied while its pieces are read. The same log gives the
+   * Returns a snapshot of the current state. Entries can be applied while its pieces are read. The same log gives the
    * same bytes on every replica.
    */
   snapshot(): ReplicaSnapshot {
@@ -410,7 +410,10 @@ export class Replica {
     return Promise.reject(new RangeError(`snapshot ${index} is older than the applied index ${this.#appliedIndex}`));
   }
 
-  /** Replaces a state that is wrong. The snapshot may be older than the applied index. @throws like `restore` */
+  /**
+   * Replaces a state that is wrong. Unlike `restore`, it accepts a snapshot that is older than the applied index.
+   * @throws like `restore`
+   */
   async replace(index: number, pieces: AsyncIterable<Uint8Array>): Promise<void> {
     if (this.#isRestoring) throw new RangeError("a snapshot is being restored");
     this.#isRestoring = true;
@@ -436,12 +439,15 @@ export class Replica {
     }
   }
 
-  /** While a snapshot is restored, the machine's state and the sessions may belong to different entries. */
+  /** While a snapshot is restored, the machine's state and the sessions might belong to different entries. */
   #checkUsable(): void {
     if (this.#isRestoring) throw new RangeError("a snapshot is being restored");
   }
 
-  /** Returns null for an invalid payload, which every replica then skips. A correct leader never proposes one. */
+  /**
+   * Returns null for an invalid payload, which every replica then skips. A correct leader never proposes such a
+   * payload.
+   */
   #decode(index: number, payload: Uint8Array): Payload | null {
     try {
       return decodePayload(payload);
@@ -455,7 +461,7 @@ export class Replica {
     const { commands, traceparents, principal = UNRESTRICTED } = batch;
     const apply = (position: number): Outcome =>
       this.#runner.applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
-    // Checks the secret again, because the leader may have proposed the batch before it applied the revocation. The
+    // Checks the secret again, because the leader might have proposed the batch before it applied the revocation. The
     // revocation has not ended the session if another secret opened it.
     const isRevoked = principal.secretIds.some((id) => this.#revokedSecrets.has(id));
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);

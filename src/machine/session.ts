@@ -13,18 +13,18 @@ export interface Session {
   readonly principal: Principal;
   /** The number of the next command to apply. */
   next: number;
-  /** The outcomes of the last commands before `next`, as far back as the client may still retry them. */
+  /** The outcomes of the most recent commands before `next`, as far back as the client might still retry them. */
   outcomes: Outcome[];
   /** The size of all results in `outcomes`. */
   outcomeBytes: number;
   /**
-   * How many snapshots the replica had taken when this object was created. If it has taken another since, that snapshot
-   * shares this object, so the object must be copied before it is changed.
+   * How many snapshots the replica had taken when this object was created. If the replica has taken another snapshot
+   * after that, the new snapshot shares this object, so the object must be copied before it is changed.
    */
   readonly snapshotCount: number;
 }
 
-/** The sessions by id, which is the index of the entry that opened it. Snapshots clone the tree cheaply. */
+/** The sessions by id, which is the index of the entry that opened the session. Snapshots clone the tree cheaply. */
 export type SessionTree = Tree<number, Session>;
 
 /** The number of the first command whose outcome is stored. */
@@ -45,20 +45,26 @@ const OUTCOME_BYTES = 64;
 
 export const maxSessionsOf = (quotaBytes: number): number => maxCountOf(quotaBytes, SESSION_BYTES);
 
-/** The limit for the stored results of all sessions. When it is reached, each session can still store `MIN_SHARE_BYTES`. */
+/**
+ * The limit for the stored results of all sessions. When it is reached, each session can still store `MIN_SHARE_BYTES`,
+ * unless its account has no room.
+ */
 const MAX_STORED_BYTES = 64 * 1024 * 1024;
 const MAX_SHARE_BYTES = 4 * 1024 * 1024;
 const MIN_SHARE_BYTES = 32 * 1024;
-/** An account has many sessions. */
+/**
+ * Replaces `MIN_SHARE_BYTES` if the session's account has no room. It is lower, because an account can have many
+ * sessions.
+ */
 const MIN_ACCOUNT_SHARE_BYTES = 1024;
 
 /**
- * Returns how many bytes of results one session may store. If it has more, no further commands are applied until the client
- * has received some results and retries. Results of ordinary size never reach this limit. A single result that is larger is
- * sent, but not stored.
+ * Returns the maximum bytes of results that one session stores. If the session has reached this limit, no further
+ * commands are applied until the client has received some results and retries. Results of ordinary size never reach
+ * this limit. A single result that exceeds the limit is sent, but not stored.
  *
  * @param storedBytes the size of the stored results of all sessions
- * @param getRoom returns how much of a limit the other sessions of its account leave
+ * @param getRoom returns how much of `limit` is left for this session's account, after the account's other sessions
  */
 export function storedShare(storedBytes: number, quotaBytes: number, getRoom: (limit: number) => number): number {
   const limit = Math.min(MAX_STORED_BYTES, clientBytesOf(quotaBytes));

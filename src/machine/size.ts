@@ -34,7 +34,7 @@ const DICTIONARY_KEY_BYTES = 96;
 const OWN_KEY_BYTES = 160;
 /** Up to this length, a loop is faster than a regular expression. */
 const MAX_SHORT_TEXT = 24;
-/** The size of a container is remembered if measuring it takes this many steps. */
+/** The size of a container is remembered if measuring it takes at least this many steps. */
 const MAX_STEPS = 64;
 
 /** The sizes of large containers. This only saves time: no size depends on it. */
@@ -42,7 +42,7 @@ const knownSizes = new WeakMap<object, number>();
 /** Counts the measured values. The values in a container whose size was then remembered are subtracted again. */
 let steps = 0;
 
-/** Engines store a text in one byte for each character, unless it has one that needs two. */
+/** JavaScript engines store a string with one byte per character, or with two if any character is above U+00FF. */
 export function isTwoByteText(text: string): boolean {
   if (text.length > MAX_SHORT_TEXT) return /[\u0100-\uffff]/.test(text);
   for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) > 0xff) return true;
@@ -126,6 +126,6 @@ function sizeOfContainer(container: object): number {
 export function updateSize(container: object, growth: number): void {
   const known = knownSizes.get(container);
   if (known !== undefined) knownSizes.set(container, known + growth);
-  // Measures a growing collection now, while that is still fast. Later it may have millions of entries.
+  // Measures a growing collection now, while that is still fast. Later it might have millions of entries.
   else if ((container instanceof Map || container instanceof Set) && container.size >= MAX_STEPS) sizeOf(container);
 }

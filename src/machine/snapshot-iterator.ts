@@ -1,6 +1,6 @@
 /**
- * Helpers that start and close the iterators of a snapshot at the right moment, because these may be generators of a
- * user's machine.
+ * Helpers that start and close the iterators of a snapshot at the right moment, because the iterators might be
+ * generators that the application has written.
  */
 
 /**
@@ -28,7 +28,10 @@ export function takeFirstPiece(pieces: Iterable<Uint8Array>): IterableIterator<U
   };
 }
 
-/** Yields the pieces. At the end, also closes all `sources`, even if the reader has stopped before it reached them. */
+/**
+ * Yields `pieces`, and calls `return` on all `sources` when the iteration ends. A caller that stops early would
+ * otherwise leave the later sources open, and they could not free their copies of the state.
+ */
 export function* closeSourcesAfter(
   pieces: Iterable<Uint8Array>,
   sources: readonly Iterator<Uint8Array>[],

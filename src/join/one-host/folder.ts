@@ -55,8 +55,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
   /** The content of the file `id`. After `find`, it is empty until `exists` has returned true. */
   id: string;
   /**
-   * The secret of the node. A process that takes over keeps the secret of the last holder, so that other processes need
-   * not request it again.
+   * The secret of the node. A process that takes over keeps the secret of the previous holder of the lock, so that
+   * other processes need not request it again.
    */
   #secret = createSecret();
   #environment: Environment | null = null;
@@ -96,7 +96,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
     return onDisk(this.path, async () => {
       const id = await readId(this.path);
       if (id === null) return false;
-      if (getUserId() !== 0) await checkOwner(path.join(this.path, "id")); // Root may be a client of any user.
+      if (getUserId() !== 0) await checkOwner(path.join(this.path, "id")); // Root is allowed to connect to any user's node.
       this.id = id;
       return true;
     });
@@ -248,8 +248,8 @@ async function createFiles(folder: string): Promise<string> {
 }
 
 /**
- * Restricts the folder to its owner, because a copy or `fsGroup` of Kubernetes may have opened it to other users. On
- * Windows, the folder keeps its inherited permissions.
+ * Restricts the folder to its owner, because copying it, or Kubernetes' `fsGroup`, might have made it accessible to
+ * other users. On Windows, the folder keeps its inherited permissions.
  */
 async function makePrivate(folder: string): Promise<void> {
   await checkOwner(folder);

@@ -20,7 +20,7 @@ const participants = new GlobalMap<string, Participant<OneHostOptions, HeldFolde
 /** @throws ConclaveError as `join` */
 export async function joinOneHost(given: OneHostOptions): Promise<ClusterNode> {
   const options = await checkOneHostOptions(given);
-  // Validate the options now, because this process may not start the node until a much later takeover.
+  // Validate the options now, because this process might not start the node until a much later takeover.
   sharedConfigOf(options);
   machineOf(options);
   if (options.thread) await requireThread(ONE_HOST, options);

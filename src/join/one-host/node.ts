@@ -16,8 +16,8 @@ import { FolderProcesses } from "./processes.ts";
 import { offerSecret, type SecretOffer } from "./secret-exchange.ts";
 
 /**
- * The start retries the lock of the node's data, because a dying holder may release it slightly after the lock of the
- * shared folder.
+ * The node's data has its own lock, which a dying process might release slightly after the lock of the shared folder.
+ * Starting the node therefore retries on `DATA_LOCKED`.
  */
 const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
@@ -29,7 +29,7 @@ interface OfferOptions {
 
 /**
  * Starts the node of one host. Offering the secret and watching the processes also run on the node's thread, so that
- * processes can start and end while the holder's program is blocked.
+ * processes can start and end while the main thread of the node's process is blocked.
  */
 export const ONE_HOST: Shape<OfferOptions> = {
   threadFile: { name: "conclave-host-thread", beside: import.meta.url },

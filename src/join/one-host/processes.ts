@@ -4,8 +4,8 @@
  * closed socket proves that the process has ended.
  *
  * The node deletes the files of a process once the end of that process is in the log. Deleting the files is always
- * safe, because the node never takes missing files for the end of a process. The leases of that process then expire
- * after `ttlMs`.
+ * safe, because the node never concludes from missing files that a process has ended. The leases of that process then
+ * expire after `ttlMs`.
  */
 
 import * as fsp from "node:fs/promises";
@@ -19,12 +19,12 @@ import type { ProcessWatch } from "../../server/options.ts";
 
 const FILE = /^live\.([\w-]+)(?:\.socket|\.new)?$/;
 /**
- * Incomplete registrations are deleted at this age. Younger files may belong to a process that is still registering.
+ * Incomplete registrations are deleted at this age. Younger files might belong to a process that is still registering.
  */
 const MAX_AGE_MS = 60_000;
 /**
- * The pause between two waits. It prevents a busy loop, because a process without free file descriptors ends each wait
- * at once.
+ * The pause between two calls of `waitForOwner`. It prevents a busy loop, because `waitForOwner` returns at once while
+ * the watched process has no free file descriptors.
  */
 const RECHECK_MS = 20;
 

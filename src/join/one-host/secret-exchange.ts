@@ -1,6 +1,7 @@
 /**
- * Passes the secret from the process that runs the node to the other processes of its user. No file has the secret, because
- * dev servers serve the folder of a project, and processes of one user need not share any other folder.
+ * Passes the secret from the process that runs the node to the other processes of the same OS user. No file has the
+ * secret, because dev servers serve the files of a project over HTTP, and the processes might not share any folder
+ * outside the project.
  *
  * A process proves that it can write to the shared folder: it creates an empty file that is named after the hash of a
  * random nonce, and sends the nonce. A reader of the folder sees only the hash.
@@ -55,7 +56,7 @@ export async function offerSecret(
     if (name.startsWith(PROOF_PREFIX)) await remove(path.join(folder, name));
   const { network, clock, random } = realEnvironment;
   const salt = random.id();
-  // These connections never complete a handshake, so the limits for unauthenticated peers apply instead of
+  // Nothing marks these connections as authenticated, so the limits for unauthenticated peers apply to them instead of
   // `maxConnections`.
   const limits = { maxMessageBytes: MAX_BYTES, maxHandshakeBytes: MAX_BYTES, maxConnections: 1 };
   const { port, close } = await network.listen({ host: HOST, port: 0, allowedOrigins: [], ...limits }, (socket) => {

@@ -4,8 +4,8 @@
  * take the free lock first.
  *
  * A process asks for the node only if it has all active machines. Its additional machines then become active too, so
- * the node never moves back. The processes announce their machines in broadcasts of actors, which the tokens of users
- * can't send.
+ * the previous process can't ask for the node again. The processes announce their machines with the broadcast messages
+ * of the actor feature, which clients with an access token can't send.
  */
 
 import type { Client } from "../../features/client.ts";
@@ -106,8 +106,8 @@ export class Candidate {
   }
 
   /**
-   * Retries a call. Final errors are ignored, because they mean that the round was aborted, or that the secret lacks a
-   * right.
+   * Retries a call. Final errors are ignored, because they mean that `#round` was aborted, or that the secret lacks a
+   * permission.
    */
   #repeat(signal: AbortSignal, call: () => Promise<void>): void {
     retryUntilAvailable(this.#options.environment, call, signal).catch(() => {});
@@ -149,8 +149,8 @@ export class Candidate {
     const { takeover } = this.#options;
     const own = this.#names;
     if (isHolder && takeover.node === null) this.#repeat(signal, () => this.#announce(signal));
-    // Never defer to a sender that lacks the option `machine`. The sender can't know that it needs it, because the list
-    // of active machines omits it.
+    // Never defer to a sender that lacks the option `machine`. The sender can't know that the data needs this option,
+    // because `client.machines()` does not list it.
     if (own.includes(ROOT) && !names.includes(ROOT)) return;
     if (this.#program.command === undefined && names.every((name) => own.includes(name))) return;
     takeover.isDeferring = true;

@@ -6,7 +6,10 @@ import type { Environment } from "../../platform/runtime/environment.ts";
 import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
 
-/** The client can redial this often, because an attempt opens no socket while no process runs the node. */
+/**
+ * The maximum delay between two attempts to connect. It can be this short, because an attempt opens no socket while no
+ * process runs the node.
+ */
 const MAX_REDIAL_MS = 20;
 
 export function createClient(

@@ -1,4 +1,4 @@
-/** Checks whether a process may run the shared node on the data that it finds. */
+/** Checks whether a process is allowed to run the shared node on the data that it finds. */
 
 import type { Config } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
@@ -33,7 +33,7 @@ export const noDataError = (place: string): ConclaveError =>
       "--postgres and --schema.",
   );
 
-/** Returns the additional options of a node that processes share. Returns none for any other node. */
+/** Returns the additional options of a node that processes share. Returns `{}` for any other node. */
 export function sharedOptionsOf(
   config: Config,
   { command, machine }: CommandOptions & Pick<JoinOptions, "machine">,

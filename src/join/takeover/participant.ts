@@ -1,6 +1,6 @@
 /**
- * One process's part in a shared node: its `Takeover`, its client, and the nodes that its calls of `join` have
- * returned.
+ * Everything that one process has of a shared node: its `Takeover`, its client, and the nodes that its calls of `join`
+ * have returned.
  */
 
 /// <reference lib="esnext.disposable" preserve="true" />
@@ -120,7 +120,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
 
   /**
    * Waits until this process has reached the node, and returns null or the error with which `join` rejects. A missing
-   * machine counts as an error only at the end of the wait, because a process that has the machine may be starting.
+   * machine counts as an error only at the end of the wait, because a process that has the machine might be starting.
    *
    * An outdated version of a machine is an error at once, because this process could never take over. Otherwise a
    * rollback without `pin-machine` would seem to work, until no process is left that can run the node.
@@ -183,7 +183,8 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
         return status().role === "leader";
       },
       get stopped() {
-        // Created lazily, because a program may call `join` for each request, and each race would stay in memory.
+        // Created lazily, because a program might call `join` for each request, and each `Promise.race` would stay in
+        // memory.
         stopped ??= Promise.race(ends);
         return stopped;
       },
@@ -198,7 +199,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
   }
 
   async #close(closeClient: () => Promise<void>): Promise<void> {
-    await closeClient(); // Close the client first, because it may need a takeover to release its locks.
+    await closeClient(); // Close the client first, because it might need a takeover to release its locks.
     this.#warnIfAway(false);
     await this.#takeover.close();
     this.#closed.resolve(null);

@@ -31,7 +31,7 @@ export interface Holder {
   readonly name: string;
   /** The URL of the holder's node. Null until the holder has published it, and this process is able to connect. */
   readonly url: string | null;
-  /** Resolves when the holder or its URL may have changed, or the signal is aborted. */
+  /** Resolves when the holder or its URL might have changed, or the signal is aborted. */
   waitForChange(signal: AbortSignal): Promise<void>;
 }
 
@@ -67,15 +67,15 @@ const COLLISION_MS = 20;
 /** While `isDeferring` is set, a process takes the lock only after it has been free for this time. */
 const DEFER_MS = 1_000;
 /**
- * A process that lacks a state machine tries again after the lock has been free for this time, because the machine may
- * have been removed.
+ * A process that lacks a state machine tries again after the lock has been free for this time, because the machine
+ * might have been removed from the cluster.
  */
 const RETRY_MS = 30_000;
 /** A process that can't run the node looks for a holder at this interval. */
 const SEARCH_MS = 100;
 /** The interval at which a script checks whether a program has created the folder or the tables. */
 const CREATION_MS = 500;
-/** The pause after a wait that has ended without a change of the holder. */
+/** The pause after `Holder.waitForChange` has resolved although nothing has changed. */
 const RECHECK_MS = 20;
 /** The WebSocket close code for a broken connection (RFC 6455, section 7.4.1). */
 const ABNORMAL = 1006;
@@ -118,7 +118,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     return (this.#exists && this.#options.lock.findObstacle?.()) || null;
   }
 
-  /** Returns a sentence that explains why calls may have to wait. */
+  /** Returns a sentence that explains why calls might have to wait. */
   explain(): string {
     const { holder, node, failure, obstacle } = this;
     if (obstacle !== null) return obstacle.message;
@@ -139,7 +139,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   }
 
   /**
-   * Stops the node and releases the lock, if this process holds it. Any process may take the lock next, including this
+   * Stops the node and releases the lock, if this process holds it. Any process can take the lock next, including this
    * one.
    */
   async handOver(): Promise<void> {
@@ -194,7 +194,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     this.#setRoute(url === null ? null : { network, url });
     if (this.holder !== null) {
       this.#freeSinceMs = null;
-      // Avoid a busy loop, because a holder without free file descriptors ends each wait at once.
+      // Avoid a busy loop, because `waitForChange` resolves at once while the holder has no free file descriptors.
       if (before?.name === this.holder.name && before.url === url) await sleep(clock, RECHECK_MS, signal);
       return this.holder.waitForChange(signal);
     }
@@ -212,8 +212,8 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   }
 
   /**
-   * Runs the node until the signal is aborted. Throws a failure only after releasing the lock, because the program may
-   * exit when it sees the failure.
+   * Runs the node until the signal is aborted. Throws a failure only after releasing the lock, because the program
+   * might exit when it sees the failure.
    */
   async #hold(held: Held, start: StartNode<Held>, signal: AbortSignal): Promise<void> {
     const step = this.#step;
@@ -254,7 +254,8 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   #setRoute(route: Pick<EmbeddedNode, "network" | "url"> | null): void {
     if (route?.url === this.#route?.url) return;
     this.#route = route;
-    // Close the old connections, because an unrelated program may listen at the old address by now, and never answer.
+    // Close the old connections, because an unrelated program might be listening at the old address by now, and never
+    // answer.
     for (const socket of this.#sockets) socket.terminate();
   }
 

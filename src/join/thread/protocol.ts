@@ -9,7 +9,7 @@ import type { JoinHooks, JoinOptions } from "../options.ts";
 
 export interface ThreadData {
   /**
-   * The thread compares this with its own version, because a bundle may find the thread's file in another release of
+   * The thread compares this with its own version, because a bundle might find the thread's file in another release of
    * Conclave.
    */
   readonly version: string;

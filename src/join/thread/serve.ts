@@ -28,8 +28,8 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
   let node: EmbeddedNode | undefined;
 
   /**
-   * Calls the program after the node's current turn, so that the program sees the updated status. Callers may ignore
-   * the result.
+   * Calls the program's thread in a microtask, so that `shareStatus` runs first, and the program sees the updated
+   * status. An ignored result causes no unhandled rejection.
    */
   const askProgram: typeof bridge.ask = (name, ...args) => {
     const answer = Promise.resolve().then(() => bridge.ask(name, ...args));

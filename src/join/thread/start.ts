@@ -28,8 +28,7 @@ type ThreadOfShape = Omit<Shape, "start">;
 export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: import.meta.url };
 
 /**
- * These options bind the node to the program's thread, because the node uses them synchronously, and they can't be
- * copied.
+ * The options that bind the node to the program's thread. The node uses them synchronously, and they can't be copied.
  */
 const BOUND_OPTIONS = ["machine", "machines", "server", "environment"] as const;
 type BoundOptions = { readonly [Name in (typeof BOUND_OPTIONS)[number]]?: unknown };

@@ -7,8 +7,8 @@ import type { AnyMachine } from "./definition.ts";
 import { oldestOf } from "./versions.ts";
 
 /**
- * Returns the scope of a call in each version that may run it, because the cluster may switch versions before the call
- * is applied.
+ * Returns the scope of a call in each version of the machine that might run it, because the cluster might switch
+ * versions before the call is applied.
  *
  * @param active the version that the cluster runs now
  */

@@ -1,7 +1,7 @@
 /**
  * Hashes plain values, and the difference between two states. The hash of a difference depends on the values before and
- * after, not on how a command got there: it may change a container or replace it, and write keys in any order. The cost
- * depends on what the command has touched, not on the size of the state.
+ * after, not on how a command got there: a command can change a container or replace it, and write keys in any order.
+ * The cost depends on what the command has touched, not on the size of the state.
  */
 
 import {

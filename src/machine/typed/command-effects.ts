@@ -32,7 +32,7 @@ export function decodeDeferredCall(data: Uint8Array): { readonly command: string
 
 export class CommandEffects implements CommandContext {
   readonly caller: string | null;
-  /** The account for which the growth of the state counts. */
+  /** The account that is charged for the growth of the state. */
   account: string | null;
   readonly secretIds: readonly string[] | undefined;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
@@ -47,12 +47,12 @@ export class CommandEffects implements CommandContext {
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
   readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
-  /** The arguments of `Charges.record` for data outside of the part of the command's key. */
+  /** The arguments of `Charges.record` for data that is not in `MachineOptions.partOf` of the command's key. */
   readonly charges: (readonly [key: string, account: string | null, growth: number])[] = [];
   usesReserve = false;
   mayOverdraw = false;
   skipsQuota = false;
-  /** The last number that was used for an id or a token. */
+  /** The highest number that was used for an id or a token. */
   serial: number;
   readonly #definition: AnyMachine;
   readonly #quota: Quota;
@@ -60,7 +60,7 @@ export class CommandEffects implements CommandContext {
   readonly #isTrusted: boolean;
   readonly #position: number;
   #random: (() => number) | null = null;
-  /** The room that is left for changes, timers and attachments. */
+  /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_ANSWER_BYTES;
   #hasEnded = false;
 
@@ -112,7 +112,8 @@ export class CommandEffects implements CommandContext {
     if (options !== undefined) checkOptions("setTimer", options, TIMER_OPTIONS);
     checkTimer(id, delayMs);
     const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
-    // Moves the id to the end, because timers with the same delay fire in the order in which they were last set.
+    // Moves the id to the end, because timers with the same delay fire in the order in which they were most recently
+    // set.
     this.timers.delete(id);
     this.timers.set(id, options?.endsWithProcess ? { ...timer, endsWithProcess: true } : timer);
   }

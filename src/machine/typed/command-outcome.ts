@@ -1,5 +1,5 @@
 /**
- * Computes the hash of a command's outcome for `outcomes.ts`. Error messages are not part of it, so that a program may
+ * Computes the hash of a command's outcome for `outcomes.ts`. Error messages are not part of it, so that a program can
  * reword them.
  */
 
@@ -50,8 +50,8 @@ export class CommandOutcome {
       if (this.#partial === this.#expectedHash) return;
       throw new Error("Random bytes of crypto would give each replica another state: use context.id() or an argument.");
     }
-    // A command may log a random id, but not store or return it. If it has used random bytes, this run ends as a trial,
-    // and a second run shows whether the outcome depends on them.
+    // A command is allowed to log a random id, but not store or return it. If it has used random bytes, this run ends
+    // as a trial, and a second run shows whether the outcome depends on them.
     if (!this.#isTrial && countCryptoCalls() === this.#cryptoCalls) return;
     this.hash = this.#partial;
     throw END_OF_TRIAL;
@@ -69,8 +69,8 @@ const decodeCalls = (calls: CommandEffects["attachments"]): unknown =>
   new Map(Array.from(calls, ([id, call]) => [id, call && { ...call, data: decodeState(call.data) }]));
 
 /**
- * Runs the command. It may be called more than once, and has to decode the arguments again each time, because a command
- * can change them.
+ * Runs the command. It might be called more than once, and has to decode the arguments again each time, because a
+ * command can change them.
  */
 type Run = (outcome: CommandOutcome) => Uint8Array;
 

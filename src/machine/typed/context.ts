@@ -11,7 +11,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   readonly index: number;
   /**
    * The time of day at the leader that received the command, in milliseconds since 1970, for display. It can jump
-   * forwards or backwards when the leader changes or a clock is set. To measure durations, subtract `elapsedMs`.
+   * forwards or backwards when the leader changes or a clock is set. To measure a duration, use the difference between
+   * two values of `elapsedMs`.
    */
   readonly loggedAt: number;
   /**
@@ -26,10 +27,13 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    */
   id(): string;
   /**
-   * Returns a number that is larger than all that it has returned for this machine before, for use as a fencing token.
+   * Returns a number that is larger than every number that it has returned for this machine before, for use as a
+   * fencing token.
    */
   fencingToken(): number;
-  /** The revision of the last change before this command. Subscribe from `revision + 1` to receive all later ones. */
+  /**
+   * The revision of the latest change before this command. Subscribe from `revision + 1` to receive all later changes.
+   */
   readonly revision: number;
   /** Reports a change to the subscribers of `topic`, and to the subscribers of all topics, if the command succeeds. */
   emit(change: Change, topic?: string): void;
@@ -80,11 +84,14 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   charge(group: string, account: string | null, growth: number): void;
   /** @internal Refunds everything that `charge` has charged for a group, to all accounts. */
   clearCharges(group: string): void;
-  /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
+  /**
+   * @internal The maximum memory for a history of recent events in the state, such as finished jobs. It is less than
+   * the reserve.
+   */
   readonly historyBytes: number;
   /** @internal With `useReserve`: raises the reserve for this command to half of the quota. */
   overdraw(): void;
-  /** @internal Lets this command pass without room. The machine has to bound what grows by it. */
+  /** @internal Exempts this command from the quota. The machine itself has to bound the data that such commands add. */
   skipQuota(): void;
   /**
    * Runs a command of this machine once, when the lease of the running command is released or expires. Replaces an
@@ -109,6 +116,6 @@ export interface QueryContext {
   readonly account: string | null;
   /** @internal The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
-  /** The revision of the last change. Subscribe from `revision + 1` to receive all later ones. */
+  /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */
   readonly revision: number;
 }

@@ -167,20 +167,23 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
   /** A whole number from 1 on. Increase it whenever commands behave differently or the state has another structure. */
   readonly version: number;
   /**
-   * Returns the initial state: an object, array, `Map` or `Set`. It may contain these, text, numbers, `bigint`, `Date`
-   * and typed arrays.
+   * Returns the initial state: an object, array, `Map` or `Set`. It can contain further objects, arrays, Maps and Sets,
+   * and strings, numbers, `bigint`, `Date` and typed arrays.
    */
   readonly state: () => State;
   readonly commands: C;
   readonly queries?: Q;
-  /** The names of commands that are only for `CommandContext.setTimer` and `attach`. Calls of clients are rejected. */
+  /**
+   * The names of commands that are only for `CommandContext.setTimer` and `attach`. Clients can't call these commands.
+   */
   readonly timerCommands?: readonly string[] | undefined;
   /** The changes that commands emit, see `defineChanges`. */
   readonly changes?: Changes<Change> | undefined;
   /**
    * Schemas for the arguments, by the name of the command or query. The client validates the arguments, and sends them
-   * as they were passed. Nodes validate them again, and call the function with the output of the schema. So a schema must
-   * be synchronous and deterministic, and must keep the `key`. Calls by timers and leases are not validated.
+   * as they were passed. Nodes validate them again, and call the function with the output of the schema. A schema must
+   * therefore be synchronous and deterministic, and must not change the argument that `key` names. Calls by timers and
+   * leases are not validated.
    */
   readonly args?: A;
   /**
@@ -196,9 +199,9 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
   readonly otherKeys?: string;
   /**
    * Opens commands and queries to tokens and secrets that are limited to some names. `{ say: "write" }` declares that
-   * `say` touches only the data that its `key` names, and that the caller needs the verb `write` for that name. An
-   * entry `changes` does the same for subscriptions to the topic with that name. A call without an entry requires
-   * `write` or `read` for the whole machine.
+   * `say` touches only the data that its `key` names, and that the caller needs the verb `write` for that name. A
+   * property `changes` does the same for subscriptions to the topic with that name. A call that is not listed here
+   * requires `write` or `read` for the whole machine.
    */
   readonly access?: { readonly [_ in keyof NoInfer<C> | keyof NoInfer<Q> | "changes"]?: AccessRule } | undefined;
   /** A custom format of the state in snapshots. By default, it is encoded as plain values. */
@@ -222,9 +225,9 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   metrics?(state: NoInfer<State>): readonly Metric[];
   /**
-   * Returns the part of the state, which is not a draft, that belongs to a `key`. Each key then has a share of the quota,
-   * and only the growth of that part counts for a limited caller, with what the command passes to `charge`. By default,
-   * the machine has one share.
+   * Returns the part of the state, which is not a draft, that belongs to a `key`. Each key then has a share of the
+   * quota, and a caller's account is charged only for the growth of that part, and for what the command passes to
+   * `charge`. By default, the machine has one share.
    *
    * @internal
    */
@@ -315,7 +318,7 @@ export interface Changes<Change> {
 }
 
 /**
- * Declares the type of the changes that a machine emits. The cluster keeps the last 10,000 changes, or 8 MiB of them,
+ * Declares the type of the changes that a machine emits. The cluster keeps the latest 10,000 changes, or 8 MiB of them,
  * unless `bounds` says otherwise. Every node must use the same bounds: change them only with a new `version`.
  *
  * @example
@@ -346,14 +349,14 @@ export const defineChanges = <Change>(
  * During a deployment, programs of both versions call the machine, whichever version is active. So a command or query
  * that keeps its name has to accept the arguments of both versions, and return what both expect. Otherwise give it a
  * new name, and keep the old one until no program calls it any longer. The compiler checks that the old version accepts
- * calls of the new one.
+ * the calls of programs with the new version.
  */
 export interface Upgrade<State, Old = never> {
   /** The definition of the previous version. */
   readonly from: AnyMachine;
   /** Returns the new state. Receives a copy of the old one. */
   readonly state: (old: Old) => State;
-  /** Commands and queries that the new version no longer has. No program and no timer may call them any longer. */
+  /** Commands and queries that the new version no longer has. Programs and timers must no longer call them. */
   readonly removed?: readonly string[];
 }
 

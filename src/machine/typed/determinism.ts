@@ -1,6 +1,7 @@
 /**
  * Gives the functions of a machine the same clocks and `Math.random` on every replica, as Temporal does for workflows.
- * Nothing that a logger or tracer uses may throw: if only one node logs, the command would fail only on that node.
+ * The replacements must not throw for anything that a logger or tracer uses. Otherwise, if only one node logs, the
+ * command would fail only on that node.
  *
  * The globals are replaced only while a function of the machine runs. A copy that the program has made or imported by
  * name earlier is not replaced. `outcomes.ts` detects the differences that such a copy causes.
@@ -78,7 +79,7 @@ function replace(object: unknown, names: readonly string[], behaviour: Behaviour
     if (owner == null) return [];
     const original = owner[name] as AnyFunction;
     const bound = original.bind(object);
-    // Outside of a command, the substitute calls the original. A module that is loaded during a command may keep the
+    // Outside of a command, the substitute calls the original. A module that is loaded during a command might keep the
     // substitute, and call it later.
     const substitute = new Proxy(original, {
       apply: (_target, _this, args) => (running === null ? bound(...args) : behaviour(running, args, bound)),
@@ -148,7 +149,7 @@ const REPLACEMENTS: readonly Replacement[] = [
   ...replace(Math, ["random"], drawSeeded),
   ...replace(crypto, ["randomUUID", "getRandomValues"], drawReal),
   ...replace(nodeCrypto, ["randomUUID", "randomBytes"], drawReal),
-  // `randomInt` is forbidden, because a second run of the command may draw the same small number, and so would not
+  // `randomInt` is forbidden, because a second run of the command might draw the same small number, and so would not
   // reveal that the command depends on it.
   ...replace(
     nodeCrypto,

@@ -33,8 +33,9 @@ export function checkSize(size: number, at: ValuePosition): void {
 }
 
 /**
- * Gives drafts the `constructor` of the native class. A newer runtime may have native methods that the draft does not
- * override. These are made to throw, because they would read the native content, which lacks the draft's entries.
+ * Gives drafts the `constructor` of the native class. A newer runtime might have native methods that the draft does not
+ * override. Such methods are made to throw, because they would read the native content, which lacks the draft's
+ * entries.
  */
 export function imitateNative(draft: { readonly prototype: object }, native: typeof Map | typeof Set): void {
   const define = (key: PropertyKey, value: unknown): void =>

@@ -1,4 +1,4 @@
-/** The draft of a Map. It records changes beside the Map of the state, and does not copy that. */
+/** The draft of a Map. It records changes beside the Map of the state, and does not copy that Map. */
 
 import { enter, isObject, type ValuePosition } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey } from "../size.ts";

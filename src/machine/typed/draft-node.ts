@@ -22,8 +22,8 @@ export interface DraftNode {
   /** Returns the current content, which may contain drafts. The caller must not change it. */
   current(): Container;
   /**
-   * Returns the keys whose values may differ from those in the base, with their values or `ABSENT`. The value of a member
-   * of a Set is true. Null if all keys have to be compared.
+   * Returns the keys whose values might differ from those in the base, with their values or `ABSENT`. The value of a
+   * member of a Set is true. Null if all keys have to be compared.
    */
   edits(): Iterable<readonly [key: unknown, value: unknown]> | null;
   /**

@@ -48,11 +48,11 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   /** The base with the values that user code has written; null before the first change. */
   #copy: PlainObject | null = null;
   /**
-   * The values that were written, and the drafts of nested values that were read. Only these can have changed. If an
-   * array was shortened, some keys may lie beyond its end.
+   * The values that were written, and the drafts of nested values that were read. Only these properties can have
+   * changed. If an array was shortened, some keys might lie beyond its end.
    */
   #touched: Map<PropertyKey, unknown> | null = null;
-  /** False as long as the copy has the keys of the base. */
+  /** False as long as `#copy` has the same keys as `#base`. */
   #hasOtherKeys = false;
 
   constructor(transaction: DraftTransaction, base: PlainObject, depth: number) {

@@ -1,4 +1,4 @@
-/** The draft of a Set. It records changes beside the Set of the state, and does not copy that. */
+/** The draft of a Set. It records changes beside the Set of the state, and does not copy that Set. */
 
 import { enter, type ValuePosition } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey } from "../size.ts";

@@ -52,7 +52,7 @@ export interface Draft<S> {
    * Applies all changes to the state, and closes the draft. If it throws, nothing has changed.
    *
    * @param beforeChange is called for each Map and Set that is about to change in place
-   * @param beforeCommit receives the growth of the state's size, see `size.ts`. It may throw to drop the changes
+   * @param beforeCommit receives the growth of the state's size, see `size.ts`. It can throw to drop the changes
    * @param onChecked is called before `beforeCommit`, while the draft can still be read
    * @returns the new root of the state
    * @throws TypeError if the draft contains a value that can't be stored

@@ -9,7 +9,7 @@ import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Collection, isObject } from "../../platform/codec/plain-value.ts";
 import { readValue, type SnapshotReading, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 
-/** Extra buffer space for the last value of a piece, which may go beyond the piece's size limit. */
+/** Extra buffer space for the last value of a piece, which can go beyond the piece's size limit. */
 const LAST_VALUE_BYTES = 8 * 1024;
 
 /** The content of a Map or Set before it was changed, as arrays, because copying a Map takes ten times as long. */

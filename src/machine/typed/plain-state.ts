@@ -1,5 +1,5 @@
 /**
- * The state that a user's commands change: a tree of plain objects, arrays, Maps and Sets. Each command is a
+ * The state that the commands of a machine change: a tree of plain objects, arrays, Maps and Sets. Each command is a
  * transaction, and snapshots are read piece by piece while further commands change the state.
  */
 
@@ -12,7 +12,7 @@ import type { DraftOptions } from "./draft-node.ts";
 import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } from "./plain-snapshot.ts";
 
 interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves" | "isTrusted"> {
-  /** Receives the growth of `bytes` before the changes take effect, and may throw to drop them. */
+  /** Receives the growth of `bytes` before the changes take effect, and can throw to drop them. */
   readonly admit?: (growth: number) => void;
   /** Receives the hash of the changes, before `admit` is called. See `change-hash.ts`. */
   readonly onHash?: ((hash: number) => void) | undefined;
@@ -50,8 +50,8 @@ export class PlainState<S> {
   }
 
   /**
-   * Runs a function that may change the state. All changes take effect when it returns. If it throws, nothing has
-   * changed.
+   * Runs a function that is allowed to change the state. All changes take effect when it returns. If it throws, nothing
+   * has changed.
    *
    * @returns the function's result. Drafts in it can't be used any more
    * @throws TypeError if the function stores a value that can't be stored; and any error of the function
@@ -91,8 +91,8 @@ export class PlainState<S> {
   }
 
   /**
-   * Returns the current state in pieces of bounded size, which can be iterated once. The state may change while they
-   * are read. Equal states give equal pieces.
+   * Returns the current state in pieces of bounded size, which can be iterated once. The state can change while the
+   * pieces are read, without affecting them. Equal states give equal pieces.
    */
   snapshot(): Iterable<Uint8Array> {
     const onEnd = (): void => void this.#snapshots.delete(reference);

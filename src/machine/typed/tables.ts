@@ -3,8 +3,8 @@
  * journal restores the old rows if the command is rejected. A command therefore costs only the rows that it writes. It
  * needs no draft, with its proxies and copies (`draft.ts`).
  *
- * Only the rows are replicated. `onChange` derives lists, counters and other indexes from the rows, so these are also
- * right after a rejection and after a snapshot is restored.
+ * Only the rows are replicated. `onChange` derives lists, counters and other indexes from the rows, so the indexes are
+ * also right after a rejection and after a snapshot is restored.
  */
 
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
@@ -13,7 +13,7 @@ import { packPieces } from "../pieces.ts";
 import type { Share } from "../quota.ts";
 import { sizeOfText } from "../size.ts";
 
-/** A plain value without Maps and Sets. Neither it nor any part of it may change once it is in a table. */
+/** A plain value without Maps and Sets. Once a row is in a table, the row and its nested values must not change. */
 export interface Row {
   readonly id: string;
 }
@@ -27,7 +27,10 @@ export interface RowFormat<R> {
 export interface TableOptions<R> {
   /** Returns the memory of a row, with its places in the table and in indexes. See `size.ts`. */
   sizeOf(row: R): number;
-  /** The rows count neither for the share of their name, nor for an account. The machine has to bound them. */
+  /**
+   * If true, the rows count neither towards their name's share of the quota, nor towards an account. The machine itself
+   * has to bound them.
+   */
   readonly isUncharged?: boolean;
   /**
    * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
@@ -186,7 +189,7 @@ export class Tables {
   /**
    * Runs a command. If it throws, nothing has changed.
    *
-   * @param options `admit` receives the growth of `bytes` after the command, and may throw
+   * @param options `admit` receives the growth of `bytes` after the command, and can throw to roll the command back
    */
   change<T>(run: (state: this) => T, { admit }: { readonly admit?: (growth: number) => void } = {}): T {
     const journal = this.#journal;
@@ -253,7 +256,10 @@ export class Tables {
     return packPieces(new Uint8Array(0), items(), (piece, write) => write(piece));
   }
 
-  /** Fills an empty state with the pieces of a snapshot. Both methods throw a RangeError or TypeError if those are invalid. */
+  /**
+   * Fills an empty state with the pieces of a snapshot. `add` and `finish` throw a RangeError or TypeError if the
+   * pieces are invalid.
+   */
   load(): { add(piece: Uint8Array): void; finish(): Tables } {
     const plainFormats = this.#tables.map(() => plainFormat<Row>());
     let addRow: ((reader: ByteReader) => void) | null = null;

@@ -20,7 +20,7 @@ export interface TypedMachineState {
   /** The state that commands change. */
   readonly userState: PlainState<unknown> | Tables;
   readonly changes: ChangeFeed<Emitted>;
-  /** The last number used for a token or an id. Each number is used only once. */
+  /** The highest number used for a fencing token or an id. Each number is used only once. */
   serial: number;
 }
 
@@ -61,7 +61,7 @@ function initialUserState({ name, state }: AnyMachine): TypedMachineState["userS
 const Piece = { head: 1, changes: 2, state: 3 } as const;
 
 /**
- * Returns the current state in pieces. Commands may change the state while the pieces are read.
+ * Returns the current state in pieces. Commands that run while the pieces are read do not affect them.
  *
  * @throws ConclaveError `MACHINE_FAILED` if the machine's `snapshot.save` fails
  */
@@ -79,7 +79,7 @@ function userStatePieces({ definition: { name, snapshot }, userState }: TypedMac
   try {
     const bytes: unknown = userState.read((state) => snapshot.save(state as never));
     checkSynchronous(bytes, '"snapshot.save"');
-    // Copies the bytes, because the program may reuse its array.
+    // Copies the bytes, because the program might reuse its array.
     if (bytes instanceof Uint8Array) return splitSnapshot(new Uint8Array(bytes));
     throw new TypeError(`"snapshot.save" of "${name}" has to return a Uint8Array`);
   } catch (cause) {

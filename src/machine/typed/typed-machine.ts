@@ -65,7 +65,7 @@ export class TypedMachine implements StateMachine {
   readonly #options: TypedMachineOptions;
   readonly #onChange: ChangeListener;
   #state: TypedMachineState;
-  /** The revision at which all subscribers were last asked to check whether they are outdated. */
+  /** The revision at which all subscribers were most recently asked to check whether they are outdated. */
   #checkedRevision = 0;
 
   /**
@@ -123,7 +123,7 @@ export class TypedMachine implements StateMachine {
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
     const call = this.#decode(bytes, context);
-    // Even an invalid call records an outcome, because code with another `key` may have accepted the call.
+    // Even an invalid call records an outcome, because code with another `key` might have accepted the call.
     if (call.type === "invalid") {
       return this.#observe(describeCall(bytes).name, context, () => rejected("BAD_CALL", call.reason));
     }
@@ -308,7 +308,7 @@ export class TypedMachine implements StateMachine {
     }
   }
 
-  /** Runs a command, and adds its outcome to those of the replica. */
+  /** Runs a command, and adds its outcome to `context.outcomes`. */
   #observe(command: string, context: ApplyContext, run: (outcome?: CommandOutcome) => Uint8Array): Uint8Array {
     const { outcomes, index, position } = context;
     if (outcomes === undefined || this.#options.checkOutcomes !== true) return run();
@@ -343,7 +343,7 @@ export class TypedMachine implements StateMachine {
       (draft) =>
         encodeRejection(() => {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never), context);
-          // Measures only if an account may be charged or refunded, because that takes a tenth of a command's time.
+          // Measures only if an account might be charged or refunded, because that takes a tenth of a command's time.
           if (effects.account !== null || context.quota.hasCharges) measure = this.#startMeasuring(key);
           const encoded = this.#encodeResult(value);
           outcome?.add(value);
@@ -386,7 +386,10 @@ export class TypedMachine implements StateMachine {
     return () => [[key, this.#bytesOf(key) - bytesBefore]];
   }
 
-  /** Returns the size of the part that belongs to a key; that of the whole state if the machine has no parts. */
+  /**
+   * Returns the size of `MachineOptions.partOf` for a key, or the size of the whole state if the machine has no
+   * `partOf`.
+   */
   #bytesOf(key: string): number {
     const { definition, userState } = this.#state;
     return definition.partOf === undefined ? userState.bytes : sizeOf(definition.partOf(userState.root as never, key));
@@ -415,7 +418,7 @@ export class TypedMachine implements StateMachine {
     return encodeCallResult({ type: "done", value }, this.#options.isTrusted === true ? AS_TRUSTED_ANSWER : AS_ANSWER);
   }
 
-  /** Runs a function of the user. @param point null for a query, which only one replica runs */
+  /** Runs a function from the machine's definition. @param point null for a query, which only one replica runs */
   #runUserCode<T>(run: () => T, point: LogPoint | null = START_OF_LOG): T {
     const { checkDeterminism, isTrusted } = this.#options;
     const withClocks = checkDeterminism && point !== null ? () => runDeterministic(point, run) : run;
@@ -456,7 +459,7 @@ class EncodedRejection extends Error {
 }
 
 /**
- * Encodes a `Rejection` before the draft of the state is closed, because its details may contain parts of the draft.
+ * Encodes a `Rejection` before the draft of the state is closed, because its details might contain parts of the draft.
  */
 function encodeRejection<T>(run: () => T): T {
   try {

@@ -24,7 +24,8 @@ export function hasForeignSchema(callee: Callee, method: string): boolean {
 /**
  * Validates the arguments of a call with the schema in `args`, if there is one. The text of the error is short.
  *
- * @param isReplicated leaves out the messages of other libraries: they may depend on the locale, the time zone or the runtime
+ * @param isReplicated leaves out the messages of other libraries: they can depend on the locale, the time zone or the
+ * runtime
  * @returns the output of the schema
  * @throws ConclaveError `INVALID_ARGUMENT`; any error of the schema
  */
@@ -70,5 +71,5 @@ function issueText({ message, path = [] }: SchemaIssue): string {
   return location === "" ? text : `${shorten(location, MAX_TEXT_LENGTH)}: ${text}`;
 }
 
-/** The key of a Map may be any value. */
+/** Returns "?" for other types, because the key of a Map can be any value. */
 const stepText = (key: unknown): string => (typeof key === "string" || typeof key === "number" ? `${key}` : "?");
