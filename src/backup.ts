@@ -31,8 +31,8 @@ interface DiskOption {
  * console.log(`${bytes} bytes include everything up to log entry ${index}`);
  * ```
  *
- * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, `DATA_CORRUPT` if reading the file back shows an error; and those of
- * `ClusterAdmin.backup`
+ * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, `DATA_CORRUPT` if reading the file back shows an error; and those
+ * of `ClusterAdmin.backup`
  */
 export async function saveBackup(
   client: { readonly cluster: Pick<ClusterAdmin, "backup"> },

@@ -42,8 +42,9 @@ export interface CronerJob {
 }
 
 /**
- * Schedules a function for a job of `croner`. Each run happens in only one of the processes that call this, also if their clocks
- * differ or they restart. The job needs a name, and is created without a function. `trigger` runs the function in this process.
+ * Schedules a function for a job of `croner`. Each run happens in only one of the processes that call this, also if
+ * their clocks differ or they restart. The job needs a name, and is created without a function. `trigger` runs the
+ * function in this process.
  *
  * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. With the option
  * `protect`, a run is also skipped while the previous run is still in progress in another process.

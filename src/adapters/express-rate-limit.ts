@@ -77,7 +77,7 @@ export class RateLimitStore {
     await this.#windows.clear();
   }
 
-  /** Does nothing. It does not close the client, because the program may still use it. */
+  /** Does nothing. It does not close the client, because the program might still use it. */
   shutdown(): void {}
 }
 

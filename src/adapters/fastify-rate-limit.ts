@@ -41,7 +41,8 @@ interface Store {
 }
 
 /**
- * Returns a class for the option `store` of `@fastify/rate-limit`. It supports `continueExceeding` and `exponentialBackoff`.
+ * Returns a class for the option `store` of `@fastify/rate-limit`. It supports `continueExceeding` and
+ * `exponentialBackoff`.
  *
  * @param name processes with the same name share their counters
  *

@@ -26,9 +26,12 @@ export interface KeyvStoreOptions {
   readonly space?: string;
 }
 
-/** The most calls that a method has open at a time. The client sends them together. */
+/** The maximum number of concurrent calls that one method makes. The client sends them together. */
 const MAX_CALLS = 1_000;
-/** The most text that `setMany` puts in one transaction, in UTF-16 units. A single entry may be longer. */
+/**
+ * The maximum total length of keys and values that `setMany` puts in one transaction, in UTF-16 units. A longer entry
+ * gets a transaction of its own.
+ */
 const MAX_TRANSACTION_TEXT = 100_000;
 
 type ErrorListener = (error: ConclaveError) => void;
@@ -97,7 +100,10 @@ export class KeyvStore {
     return true;
   }
 
-  /** Sets the values in transactions of up to 128. If one of these fails, others may have succeeded. */
+  /**
+   * Sets the values in transactions of up to 128 values. If one transaction fails, other transactions might have
+   * succeeded.
+   */
   async setMany(entries: readonly { key: string; value: unknown; ttl?: number | undefined }[]): Promise<void> {
     const transactions: TransactionOperation[][] = [];
     let length = 0;
@@ -125,8 +131,8 @@ export class KeyvStore {
   /**
    * Deletes all keys in the namespace, or all keys if there is none.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT` if Keyv instances with different namespaces share this store: Keyv does not say
-   * which of them calls this
+   * @throws ConclaveError `INVALID_ARGUMENT` if Keyv instances with different namespaces share this store: Keyv does
+   * not say which of them calls this
    */
   async clear(): Promise<void> {
     if (this.#hasSeveralNamespaces) {

@@ -257,7 +257,7 @@ class OneProcessScheduler {
   }
 }
 
-/** Returns a function that finds the first time after another one at which the job is due. */
+/** Returns a function that finds the first time after `afterMs` at which the job is due. */
 function nextOf(job: NestCronJob): (afterMs: number) => number | null {
   const { source } = job.cronTime;
   // A job that runs once, at a date.

@@ -51,7 +51,8 @@ export interface CronCoordinator {
   /**
    * Catches up on the runs of a task that were missed before this process started, as the option `missed` says.
    *
-   * @throws any error of the task; ConclaveError `CLOSED`, `NOT_SUPPORTED` if this version of `node-cron` does not know earlier runs
+   * @throws any error of the task; ConclaveError `CLOSED`, `NOT_SUPPORTED` if this version of `node-cron` does not know
+   * earlier runs
    */
   runMissed(task: CronTask): Promise<void>;
 }
@@ -61,7 +62,8 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
 
 /**
  * Returns a coordinator for `node-cron`, with which each run of a task happens in only one of the processes that have
- * scheduled it, also if their clocks differ or they restart. Pass it to `cron.setRunCoordinator`, or as an option of a task.
+ * scheduled it, also if their clocks differ or they restart. Pass it to `cron.setRunCoordinator`, or as an option of a
+ * task.
  *
  * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. The option
  * `distributedLease` has no effect.
@@ -177,7 +179,9 @@ class CoordinatedTask {
   }
 }
 
-/** `getNextRuns` of a task starts at the current time, so this uses a field that the types of `node-cron` do not have. */
+/**
+ * `getNextRuns` of a task starts at the current time, so this uses a field that the types of `node-cron` do not have.
+ */
 function findNext(task: CronTask, afterMs: number): number {
   const { timeMatcher } = task as { timeMatcher?: { getNextMatch(date: unknown): { getTime(): number } } };
   if (timeMatcher === undefined) {

@@ -61,9 +61,9 @@ const STATUS_ERROR = 2;
 const SAMPLED = 1;
 
 /**
- * Records a span for each command, query, lock and job of this process, and for each call of a virtual actor. The active span of
- * the caller is the parent. Also records, in the trace of the caller, a span for each method of an actor that runs here, and on
- * nodes for each command that the replica applies.
+ * Records a span for each command, query, lock and job of this process, and for each call of a virtual actor. The
+ * active span of the caller is the parent. Also records, in the trace of the caller, a span for each method of an actor
+ * that runs here, and on nodes for each command that the replica applies.
  *
  * @example
  * ```ts

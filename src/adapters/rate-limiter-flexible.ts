@@ -21,7 +21,9 @@ import type { EtcdClient } from "./etcd/client.ts";
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
 type Results = readonly (readonly [null, number | null])[];
 
-/** The commands of a Redis transaction that `RateLimiterRedis` uses. `pttl` always follows one of the others. */
+/**
+ * The commands of a Redis transaction that `RateLimiterRedis` uses. `pttl` always follows one of the other commands.
+ */
 interface Transaction {
   set(key: string, count: number, unit?: "EX", seconds?: number): Transaction;
   incrby(key: string, by: number): Transaction;
@@ -45,8 +47,8 @@ interface StoreClient {
 }
 
 /**
- * Returns a client for the option `storeClient` of `RateLimiterRedis`, and of the classes that build on it. Each call is one
- * request to the cluster.
+ * Returns a client for the option `storeClient` of `RateLimiterRedis`, and of the classes that build on it. Each call
+ * is one request to the cluster.
  *
  * @param name processes with the same name share their counters
  *

@@ -1,6 +1,6 @@
 /**
- * The calls of the package `redlock` 5, over the locks of a cluster. A lock survives the failure of any minority of the nodes, and
- * has a fencing token.
+ * The calls of the package `redlock` 5, over the locks of a cluster. A lock survives the failure of any minority of the
+ * nodes, and has a fencing token.
  *
  * @example
  * ```ts
@@ -32,7 +32,7 @@ const MIN_EXTEND_EVERY_MS = 50;
 /** The settings of `Redlock`, with the same defaults as in the package `redlock`. */
 export interface Settings {
   /**
-   * The fraction of a duration by which clocks may drift apart. In this process, a lock counts as expired this much
+   * The fraction of a duration by which clocks might drift apart. In this process, a lock counts as expired this much
    * earlier. Default 0.01.
    */
   readonly driftFactor: number;
@@ -40,9 +40,9 @@ export interface Settings {
   readonly retryCount: number;
   /** Milliseconds between attempts. Default 200. */
   readonly retryDelay: number;
-  /** The most milliseconds by which a delay is randomly longer or shorter. Default 100. */
+  /** The maximum number of milliseconds by which a delay is randomly longer or shorter. Default 100. */
   readonly retryJitter: number;
-  /** `using` extends its lock when fewer milliseconds than these are left. Default 500. */
+  /** `using` extends its lock when fewer than this many milliseconds are left. Default 500. */
   readonly automaticExtensionThreshold: number;
 }
 
@@ -90,7 +90,7 @@ interface ExecutionStats {
 }
 
 /**
- * All attempts to acquire, extend or release a lock have failed. `cause` is the error of the last one.
+ * All attempts to acquire, extend or release a lock have failed. `cause` is the error of the final attempt.
  *
  * @example
  * ```ts
@@ -239,10 +239,10 @@ export class Redlock extends EventEmitter {
     const ttlMs = ttlOf(duration);
     const { lockBackend } = this.#client;
     return this.#attempt(settings, async () => {
-      // Each attempt has its own ids, because the release of the previous attempt may arrive late.
+      // Each attempt has its own ids, because the release of the previous attempt might arrive late.
       const owners = [...new Set(resources)].map((name) => ({ name: lockKey(name), owner: environment.random.id() }));
       const startMs = environment.clock.nowMs();
-      /** The locks that this attempt may hold. */
+      /** The locks that this attempt might hold. */
       const acquired = new Set(owners);
       const requests = owners.map(async (owner) => {
         const token = await lockBackend.acquireFor({ ...owner, ttlMs });
@@ -287,7 +287,7 @@ export class Redlock extends EventEmitter {
     return this.#attempt(settings, async () => {
       const startMs = environment.clock.nowMs();
       if (startMs >= lock.expiresAtMs) throw new LostError();
-      // A shorter duration applies at once, because the cluster may shorten the lock even if its answer is lost.
+      // A shorter duration applies at once, because the cluster might shorten the lock even if its answer is lost.
       if (startMs + ttlMs < lock.expiresAtMs) this.#restart(lock, startMs, ttlMs, settings);
       const { lockBackend } = this.#client;
       const extended = await Promise.all(lock.owners.map((owner) => lockBackend.extend({ ...owner, ttlMs })));
@@ -369,7 +369,7 @@ export class Redlock extends EventEmitter {
 
   /**
    * @param untilMs when further attempts are useless
-   * @throws ExecutionError after the last attempt, or if another one would not help
+   * @throws ExecutionError after the final attempt, or if another attempt would not help
    */
   async #attempt<T>(
     settings: Partial<Settings>,

@@ -24,7 +24,9 @@ export interface JoinOptions extends SecurityOptions, ReplayOptions, Pick<Connec
   readonly oneHost?: false | undefined;
   /** The id of this node. */
   readonly id: string;
-  /** The configuration of the cluster: the path of a file such as `cluster.config.json`, or its content as an object. */
+  /**
+   * The configuration of the cluster: the path of a file such as `cluster.config.json`, or its content as an object.
+   */
   readonly config?: string | object;
   /**
    * The ids and URLs of the nodes with which the cluster starts. Pass either this option or `config`. To change the

@@ -1,4 +1,6 @@
-/** The interface of replicated state machines. Programs that write their machine with `defineMachine` do not need it. */
+/**
+ * The interface of replicated state machines. Programs that write their machine with `defineMachine` do not need it.
+ */
 
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
@@ -42,8 +44,8 @@ import type { Quota, Room } from "./quota.ts";
  */
 export interface StateMachine {
   /**
-   * If true, commands and queries start with their target, see `transport/protocol/target.ts`. Otherwise the machine receives
-   * only the bytes that were passed to `Client.command` or `Client.query`.
+   * If true, commands and queries start with their target, see `transport/protocol/target.ts`. Otherwise the machine
+   * receives only the bytes that were passed to `Client.command` or `Client.query`.
    *
    * @internal
    */
@@ -295,7 +297,9 @@ export const undeclaredScope = ({ type, machine }: Target): Scope =>
   );
 
 /**
- * Returns the part of a call that the machine reads. @throws RangeError, TypeError if the call is for another machine
+ * Returns the part of a call that the machine reads.
+ *
+ * @throws RangeError, TypeError if the call is for another machine
  */
 export const callFor = (machine: StateMachine, call: Uint8Array): Uint8Array =>
   machine.readsTargets === true ? call : decodeBytesCall(call);

@@ -1,7 +1,7 @@
 /**
  * Combines several state machines into one, so that they share a log. The root machine, usually the key-value store,
- * has no name and always exists. Machines made with `defineMachine` have a name, and exist from the entry in which a leader
- * activates them until an operator removes them. The key spaces of features have a name, too, and always exist.
+ * has no name and always exists. Machines made with `defineMachine` have a name, and exist from the entry in which a
+ * leader activates them until an operator removes them. The key spaces of features have a name, too, and always exist.
  */
 
 import type { Metric } from "../platform/codec/prometheus.ts";
@@ -57,7 +57,9 @@ interface MachinesOptions extends TypedMachineOptions {
   readonly trusted?: readonly unknown[];
 }
 
-/** Combines a state machine without a name and several machines made with `defineMachine`, so that they share one log. */
+/**
+ * Combines a state machine without a name and several machines made with `defineMachine`, so that they share one log.
+ */
 export class Machines implements StateMachine {
   readonly readsTargets = true;
   readonly #root: StateMachine;

@@ -2,12 +2,14 @@
  * The quota bounds the memory of the replicated state. It is set by an entry of the log, and all sizes are estimates
  * that depend on the state alone (`size.ts`), so every replica rejects the same commands.
  *
- * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): nothing may take more than
- * 90 % of the room that the others leave. The rule applies to each machine, and again to each name within a machine. Of
- * 100 MiB, all queues get 90 MiB, and a single queue 81 MiB. No room has to be set aside for names that do not exist yet.
+ * One rule divides the quota, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): each consumer gets
+ * at most 90 % of the memory that all other data leaves free. The rule applies to each machine, and again to each name
+ * within a machine. Of 100 MiB, all queues get 90 MiB, and a single queue 81 MiB. No room has to be set aside for names
+ * that do not exist yet.
  *
- * Commands that a full cluster needs can exceed that limit by a reserve. Data that only helps, such as a history, gets
- * 10 % of the free room. All fractions of the quota are in this file, and `guides/reference/limits.md` explains them.
+ * Commands that a full cluster needs, such as taking a job, can exceed that limit by a reserve. Optional data, such as
+ * a history, gets 10 % of the free room. All fractions of the quota are in this file, and `guides/reference/limits.md`
+ * explains them.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -46,7 +48,7 @@ export interface Quota {
   admit(growth: number, ownBytes: number, claim: Claim): void;
   /** @internal See `Charges.record`. */
   record: Charges["record"];
-  /** @internal False if only the growth of an account has to be recorded. */
+  /** @internal False while no account has a charge. Commands without an account then need not call `record`. */
   readonly hasCharges: boolean;
 }
 
@@ -54,9 +56,11 @@ export interface Quota {
 export interface Claim {
   /** "" for the machine without a name. */
   readonly machine: string;
-  /** Returns the name that grows, such as that of a queue, with its size before. Default: the whole machine. */
+  /**
+   * Returns the name that grows, such as that of a queue, with its size before the command. Default: the whole machine.
+   */
   readonly share?: () => Share | null;
-  /** The account for which the growth counts. */
+  /** The account that is charged for the growth. */
   readonly account?: string | null;
   /** The data is evicted if there is no room, so only the share of the account limits it. */
   readonly isCache?: boolean;
@@ -69,7 +73,7 @@ export interface Claim {
   readonly attachments?: DeferredChanges;
 }
 
-/** One of the names that share a machine. */
+/** One of the names within a machine, such as the name of a queue, with the size of its data. */
 export interface Share {
   readonly name: string;
   readonly bytes: number;
@@ -93,28 +97,36 @@ export class OverQuota extends Error {
   }
 }
 
-/** The most that a machine, a name within a machine, or all caches may take of the room that the others leave. */
+/**
+ * The maximum share that a machine, a name within a machine, or all caches get of the memory that other data leaves.
+ */
 const LARGE_SHARE = 0.9;
-/** The most that data may take which only helps: a history, a rate limiter, or the records of clients. */
+/** The maximum share for auxiliary data: a history, a rate limiter, or the sessions and leases of clients. */
 const SMALL_SHARE = 0.1;
-/** The share of the quota by which each machine may exceed its limit, with commands that a full cluster needs. */
+/** The share of the quota by which each machine can exceed its limit, with commands that a full cluster needs. */
 const RESERVE_SHARE = 0.04;
 /** Replaces the reserve for a command without which the machine could never shrink again. */
 const OVERDRAFT_SHARE = 0.5;
-/** The most that all accounts together may take of the room that other data leaves. `Shares` divides it among them. */
+/**
+ * The maximum share that all accounts together get of the memory that other data leaves. `Shares` divides this memory
+ * among the accounts.
+ */
 const ACCOUNTS_SHARE = 0.5;
 /** An account can exceed its share by this much with commands that use the reserve. */
 const ACCOUNT_RESERVE_BYTES = 64 * 1024;
 /** Nodes warn when this share of the quota is used, which is before the first name reaches its limit at 81 %. */
 export const WARNING_SHARE = 0.7;
 
-/** Returns the room for sessions, and again for their results, and for leases. Clients need it also if nothing is free. */
+/**
+ * Returns the memory limit that applies separately to sessions, to their stored results, and to leases. It does not
+ * depend on the free memory, because clients need sessions and leases in a full cluster too.
+ */
 export const clientBytesOf = (quotaBytes: number): number => quotaBytes * SMALL_SHARE;
 
-/** Returns how many sessions or leases of a size there may be. */
+/** Returns the maximum number of sessions or leases, if each takes `bytes`. */
 export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.floor(clientBytesOf(quotaBytes) / bytes);
 
-/** Returns how much of the reserve the keys of one rate limiter may use, so that several limiters fit into it. */
+/** Returns how much of the reserve the keys of one rate limiter can use, so that several limiters fit into it. */
 export const limiterReserveOf = (quotaBytes: number): number => quotaBytes * RESERVE_SHARE * SMALL_SHARE;
 
 /** A quota that rejects nothing. */
@@ -129,7 +141,7 @@ export const UNLIMITED: Quota = {
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
 interface UsedReserve {
   readonly bytes: number;
-  /** The size of the machine after its last growth. */
+  /** The size of the machine after its most recent growth. */
   readonly machineBytes: number;
 }
 
@@ -170,8 +182,9 @@ const withAdmit = (quota: Quota, admit: Quota["admit"]): Quota => ({
 
 export class ReplicaQuota implements Quota {
   /**
-   * The quota for the command of a timer, which uses the reserve. Its growth counts for the account that has set the
-   * timer, but a full share does not delay it: others may wait for it, as for a job that is not acknowledged.
+   * The quota for the command of a timer, which uses the reserve. Its growth is charged to the account that has set the
+   * timer. The command runs even if that account has no room, because other clients might be waiting for it, for
+   * example for the redelivery of an unacknowledged job.
    */
   readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>
     this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true }),
@@ -253,7 +266,8 @@ export class ReplicaQuota implements Quota {
     const leftBytes = Math.min(this.#bytes, this.#bytes - this.#usage.usedBytes() + shares.total);
     const roomBytes = shares.roomOf(account, leftBytes, ACCOUNTS_SHARE);
     if (!usesReserve) return bytes <= roomBytes;
-    // The account may use twice its share, because the share may have shrunk, and the account must be able to delete.
+    // The account can use twice its share, because the share might have shrunk, and the account must still be able to
+    // run the commands that delete its data.
     const shareBytes = Math.max(0, roomBytes + shares.usedBy(account));
     return bytes <= roomBytes + shareBytes + ACCOUNT_RESERVE_BYTES;
   }

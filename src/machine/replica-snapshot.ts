@@ -3,12 +3,12 @@
  *
  *     protocolVersion   the active protocol version, if it is not the first one
  *     sessions          client sessions, each with its stored outcomes
- *     revokedSecrets       the ids of revoked secrets, if there are any
+ *     revokedSecrets    the ids of revoked secrets, if there are any
  *     quota             the quota, once it is set
  *     lastBackup        the time of the last backup, if there was one
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
- *     charges          the bytes of accounts, if there are any
+ *     charges           the bytes of accounts, if there are any
  *     outcomes          the outcomes of commands that have no record yet, if there are any
  *     headEnd           number of the pieces before it
  *     machine           the pieces of `StateMachine.snapshot`

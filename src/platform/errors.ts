@@ -1,4 +1,4 @@
-/** The class of all errors that Conclave throws, and the list of their codes. */
+/** `ConclaveError`, and the list of its codes. */
 
 import { brandClass } from "./brand.ts";
 
@@ -56,7 +56,7 @@ export const ERROR_CODES = {
   FORBIDDEN: "The sender is not the node it claims to be, or does not have the required right. Nothing was changed.",
   NAME_TAKEN: "Another node with this name is already a member, with its own data.",
   STALE_CLAIM: "A claim to lead was rejected: there is a newer term, or another leader in this term.",
-  // For the next three codes, `details.isFinal === false` means that the same client may be accepted later.
+  // For the next three codes, `details.isFinal === false` means that the same client might be accepted later.
   SECRET_REQUIRED:
     "The cluster requires a secret: set CONCLAVE_SECRET, or the option `secret`. `conclave secret --client` creates one.",
   WRONG_SECRET:
@@ -206,7 +206,7 @@ export function retryAfterMs(error: unknown): number | null {
 }
 
 /**
- * Returns the message of a thrown value, which may not be an `Error`. Never throws. The result has no lone surrogates,
+ * Returns the message of a thrown value, which need not be an `Error`. Never throws. The result has no lone surrogates,
  * so it can always be encoded.
  */
 export function messageOf(thrown: unknown): string {
@@ -217,6 +217,6 @@ export function messageOf(thrown: unknown): string {
   }
 }
 
-/** Truncates a text that may come from a client. The result has no lone surrogates, so it can always be encoded. */
+/** Truncates a text that might come from a client. The result has no lone surrogates, so it can always be encoded. */
 export const shorten = (text: string, maxLength: number): string =>
   (text.length > maxLength ? `${text.slice(0, maxLength)}…` : text).toWellFormed();

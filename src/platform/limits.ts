@@ -6,52 +6,65 @@ export interface LimitSettings {
   readonly maxKeyBytes: number;
   /** The largest value that clients and leaders accept. */
   readonly maxValueBytes: number;
-  /** The largest message on a link. Must be larger than the largest command. */
+  /** The largest message on a connection. Must be larger than the largest command. */
   readonly maxMessageBytes: number;
-  /** The most links that one process accepts. */
+  /** The maximum number of connections that one process accepts. */
   readonly maxConnections: number;
-  /** The most sessions in the replicated state. */
+  /** The maximum number of client sessions in the replicated state. A small quota allows fewer. */
   readonly maxSessions: number;
-  /** How long a session lasts without a link to its client. */
+  /** How long a session lasts while its client is not connected. */
   readonly sessionTimeoutMs: number;
-  /** The most watch requests that may wait for a change on one node. Further requests are rejected with `BUSY`. */
+  /**
+   * The maximum number of watch requests that wait for a change on one node. Further requests are rejected with `BUSY`.
+   */
   readonly maxWatches: number;
   /** The leader rejects a command with `BUSY` if the command would have to wait longer than this to be applied. */
   readonly maxProposalWaitMs: number;
-  /** The most bytes of the log on disk. Before it reaches this size, a snapshot is taken and the log is compacted. */
+  /** The maximum size of the log on disk. Before it reaches this size, a snapshot is taken and the log is compacted. */
   readonly maxLogBytes: number;
 }
 
 /** All limits of a node. `deriveLimits` returns them; tests and the simulator choose lower ones. */
 export interface Limits extends LimitSettings {
-  /** The most unsent bytes on one link. A link with more is closed, because the other side reads too slowly. */
+  /**
+   * The maximum of unsent bytes on one connection. A connection that exceeds it is closed, because the other side reads
+   * too slowly.
+   */
   readonly maxSendBufferBytes: number;
-  /** The most messages in the mailbox of one actor. Messages from one link may take an eighth of the free space. */
+  /**
+   * The maximum number of messages in the mailbox of one actor. Messages from one connection can take at most an eighth
+   * of the free space.
+   */
   readonly maxMailboxSize: number;
-  /** The most unanswered commands of one session. */
+  /** The maximum number of unanswered commands in one session. */
   readonly maxSessionWindow: number;
-  /** The most uncommitted proposals of a leader, and their bytes. Further ones are rejected with `BUSY`. */
+  /**
+   * The maximum number and total bytes of a leader's uncommitted proposals. Further proposals are rejected with `BUSY`.
+   */
   readonly maxProposals: number;
   readonly maxProposalBytes: number;
-  /** The most of these proposals, and of their bytes, that may come from one link. */
+  /** The maximum number and total bytes of uncommitted proposals from one connection. */
   readonly maxLinkProposals: number;
   readonly maxLinkProposalBytes: number;
   /**
-   * The most reads on one node that wait until they may be served, and the most that are being served. Further ones are
-   * rejected with `BUSY`.
+   * The maximum number of reads on one node. It applies separately to reads that wait until the node is allowed to
+   * serve them, and to reads that are being served. Further reads are rejected with `BUSY`.
    */
   readonly maxReads: number;
-  /** The most bytes of requests in each of these groups: waiting reads, reads being served, and watches. */
+  /** The maximum total bytes of requests. It applies separately to waiting reads, reads being served, and watches. */
   readonly maxReadBytes: number;
-  /** The most of these reads, and of their bytes, that may come from one link. */
+  /** Like `maxReads` and `maxReadBytes`, but for the reads from one connection. */
   readonly maxLinkReads: number;
   readonly maxLinkReadBytes: number;
-  /** The most bytes of entries in one AppendEntries, and the most unacknowledged AppendEntries per follower. */
+  /**
+   * The maximum bytes of log entries in one AppendEntries message, and the maximum number of unacknowledged
+   * AppendEntries messages per follower.
+   */
   readonly maxAppendBytes: number;
   readonly maxAppendsInFlight: number;
-  /** The most bytes of entries in unacknowledged AppendEntries per follower. */
+  /** The maximum total bytes of log entries in unacknowledged AppendEntries messages, per follower. */
   readonly maxAppendBytesInFlight: number;
-  /** The most bytes of log entries in memory. */
+  /** The maximum total bytes of log entries that are cached in memory. */
   readonly maxLogCacheBytes: number;
   /** The size at which the log starts a new file. Compaction removes whole files. */
   readonly maxSegmentBytes: number;
@@ -62,31 +75,36 @@ const MiB = 1024 * KiB;
 
 /** The lowest allowed quota for the replicated state. The largest value must fit into it. */
 export const MIN_QUOTA_BYTES = 4 * MiB;
-/** The most unanswered commands of a client. */
+/** The maximum number of commands that a client has sent without an answer yet. */
 export const MAX_CLIENT_WINDOW = 2_048;
-/** The most bytes of commands or queries in one message of a client. A larger one is sent alone. */
+/**
+ * The maximum total bytes of commands or queries in one message from a client. A larger command or query is sent alone.
+ */
 export const MAX_CLIENT_BATCH_BYTES = 512 * KiB;
-/** The most bytes of unanswered commands of a client, and of unanswered queries. */
+/** The maximum total bytes of a client's unanswered commands, and separately of its unanswered queries. */
 export const MAX_CLIENT_WINDOW_BYTES = 4 * MiB;
-/** The most unanswered messages with queries of a client. */
+/** The maximum number of query messages that a client has sent without an answer yet. */
 export const MAX_CLIENT_READS = 256;
 /**
  * The largest encoded result of a machine or an actor. It fits into a message of the default size. It is not a setting,
  * because all nodes must reject the same commands.
  */
 export const MAX_ANSWER_BYTES = 8_000_000;
-/** The most leases of a cluster. A client has one for each time to live that it uses. */
+/**
+ * The maximum number of leases in a cluster; a small quota allows fewer. A client has one lease for each time to live
+ * that it uses.
+ */
 export const MAX_LEASES = 100_000;
-/** At least the bytes that a batch adds to a single command in it. */
+/** An upper bound for the bytes that a batch adds to each of its commands. */
 const BATCH_OVERHEAD_BYTES = 64;
-/** Returns the largest size of a message of a client with several commands. */
+/** Returns the maximum size of a client's message that contains `count` commands, if `count` is more than 1. */
 export const maxClientBatchBytes = (count: number): number => MAX_CLIENT_BATCH_BYTES + count * BATCH_OVERHEAD_BYTES;
-/** At least the bytes that a message and a batch add to the commands in it. */
+/** An upper bound for the bytes that the headers of a message and its batch add to the commands. */
 const HEADROOM_BYTES = 64 * KiB;
 
 /** The log consists of at least this many files, so that compaction can remove some in time. */
 const MIN_SEGMENTS = 8;
-/** The lowest `maxLogBytes`: each of its files has at least one block. */
+/** The lowest `maxLogBytes`: each file of the log gets at least one disk block of 4 KiB. */
 export const MIN_LOG_BYTES = MIN_SEGMENTS * 4 * KiB;
 
 /** Returns the size of the largest command: a compare-and-swap has a key and two values. */
@@ -119,7 +137,7 @@ export const DEFAULT_LIMIT_SETTINGS: LimitSettings = {
 export const deriveLimits = (settings: LimitSettings): Limits => ({
   ...settings,
   // The buffer must hold two messages. It must also hold the entries in flight to a follower several times, because the
-  // leader may send them again.
+  // leader might send them again.
   maxSendBufferBytes: Math.max(64 * MiB, 2 * settings.maxMessageBytes),
   maxMailboxSize: 65_536,
   maxSessionWindow: 2 * MAX_CLIENT_WINDOW,

@@ -42,7 +42,7 @@ type Structure<Value> = [Value] extends [string]
 
 /**
  * A table with the type of each option, such as `{ id: "string", ttlMs: "number?" }`. Options with a question mark or a
- * `Structure` may be left out. The compiler rejects a table that does not match `Options`.
+ * `Structure` are optional. The compiler rejects a table that does not match `Options`.
  */
 export type OptionTypes<Options> = {
   readonly [Name in keyof Required<Options>]: undefined extends Options[Name]
@@ -89,7 +89,7 @@ export function rejectInvalid<Options>(
 }
 
 /**
- * Rejects an options object in a function that takes none. Callers may pass options by mistake, because similar
+ * Rejects an options object in a function that takes none. Callers might pass options by mistake, because similar
  * functions take them.
  *
  * @param rest the arguments after the last parameter

@@ -7,8 +7,8 @@ import type { ClientEnvironment } from "./runtime/environment.ts";
 /**
  * The outcome of a request that has failed:
  *
- * - `not-done`: it has changed nothing, and may succeed later.
- * - `unknown`: it may have taken effect. It is sent again only if that is harmless.
+ * - `not-done`: it has changed nothing, and might succeed later.
+ * - `unknown`: it might have taken effect. It is sent again only if that is harmless.
  * - `final`: it would fail again.
  */
 export type FailureKind = "not-done" | "unknown" | "final";
@@ -16,8 +16,8 @@ export type FailureKind = "not-done" | "unknown" | "final";
 interface Failure {
   readonly outcome: FailureKind;
   /**
-   * True if the cause is one node or the link to it, so that another node may succeed. False if the cause is the
-   * request or the whole cluster.
+   * True if the cause is one node or the connection to it, so that another node might succeed. False if the cause is
+   * the request or the whole cluster.
    */
   readonly isNodeFault: boolean;
 }
@@ -26,7 +26,7 @@ const NOT_DONE: Failure = { outcome: "not-done", isNodeFault: false };
 const NOT_DONE_HERE: Failure = { outcome: "not-done", isNodeFault: true };
 const UNKNOWN: Failure = { outcome: "unknown", isNodeFault: true };
 const FINAL: Failure = { outcome: "final", isNodeFault: false };
-/** The node may have failed after the request has taken effect. */
+/** A final error that one node has caused. The request might have taken effect before that node failed. */
 const FINAL_HERE: Failure = { outcome: "final", isNodeFault: true };
 
 const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
@@ -98,7 +98,7 @@ const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
 function failureOf(error: unknown): Failure {
   if (!(error instanceof ConclaveError)) return FINAL;
   const { isSent, isFinal } = error.details;
-  // The secret was rejected, but may be accepted later.
+  // The secret was rejected, but might be accepted later.
   if (isFinal === false) return NOT_DONE_HERE;
   // Without an answer, the outcome depends on whether the message has left this process.
   if (typeof isSent === "boolean" && error.code !== "ABORTED") return isSent ? UNKNOWN : NOT_DONE_HERE;
@@ -111,10 +111,10 @@ export const outcomeOf = (error: unknown): FailureKind => failureOf(error).outco
 /** Returns true if a call that is safe to repeat should be repeated after this error. */
 export const isRetryable = (error: unknown): boolean => outcomeOf(error) !== "final";
 
-/** Returns true if the same request may succeed on another node. */
+/** Returns true if the same request might succeed on another node. */
 export const isNodeFault = (error: unknown): boolean => failureOf(error).isNodeFault;
 
-/** Returns true if a request may have taken effect although it has failed with this error. */
+/** Returns true if a request might have taken effect although it has failed with this error. */
 export const mayHaveEffect = (error: unknown): boolean => isNodeFault(error) && outcomeOf(error) !== "not-done";
 
 /** The delay after the first failure. It doubles with each further failure. */
@@ -143,8 +143,8 @@ export class Backoff {
   }
 
   /**
-   * Records a failure, and delays the next attempt for at least the `retryAfterMs` of the error. Further failures
-   * during a delay do not lengthen the back-off.
+   * Records a failure, and delays the next attempt by the back-off, or by the `retryAfterMs` of the error, up to
+   * `MAX_REQUESTED_MS` plus jitter. Further failures during a delay do not lengthen the back-off.
    */
   fail(error: unknown): void {
     const { clock, random } = this.#environment;
@@ -154,7 +154,8 @@ export class Backoff {
       const delayMs = Math.min(Math.max(requestedMs, MIN_DELAY_MS), MAX_REQUESTED_MS) * (1 + random.next() / 2);
       this.#requestedUntilMs = Math.max(this.#requestedUntilMs, nowMs + delayMs);
     } else if (nowMs >= this.#untilMs) {
-      // Start again with the shortest delay if the last delay ended long ago, for example because the attempt was slow.
+      // Start again with the shortest delay if the previous delay ended long ago, for example because the attempt was
+      // slow.
       if (nowMs - this.#untilMs > MAX_DELAY_MS) this.#failures = 0;
       this.#untilMs = nowMs + Math.min(MIN_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * (0.5 + random.next() / 2);
     }

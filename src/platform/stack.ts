@@ -1,6 +1,6 @@
 /**
- * Formats an error of the program with its causes. Other properties are omitted, because the errors of HTTP clients
- * contain passwords in them.
+ * Formats an error of the program with its causes. Other properties are omitted, because in the errors of HTTP clients,
+ * such properties can contain passwords.
  */
 
 import { messageOf, shorten } from "./errors.ts";
@@ -24,8 +24,8 @@ export function formatStack(thrown: unknown): string {
       if (cause !== undefined && errors.size < MAX_ERRORS) errors.add(cause);
     }
   }
-  // Each error gets an equal part of the length, because the last cause often says the most. `shorten` adds one
-  // character.
+  // Each error gets an equal part of the length, because the innermost cause is often the most informative. `shorten`
+  // adds one character.
   const maxLength = Math.floor(MAX_STACK_LENGTH / errors.size) - SEPARATOR.length - 1;
   return [...errors].map((error) => formatError(error, maxLength)).join(SEPARATOR);
 }
@@ -36,7 +36,7 @@ function formatError(error: unknown, maxLength: number): string {
     return typeof value === "string" ? value : undefined;
   });
   const title = `${name ? `${name}: ` : ""}${message}${code ? ` (${code})` : ""}`;
-  // Most runtimes begin the stack with the message. Search for the frames after it, because a message may contain text
+  // Most runtimes begin the stack with the message. Search for the frames after it, because a message can contain text
   // that looks like frames.
   const start = stack.indexOf("\n    at ", stack.includes(message) ? stack.indexOf(message) + message.length : 0);
   const frames = start === -1 ? stack && `\n${stack}` : stack.slice(start);

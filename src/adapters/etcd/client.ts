@@ -25,7 +25,9 @@ import { EtcdSpace } from "./space.ts";
 
 /** Options of `connect` for etcd. */
 export interface EtcdOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs"> {
-  /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
+  /**
+   * The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough.
+   */
   readonly nodes: readonly string[];
   /**
    * The first characters of all keys in etcd. Clients with different prefixes have separate keys, locks and leases,
@@ -36,7 +38,10 @@ export interface EtcdOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxVa
   readonly timeoutMs?: number;
   /** The name and password of a user, if etcd has users. */
   readonly user?: { readonly name: string; readonly password: string };
-  /** The paths of PEM files: the authority of etcd's certificates, and for mutual TLS the certificate of this client with its key. */
+  /**
+   * The paths of PEM files: the authority of etcd's certificates, and for mutual TLS the certificate of this client
+   * with its key.
+   */
   readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string };
 }
 
@@ -102,8 +107,8 @@ export class EtcdClient extends BaseClient {
   }
 
   /**
-   * Releases all locks and leases, and closes the connections. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME` if they were
-   * sent.
+   * Releases all locks and leases, and closes the connections. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME`
+   * if they were sent.
    *
    * @example
    * ```ts

@@ -14,12 +14,19 @@ export class EtcdClock {
     this.#own = own;
   }
 
-  /** In milliseconds since 1970. After an answer, it differs from that of the member by at most about a second. */
+  /**
+   * In milliseconds since 1970. After an answer, it differs from the clock of the etcd member by at most about a
+   * second.
+   */
   timeMs(): number {
     return this.#own.timeMs() + this.#offsetMs;
   }
 
-  /** Takes the header `date` of an answer that has just arrived. @param sentMs `nowMs` before the request */
+  /**
+   * Corrects the offset with the header `date` of an answer that has just arrived.
+   *
+   * @param sentMs `nowMs` before the request
+   */
   observe(header: string | undefined, sentMs: number): void {
     const leastMs = toDate(header ?? "").getTime() - this.#own.timeMs();
     if (Number.isNaN(leastMs)) return;

@@ -1,8 +1,8 @@
 /**
  * Copies the keys of one store or key space while programs use it. First all keys are compared, and the keys that
- * differ are written. Then each change can follow. A change does not say when its key expires, or whether it has a
- * lease. A last comparison therefore sets the times to live, and deletes keys with leases, which their owners put
- * again.
+ * differ are written. Then `followChanges` can copy each later change. A change does not say when its key expires, or
+ * whether it has a lease. A final comparison therefore sets the times to live, and deletes keys with leases, which
+ * their owners put again.
  */
 
 import type { KeyValueEntry } from "../../features/key-value/answers.ts";
@@ -58,7 +58,7 @@ export const retryWrite = (environment: ClientEnvironment, write: () => Promise<
 
 /**
  * Writes to the target. Several keys are written at once. If a key changes again during its write, only its newest
- * value follows.
+ * value is written afterwards.
  */
 class Writer {
   /** See `Comparison`. */
@@ -74,7 +74,7 @@ class Writer {
     this.#options = options;
   }
 
-  /** Resolves as soon as there is room for the next write. @throws the error of an earlier one */
+  /** Resolves as soon as there is room for the next write. @throws the error of an earlier write */
   async write(key: string, value: Content | null): Promise<void> {
     while (this.#open.size >= MAX_WRITES && !this.#open.has(key)) await Promise.race(this.#open.values());
     if (this.#error !== null) throw this.#error;
@@ -100,7 +100,7 @@ class Writer {
   async #send(key: string, content: Content | null): Promise<void> {
     const { environment, target } = this.#options;
     try {
-      // Repeating a write is safe, because the last comparison would find a late effect of the first attempt.
+      // Repeating a write is safe, because the final comparison would find a late effect of the first attempt.
       await retryWrite(environment, async () =>
         content === null ? target.delete(key) : target.put(key, content.value, { ttlMs: content.ttlMs }),
       );
@@ -146,8 +146,8 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
     const { ttlMs = Number.POSITIVE_INFINITY } = entry;
     const hasValue = copied !== undefined && copied.isLeased !== true && areEqual(copied.value, entry.value);
     if (hasValue && isLasting(copied) === isLasting(entry)) {
-      // Only the time to live may differ. It is corrected, but does not count as a difference, because time passes
-      // while the stores are read.
+      // Only the time to live can still differ. It is corrected, but does not count as a difference, because time
+      // passes while the stores are read.
       if (isLasting(entry) || Math.abs((copied.ttlMs ?? 0) - ttlMs) < TTL_TOLERANCE_MS) continue;
     } else if (ttlMs > TTL_TOLERANCE_MS) different.add(entry.key);
     await writer.write(entry.key, entry);

@@ -1,6 +1,6 @@
 /**
  * Moves the state of programs from one backend to another while the programs use it. The keys of the store are copied
- * first, and then each change follows. The state of features is copied at the end, when the programs have stopped. Its
+ * first, and then each later change. The state of features is copied at the end, when the programs have stopped. Its
  * large parts are also copied at the start, so that little is left for the end.
  */
 
@@ -136,7 +136,7 @@ async function callAll<Item>(
   }
 }
 
-/** Records the last run of each cron job in the target, unless the target already has a later run. */
+/** Records the latest run of each cron job in the target, unless the target already has a later run. */
 async function copyRuns({ environment, source, target }: CopyOptions): Promise<{ keys: number; different: number }> {
   const read = async ({ runBackend }: CopyOptions["target"]) => {
     const { entries } = await readPages(async (after) => {

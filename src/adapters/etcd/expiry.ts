@@ -1,7 +1,7 @@
 /**
  * Keys that expire. In etcd only leases expire, so a key with a time to live gets a lease that is never renewed.
  *
- * - A key of the users' store is stored as it is, and expires with its own lease. The id of that lease contains the
+ * - A key of the key-value store is stored as it is, and expires with its own lease. The id of that lease contains the
  *   second in which it ends, so a reader learns the time to live without a further request.
  * - A key of a feature's space has its expiry time in its value, and readers ignore the key from that time on. Its
  *   lease only deletes it some time later, so one lease can serve many keys.
@@ -17,7 +17,9 @@ import { leaseIdOf } from "./owned-records.ts";
 import { encodeStored, encodeWithDue, isLeaseMissing } from "./records.ts";
 
 const SECOND_MS = 1_000;
-/** The number of ids for each second. They are all safe integers, unlike those of `leaseIdOf`. */
+/**
+ * The number of lease ids for each second of expiry. These ids are all safe integers, unlike the ids from `leaseIdOf`.
+ */
 const IDS_PER_SECOND = 2 ** 20;
 
 /** Returns when a key with this lease expires, as a time of day. */
@@ -63,7 +65,7 @@ export class SharedLeases {
     return lease.id;
   }
 
-  /** Uses none of the leases again. */
+  /** Drops the cached leases, so that later calls request new leases. */
   forget(): void {
     this.#leases.clear();
   }
@@ -104,7 +106,7 @@ export class ExpiryLeases {
       return await request;
     } catch (cause) {
       if (!isLeaseMissing(cause) || !this.#hasTtl) throw cause;
-      this.#shared?.forget(); // An administrator may have revoked the shared lease.
+      this.#shared?.forget(); // An administrator might have revoked the shared lease.
       const message = "The write has reached etcd after the end of its time to live, and was not made. Repeat it.";
       throw new ConclaveError("TIMEOUT", message, { cause });
     }

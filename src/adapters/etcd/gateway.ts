@@ -1,4 +1,7 @@
-/** Calls of etcd's HTTP gateway: endpoints, retries, the user's token, and what an error says about the outcome. */
+/**
+ * Calls of etcd's HTTP gateway: endpoints, retries, the token of the etcd user, and what an error says about the
+ * outcome.
+ */
 
 import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -55,7 +58,7 @@ const Grpc = {
   unauthenticated: 16,
 } as const;
 
-/** Errors with which etcd rejects a request. After any other error, the request may still take effect. */
+/** Errors with which etcd rejects a request. After any other error, the request might still take effect. */
 const REJECTED: readonly number[] = [
   Grpc.invalidArgument,
   Grpc.permissionDenied,
@@ -69,7 +72,7 @@ const REJECTED: readonly number[] = [
  */
 const NO_LEASE = /lease not found/;
 const OUTDATED_TOKEN = /invalid auth token|auth store is old/;
-/** The errors of requests without a token after users were enabled. */
+/** The errors of requests without a token after etcd's authentication was enabled. */
 const NEEDS_TOKEN = /user name is empty|permission denied/;
 /** The member had no leader, or is still starting, and has done nothing. */
 const NO_LEADER = /no leader|proposal dropped|not leader|not capable|not supported for learner/;
@@ -120,7 +123,7 @@ export class Gateway {
   /**
    * Sends a request and returns the response.
    *
-   * @throws ConclaveError `UNKNOWN_OUTCOME` if a request that is not repeatable may have taken effect
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if a request that is not repeatable might have taken effect
    */
   async call<Response>(path: string, request: object, options: GatewayCallOptions): Promise<Response> {
     const { environment, maxCalls } = this.#options;
@@ -193,7 +196,10 @@ export class Gateway {
     }
   }
 
-  /** Aborts a stream when its member no longer answers other requests: its process may be paused. Ends with the stream. */
+  /**
+   * Aborts a stream when its member no longer answers other requests: the member's process might be paused. Ends with
+   * the stream.
+   */
   async #checkMember(stream: AbortController): Promise<void> {
     const { signal } = stream;
     const url = this.#options.urls[this.#current];
@@ -306,7 +312,7 @@ export class Gateway {
     ).then(
       ({ token }) => token,
       (error) => {
-        if (grpcCodeOf(error) === Grpc.failedPrecondition) return null; // The cluster has no users.
+        if (grpcCodeOf(error) === Grpc.failedPrecondition) return null; // etcd's authentication is off.
         this.#token = null;
         throw error;
       },
@@ -351,7 +357,7 @@ export class Gateway {
     throw new AttemptFailure(reason, false);
   }
 
-  /** The next attempt uses another member, unless another call has already left this one. */
+  /** The next attempt uses another member, unless another call has already switched members. */
   #leaveMember(member: number): void {
     if (this.#current === member) this.#current = (this.#current + 1) % this.#options.urls.length;
   }
@@ -384,7 +390,7 @@ const notFromEtcd = (text: string): AttemptFailure =>
 const grpcCodeOf = (error: unknown): unknown =>
   error instanceof ConclaveError ? (error.details["grpcCode"] ?? null) : null;
 
-/** True if a lease with the same id exists, or users are not enabled. */
+/** True if a lease with the same id exists, or etcd's authentication is not enabled. */
 export const isFailedPrecondition = (error: unknown): boolean => grpcCodeOf(error) === Grpc.failedPrecondition;
 
 function toError({ code, message }: Reported): Error {

@@ -67,7 +67,7 @@ export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "maxKeyBytes" 
   readonly prefix: string;
   readonly timeoutMs: number;
   readonly leases: Leases;
-  /** A feature's key space. Default: the users' store. */
+  /** A feature's key space. Default: the key-value store. */
   readonly space?: { readonly name: string; readonly leases: SharedLeases };
 }
 
@@ -120,7 +120,7 @@ export class EtcdKeyValue implements KeyValueStore {
         const { entries, more, revision, last } = await this.#read(request, rest());
         if (entries.length > limit) return { entries: entries.slice(0, limit), more: true, revision };
         if (entries.length > 0 || !more) return { entries, more, revision };
-        // All keys of the page have expired, and many more may follow.
+        // All keys of the page have expired, and many more expired keys might follow.
         [from, count] = [last, Math.min(2 * count, MAX_LIST_LIMIT)];
       } catch (error) {
         // Early releases of etcd 3.4 limit an answer to 4 MiB.
@@ -225,8 +225,9 @@ export class EtcdKeyValue implements KeyValueStore {
   }
 
   /**
-   * Reads keys, computes changes, and writes them if no other client has changed one of the keys since. Otherwise
-   * computes them again. Returns the last result of the plan, with the revisions before and after its changes.
+   * Reads keys, computes changes, and writes them if no other client has changed one of the keys in between. Otherwise
+   * computes the changes again. Returns the result of the plan's final run, with the revisions before and after its
+   * changes.
    */
   async modify<Result>(
     keys: readonly string[],
@@ -267,14 +268,14 @@ export class EtcdKeyValue implements KeyValueStore {
     const serializable = options.consistency === "stale";
     const { entries, more, revision } = await this.#records.read({ ...request, serializable }, options);
     this.#seen(revision);
-    // A stale read may be older than the cluster, but not older than what this client has seen.
+    // A stale read is allowed to lag behind the cluster, but not behind what this client has seen.
     if (serializable && revision < seenBefore) return this.#read(request, { ...options, consistency: "linearizable" });
     const nowMs = this.#timeMs();
     const last = entries.at(-1)?.key ?? "";
     return { entries: toLive(entries, nowMs).map((entry) => toEntry(entry, nowMs)), more, revision, last };
   }
 
-  /** Makes changes in one step, if the comparisons hold. Otherwise returns the records that `reads` find. */
+  /** Makes changes in one step, if the comparisons hold. Otherwise returns the keys that `reads` find. */
   #writeIf(
     compare: readonly object[],
     writes: readonly TimedWrite[],
@@ -329,7 +330,10 @@ export class EtcdKeyValue implements KeyValueStore {
     return () => ({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) });
   }
 
-  /** Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the call. */
+  /**
+   * Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the
+   * call.
+   */
   async #waitFor(promise: Promise<unknown>, options: CallOptions): Promise<CallOptions> {
     const { timeoutMs = this.#options.timeoutMs, signal } = options;
     if (isAborted(signal)) throw abortedError(signal);
@@ -397,7 +401,7 @@ export class EtcdKeyValue implements KeyValueStore {
     return revision;
   }
 
-  /** Checks a prefix like a key, because an invalid prefix would reach the records of locks and features. */
+  /** Checks a prefix like a key, because an invalid prefix would reach the internal keys of locks and features. */
   #checkPrefix(prefix: string): void {
     if (prefix !== "") this.#checkKeys(prefix);
   }

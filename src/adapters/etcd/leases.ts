@@ -1,4 +1,4 @@
-/** Leases on etcd. etcd can't end a part of a lease, so each handle has its own lease. */
+/** Leases on etcd. etcd can only end a lease as a whole, so each lock or other handle gets its own etcd lease. */
 
 import type { LeaseBackend } from "../../client/lease.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -40,7 +40,10 @@ export class EtcdLeases implements LeaseBackend {
   readonly #ending = new Set<string>();
   readonly #checks = new Map<string, RenewalCheck>();
 
-  /** @param tokens has a record for each lease with a token, which is the revision that has created the record */
+  /**
+   * @param tokens has an etcd key for each lease that has a fencing token. The token is the revision that has created
+   * the key
+   */
   constructor(gateway: Gateway, tokens: OwnedRecords) {
     this.#gateway = gateway;
     this.#tokens = tokens;

@@ -1,7 +1,7 @@
 /**
- * Locks, semaphores and elections on etcd. Each owner that wants a lock creates a record. The oldest record holds the
- * lock, or for a semaphore, the oldest `permits` records do. The fencing token is the revision at which the record was
- * created.
+ * Locks, semaphores and elections on etcd. Each owner that wants a lock creates a record, which is an etcd key with the
+ * owner's lease. The oldest record holds the lock, or for a semaphore, the oldest `permits` records do. The fencing
+ * token is the revision at which the record was created.
  */
 
 import type { CallOptions } from "../../client/options.ts";
@@ -88,7 +88,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
     const record = { owner, key: keyOf({ name, owner }), value: { permits, value } };
     const create = () => records.create(record, options, { condition, also: oldestOf(name) });
     let [own, oldest] = await create();
-    // The holder may be an earlier attempt of this client, whose release is still on its way.
+    // The holder might be an earlier attempt of this client, whose release is still on its way.
     const holder = own === undefined || own.key === record.key ? "" : own.key.slice(prefixOf(name).length);
     if (await leases.finishEnd(holder, options)) [own, oldest] = await create();
     if (own === undefined || oldest === undefined || own.key !== record.key) return null;
@@ -136,7 +136,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
           const owner = { name: request.name, owner: id };
           const entered = await enter({ ...request, ...owner }, { signal });
           if (entered === null) return null;
-          // Checks the record at each renewal, because an administrator may delete it.
+          // Checks the record at each renewal, because an administrator might delete it.
           if (lease.isHeld)
             onAbort(
               lease.signal,
@@ -174,8 +174,8 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       if (position === null || position.token === null) return false;
       const { permits } = decodePlain(position.record) as LockValue;
       const next = { owner: owner.owner, value: { permits, value } };
-      // Tries again if another call of this client has changed the value since, for example a call with an unknown
-      // outcome.
+      // Tries again if another call of this client has changed the value after `find`, for example a call with an
+      // unknown outcome.
       return (await records.replace(position.record, next, options)) || this.update({ value, ...owner }, options);
     },
 

@@ -1,4 +1,7 @@
-/** Records that belong to a lease of etcd, and are deleted with it. Each owner has one lease. */
+/**
+ * Records (Conclave's internal keys in etcd) that belong to an etcd lease, and are deleted with it. Each owner has one
+ * lease.
+ */
 
 import type { CallOptions } from "../../client/options.ts";
 import type { Value } from "../../features/key-value/payloads.ts";
@@ -26,7 +29,7 @@ interface NewRecord {
 
 export class OwnedRecords extends Records {
   /**
-   * Creates a record, unless the owner has it already. Returns the record, followed by those in the range `also`.
+   * Creates a record, unless the owner has it already. Returns the record, followed by the records in the range `also`.
    *
    * @param condition comparisons that must hold. Otherwise the record is not created
    * @throws ConclaveError `LOST` if the owner's lease has ended
@@ -57,7 +60,9 @@ export class OwnedRecords extends Records {
   }
 }
 
-/** Encodes a plain value as JSON, which other programs can read, unless that would lose a part of it, such as a `Map`. */
+/**
+ * Encodes a plain value as JSON, which other programs can read, unless that would lose a part of it, such as a `Map`.
+ */
 function encodePlain(value: unknown): Value {
   try {
     const bytes = encodeValue(value);

@@ -25,7 +25,7 @@ type Results = Map<Call, unknown>;
 const ATTEMPTS_WITHOUT_TURN = 4;
 /** The time to live of a turn. A client that crashes in its turn delays the other clients by this time. */
 const TURN_MS = 1_000;
-/** The longest random wait before a client looks again whether the turn of another one has ended. */
+/** The longest random wait before a client looks again whether the turn of another client has ended. */
 const MAX_POLL_MS = 200;
 
 interface Call {
@@ -49,7 +49,11 @@ export class RateLimitUpdates {
     this.#options = options;
   }
 
-  /** Returns the result of `updateRateLimit`. @throws ConclaveError `UNKNOWN_OUTCOME` if the call may be counted */
+  /**
+   * Returns the result of `updateRateLimit`.
+   *
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if the call might have been counted
+   */
   add(key: string, args: unknown, { timeoutMs = this.#options.timeoutMs, signal }: CallOptions): Promise<unknown> {
     const { environment, maxCalls } = this.#options;
     return new Promise((resolve, reject) => {
@@ -91,7 +95,7 @@ export class RateLimitUpdates {
     this.#calls.delete(key);
   }
 
-  /** Runs `planCalls` until its write succeeds, or the last deadline of `first` has passed. */
+  /** Runs `planCalls` until its write succeeds, or the deadlines of all calls in `first` have passed. */
   async #apply(key: string, calls: ReadonlySet<Call>, first: ReadonlySet<Call>): Promise<Results> {
     const { clock, random } = this.#options.environment;
     const deadlineMs = [...first].reduce((latest, call) => Math.max(latest, call.deadlineMs), 0);
@@ -123,8 +127,8 @@ export class RateLimitUpdates {
 /**
  * Applies the calls in their order, and returns their results.
  *
- * @param first the calls that began before the key was read. The result of a later one counts only if a write proves
- * that the key has not changed since
+ * @param first the calls that began before the key was read. The result of a later call counts only if a write proves
+ * that the key has not changed after the read
  */
 const planCalls =
   (key: string, calls: ReadonlySet<Call>, first: ReadonlySet<Call>): Plan<Results> =>

@@ -1,7 +1,7 @@
 /**
- * Reads and watches a part of the keys in etcd. The keys of the key-value store are stored as they are, so that other programs can
- * use them. Locks, leases and key spaces are records whose keys begin with the byte 0x01, which no range of the
- * key-value store includes.
+ * Reads and watches a part of the keys in etcd. The keys of the key-value store are stored as they are, so that other
+ * programs can use them. Locks, leases and key spaces are records whose keys begin with the byte 0x01, which no range
+ * of the key-value store includes.
  */
 
 import { compactedError } from "../../client/errors.ts";
@@ -71,7 +71,7 @@ interface WatchResponse extends WithHeader {
   readonly canceled?: boolean;
   readonly cancel_reason?: string;
   readonly compact_revision?: string;
-  /** More events with the same revision may follow in the next response. */
+  /** More events with the same revision might follow in the next response. */
   readonly fragment?: boolean;
   readonly events?: readonly { readonly type?: string; readonly kv: RawEntry }[];
 }
@@ -81,7 +81,7 @@ export interface Record {
   readonly value: Value;
   /** The revision that has created the key. */
   readonly created: number;
-  /** The revision of the last change. */
+  /** The revision of the latest change. */
   readonly revision: number;
   /** The id of its lease; "0" without one. */
   readonly lease: string;
@@ -121,8 +121,8 @@ export class Records {
 
   #decode({ key, value = "", create_revision = "0", mod_revision = "0", lease = "0" }: RawEntry): Record {
     const bytes = decodeBase64(value);
-    // Only records and key spaces have an expiry time. In the key-value store, other programs may have written the same
-    // bytes.
+    // The key-value store never stores an expiry time in its values. There, another program might have written a value
+    // that happens to begin with `DUE_MARK`.
     const hasDue = this.#start !== KEY_START && hasMark(bytes, DUE_MARK) && bytes.length >= DUE_BYTES;
     return {
       key: decodeKey(key).slice(this.#base.length),
@@ -179,7 +179,8 @@ export class Records {
   }
 
   /**
-   * Yields the changes of keys with a prefix from a revision on, each once and in order. Continues with another member when one fails.
+   * Yields the changes of keys with a prefix from a revision on, each once and in order. Continues with another member
+   * when one fails.
    *
    * @throws ConclaveError `COMPACTED`, `FORBIDDEN`, `CLOSED`; the reason of the signal
    */
@@ -190,7 +191,10 @@ export class Records {
   ): AsyncGenerator<RecordChange, void, undefined> {
     const backoff = new Backoff(this.#gateway.environment);
     for (let next = fromRevision; ; ) {
-      /** Changes with the same revision. They are complete when a later one follows, or the response ends. */
+      /**
+       * Changes with the same revision. They are complete when a change with a later revision follows, or the response
+       * ends.
+       */
       let together: Omit<RecordChange, "more">[] = [];
       const complete = function* (): Generator<RecordChange> {
         const changes = together;
@@ -279,5 +283,5 @@ function decodeStored(bytes: Uint8Array): Value {
   return isText(bytes) ? decodeText(bytes) : bytes;
 }
 
-/** True if the lease of a request does not exist, or no longer. */
+/** True if the lease of a request does not exist, for example because it has expired. */
 export const isLeaseMissing = (error: unknown): boolean => hasCode(error, "LOST");

@@ -1,4 +1,4 @@
-/** The last runs of scheduled jobs on etcd: a key for each job, which the client changes by compare-and-swap. */
+/** The latest runs of scheduled jobs on etcd: a key for each job, which the client changes by compare-and-swap. */
 
 import type { StoredEntry } from "../../features/key-value/plan.ts";
 import { prefixOf } from "../../features/key-value/spaces.ts";

@@ -1,7 +1,7 @@
 /**
  * A connection to the database, which is replaced when it fails. No statement depends on the state of a session, so a
- * pooler such as PgBouncer may send each statement to another session. Having a session of its own only makes things
- * faster: see `hasOwnSession`.
+ * pooler such as PgBouncer is free to send each statement to a different session. Having a session of its own only
+ * makes things faster: see `hasOwnSession`.
  */
 
 import { abortedError } from "../../client/errors.ts";
@@ -33,7 +33,7 @@ const MAX_FAILING_MS = 5_000;
 export const SESSION_LOCK = 0x636c6176;
 /**
  * Returns a row if the session has the id that the server named at the start, which shows that no pooler is in between.
- * The statement then also sets the session's timeouts. The timeouts of the program may be too short, and without
+ * The statement then also sets the session's timeouts. The timeouts of the program might be too short, and without
  * `lock_timeout`, abandoned statements would pile up behind a locked table.
  */
 const CLAIM_SESSION = `
@@ -43,11 +43,11 @@ const CLAIM_SESSION = `
 
 export class Connection {
   readonly name: string;
-  /** The error of the last attempt; null if that has succeeded. */
+  /** The error of the most recent attempt; null if that attempt has succeeded. */
   failure: ConclaveError | null = null;
   /** Is called when `failure` has changed. */
   onFailure: (failure: ConclaveError | null) => void = () => {};
-  /** The time of the last failure, by `clock.nowMs`. */
+  /** The time of the most recent failure, by `clock.nowMs`. */
   failedMs = Number.NEGATIVE_INFINITY;
   /** True if no pooler is in between. Notifications then arrive, and other processes see when the session ends. */
   hasOwnSession = false;
@@ -56,15 +56,15 @@ export class Connection {
   readonly #environment: Pick<Environment, "clock" | "random">;
   readonly #listeners = new Map<string, () => void>();
   #client: DriverClient | null = null;
-  /** The last attempt. Each attempt waits for it, so that they run one after the other. */
+  /** The most recently queued attempt. The next attempt waits for it, so that attempts run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
   #timeoutMs = MIN_TIMEOUT_MS;
   /** Lets the present attempt fail. */
   #giveUp: (error: Error) => void = () => {};
-  /** The number of listeners that the session has. */
+  /** The number of `#listeners` for which the current session has run `LISTEN`. */
   #listeningCount = 0;
 
-  /** @param schema quoted, for the remedies in errors */
+  /** @param schema the name of the schema in SQL quotes, for the remedies in errors */
   constructor(driver: Driver, schema: string, environment: Pick<Environment, "clock" | "random">) {
     this.name = driver.data.name;
     this.#driver = driver;
@@ -76,14 +76,14 @@ export class Connection {
    * Calls a function for each notification of a channel, from the next statement on. Notifications can get lost, so the
    * caller also has to poll.
    *
-   * @param channel quoted
+   * @param channel the name in SQL quotes
    */
   listen(channel: string, onNotification: () => void): void {
     this.#listeners.set(channel, onNotification);
   }
 
   /**
-   * Repeats statements until the database answers. A failed attempt may have taken effect, or may still do so.
+   * Repeats statements until the database answers. A failed attempt might have taken effect, or might still do so.
    *
    * @param signal null for the start of a process, which fails instead of waiting for long
    * @throws ConclaveError `ABORTED`; `DATABASE_REJECTED` if a table is missing; without a signal, also for other
@@ -98,8 +98,8 @@ export class Connection {
       this.#last = attempt.catch(() => {});
       try {
         const result = await attempt;
-        // Adjusts the timeout only after a first attempt. A repetition may be fast only because the failed attempt has
-        // done the work.
+        // Adjusts the timeout only after a first attempt. A repetition might be fast only because the failed attempt
+        // has done the work.
         if (!isRepeated) this.#allow(2 * (clock.nowMs() - startMs));
         return result;
       } catch (error) {
@@ -143,7 +143,7 @@ export class Connection {
       this.#setFailure(null);
       return result;
     } catch (error) {
-      // Reconnects after every error, because after a failover the old connection may lead to a standby.
+      // Reconnects after every error, because after a failover the old connection might lead to a standby.
       this.#disconnect();
       if (error instanceof ConclaveError) throw error;
       if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
@@ -177,7 +177,7 @@ export class Connection {
         if ((client.connection?.stream?.bytesRead ?? 0) > before + (MIN_BYTES_PER_MS * timeoutMs) / 10) timer = start();
         else this.#giveUp(new Timeout("it does not answer"));
       };
-      // Defers the check, because after a block of the event loop the answer may have arrived without being read yet.
+      // Defers the check, because after a block of the event loop the answer might have arrived without being read yet.
       return clock.setTimer(timeoutMs, () => clock.defer(check));
     };
     let timer = start();

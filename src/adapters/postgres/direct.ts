@@ -1,5 +1,6 @@
 /**
- * Direct links, which are faster than links through the database. Every link begins in the database:
+ * Direct links are WebSockets to the process that holds the lock and runs the node (the holder). They are faster than
+ * links through the database (`relay.ts`). Every link begins in the database:
  *
  *     dialer                             holder
  *                 <-- database ---       offer: its URL and a ticket, or nothing
@@ -23,7 +24,7 @@ import type {
 import { warn } from "../../platform/runtime/warning.ts";
 import { CloseCode } from "../../transport/link/index.ts";
 
-/** Distinguishes a ticket from the hello with which any other link begins. */
+/** Distinguishes a ticket from the hello message with which any other connection begins. */
 const TICKET_PREFIX = "ticket:";
 const MAX_TRIAL_MS = 2_000;
 /** RFC 6455, section 7.4.1. */

@@ -9,10 +9,13 @@ import type { Epoch } from "./epoch.ts";
 
 /**
  * A file's buffer is written when it reaches this size, even without a flush. The limit is small because an append to
- * the log may have to wait for one such write.
+ * the log might have to wait for one such write.
  */
 const MAX_BUFFER_BYTES = 512 * 1024;
-/** The most bytes that one statement deletes, because an append to the log may have to wait for that statement. */
+/**
+ * The maximum bytes that one statement deletes. It is limited, because an append to the log might have to wait for that
+ * statement.
+ */
 const MAX_DELETE_BYTES = 1024 * 1024;
 /**
  * Files are read in pieces of this size. Smaller pieces would need more round trips, and larger pieces would delay
@@ -27,7 +30,7 @@ interface File {
   /** The size of the file, including the bytes in `buffer`. */
   size: number;
   buffer: ByteWriter | null;
-  /** The last write of its blocks. */
+  /** The most recent write of the file's blocks. */
   written: Promise<void>;
   openCount: number;
 }
@@ -41,7 +44,7 @@ export class TableDisk implements Disk {
   readonly #epoch: Epoch;
   readonly #files = new Map<string, File>();
   #lastId = 0;
-  /** The bytes that were read last. They stay valid, because files only grow. */
+  /** The most recently read bytes. They stay valid, because files only grow. */
   #window: { readonly file: File; readonly start: number; readonly bytes: Uint8Array } | null = null;
 
   private constructor(epoch: Epoch) {

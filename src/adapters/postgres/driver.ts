@@ -37,10 +37,10 @@ type ClientClass = new (settings: Settings) => DriverClient;
 export interface DriverData {
   /** For messages, such as "PostgreSQL at db:5432/shop". It has no password. */
   readonly name: string;
-  /** True if the errors of the driver may quote a part of the password. */
+  /** True if the errors of the driver might quote a part of the password. */
   readonly isUrlAmbiguous: boolean;
   readonly settings: Settings;
-  /** `pg.defaults`, which a program may have changed. */
+  /** `pg.defaults`, which a program might have changed. */
   readonly defaults: Settings;
 }
 

@@ -1,7 +1,7 @@
 /**
- * An epoch is the time in which one process holds the lock. Its writes are numbered, and a write succeeds only if the
- * database's last write is the write before it. A write therefore fails after a takeover, and after the database has
- * lost a write. A repeated or delayed write can't take effect twice. None of this depends on a clock.
+ * An epoch is the time in which one process holds the lock. Its writes are numbered, and a write succeeds only if it
+ * directly follows the latest write that the database has. A write therefore fails after a takeover, and after the
+ * database has lost a write. A repeated or delayed write can't take effect twice. None of this depends on a clock.
  */
 
 import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
@@ -38,7 +38,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   readonly lost: AbortSignal = this.#lost.signal;
   #fence: Fence;
   #last: Promise<unknown> = Promise.resolve();
-  /** The last write in the queue, as long as it has not started. */
+  /** The newest write in the queue, as long as it has not started. */
   #waiting: Write | null = null;
   #isHandedOver = false;
 
@@ -52,7 +52,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   /**
-   * Takes the lock. Returns null if any process has written since `seen`.
+   * Takes the lock. Returns null if any process has written after `seen` was read.
    *
    * @param closing once it is aborted, writes wait for the database for at most `MAX_SILENCE_MS`
    */
@@ -70,7 +70,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     return epoch;
   }
 
-  /** Continues an epoch with the result of `handOver`, which may come from another thread. */
+  /** Continues an epoch with the result of `handOver`, which can come from another thread. */
   static resume(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal): Epoch {
     const epoch = new Epoch(tables, clock, fence, closing);
     void epoch.#keep();

@@ -13,7 +13,7 @@ export interface Session {
   readonly name: string;
   /** See `DriverData`. */
   readonly isUrlAmbiguous: boolean;
-  /** Quoted. */
+  /** The name of the schema, in SQL quotes. */
   readonly schema: string;
   /** Undefined until the connection is open. */
   readonly user: string | undefined;
@@ -69,10 +69,13 @@ const codeOf = (error: unknown): string => (error instanceof Error && "code" in 
 /** Whether the server has sent this error, and not the network or the driver. */
 const isFromServer = (error: unknown): boolean => error instanceof Error && "severity" in error;
 
-/** Returns `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` or `INVALID_ARGUMENT`. `details.sqlState` is the code of PostgreSQL, if any. */
+/**
+ * Returns `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` or `INVALID_ARGUMENT`. `details.sqlState` is the code of
+ * PostgreSQL, if any.
+ */
 export function toDatabaseError(cause: unknown, session: Session): ConclaveError {
   const code = codeOf(cause);
-  // The error of the URL parser may quote the whole URL. On Deno it has no code.
+  // The error of the URL parser might quote the whole URL. On Deno it has no code.
   if (code === "ERR_INVALID_URL" || cause instanceof URIError || messageOf(cause).startsWith("Invalid URL"))
     return invalidUrl();
   // An `AggregateError`, of several addresses, has a code and no message.
@@ -93,7 +96,9 @@ export function toDatabaseError(cause: unknown, session: Session): ConclaveError
   return new ConclaveError("DATABASE_UNREACHABLE", `${session.name} can't be reached: ${reason}. ${check}`, options);
 }
 
-/** Whether a stricter isolation level than the default has undone the statement, which may succeed at once if repeated. */
+/**
+ * Whether a stricter isolation level than the default has rolled the statement back. An immediate retry might succeed.
+ */
 export const isConflict = (error: unknown): boolean => codeOf(error) === SERIALIZATION_FAILURE;
 
 /**

@@ -1,6 +1,6 @@
 /**
- * The work of the holder on the thread of its node: the node, its writes and heartbeats, its links, and the outbox.
- * This work continues while the program blocks its own thread.
+ * The work that the holder of the lock does on the thread of its node: the node, its writes and heartbeats, its
+ * connections to other processes, and the outbox. This work continues while the program blocks its own thread.
  */
 
 import type { Client } from "../../features/client.ts";
@@ -24,14 +24,14 @@ import type { Fence, Tables } from "./tables.ts";
 /** The functions among these options run on the program's thread, even if the node has its own thread. */
 export interface HolderOptions {
   readonly driver: DriverData;
-  /** Without quotes. */
+  /** The name of the schema, without SQL quotes. */
   readonly schema: string;
   /** See `HeldDatabaseLock`. */
   readonly isRecovery: boolean;
   /** Null if the node listens only in the database. For `url`, see `DirectPort`. */
   readonly direct: { readonly url: string | null } | null;
   /**
-   * Takes the lock over from the program's thread, which renews it until then, because a thread may take long to start.
+   * Takes the lock over from the program's thread, which renews it until then, because a thread can take long to start.
    */
   takeEpoch(): Promise<Fence>;
   /** Resolves when the process no longer wants to hold the lock. */

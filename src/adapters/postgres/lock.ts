@@ -4,10 +4,10 @@
  * (`epoch.ts`).
  *
  * This class also notices if the database goes back in time. Each new holder records in the table `epochs` at which
- * index the log ended when it took over. Each process remembers the last holder that it has seen, and the highest index
- * in that holder's answers. If that holder is missing from `epochs`, or a later holder has started below that index,
- * acknowledged writes are lost. The process then marks the tables, which stops all other processes too. Losing only
- * heartbeats has no effect.
+ * index the log ended when it took over. Each process remembers the most recent holder that it has seen, and the
+ * highest index in that holder's answers. If that holder is missing from `epochs`, or a later holder has started below
+ * that index, acknowledged writes are lost. The process then marks the tables, which stops all other processes too.
+ * Losing only heartbeats has no effect.
  */
 
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
@@ -33,10 +33,13 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly idleMs: number;
   /** Aborted when this process no longer wants to hold the lock. */
   readonly closing: AbortSignal;
-  /** Reports why the node can't write. The node may have its own connection, whose failures this lock does not see. */
+  /**
+   * Reports why the node can't write. The node might have its own connection to the database, whose failures this lock
+   * does not see.
+   */
   setNodeFailure(failure: ConclaveError | null): void;
   /**
-   * Remembers the commit index at which the node has stopped, because the clients that have seen this index may stop
+   * Remembers the commit index at which the node has stopped, because the clients that have seen this index might stop
    * too.
    */
   addCommitted(index: number): void;
@@ -53,24 +56,24 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly #name: string;
   readonly #relay: Relay;
   #row: ClusterRow | null = null;
-  /** The row of `cluster` as it was when it last showed a running node. */
+  /** The row of `cluster` as it was when it most recently showed a running node. */
   #known: ClusterRow | null = null;
-  /** The last commit index of a node in this process. */
+  /** The commit index at which this process's own node has most recently stopped. */
   #committedIndex = 0;
   #isConnected = false;
   #nodeFailure: ConclaveError | null = null;
   /**
-   * The name under which this process last held the lock. If the row still has this name, the lock counts as free,
-   * because the process looks for a holder only after its own node has stopped.
+   * The name under which this process most recently held the lock. If the row still has this name, the lock counts as
+   * free, because the process looks for a holder only after its own node has stopped.
    */
   #own: string | null = null;
-  /** When this process has last seen a new write, by `clock.nowMs`. */
+  /** The most recent time at which this process has seen a new write, by `clock.nowMs`. */
   #changedMs = Number.NEGATIVE_INFINITY;
-  /** Since when the present connection has shown a free lock, by `clock.nowMs`. */
+  /** The time (`clock.nowMs`) since which the current connection has shown a free lock; null while the lock is held. */
   #freeSinceMs: number | null = null;
   /** Ends the wait for the next look at the lock. */
   #wake = new AbortController();
-  /** The reason why this process must no longer use the tables; null while it may. */
+  /** The reason why this process must no longer use the tables; null while there is no such reason. */
   #failure: ConclaveError | null = null;
 
   /** @param name of this process, for operators */
@@ -107,7 +110,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   }
 
   /**
-   * Reconnects if the lock stays free for long, because the connection may lead to an old primary after a failover. A
+   * Reconnects if the lock stays free for long, because the connection might lead to an old primary after a failover. A
    * script never tries to take the lock, so it would not notice that otherwise.
    */
   async #handleFree(): Promise<null> {
@@ -154,7 +157,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return this.#relay.close();
   }
 
-  /** Wraps a network, so that the lock is read again at once when the link to the node closes. */
+  /** Wraps a network, so that the lock is read again at once when the client's connection to the node closes. */
   #observe(network: Network): Network {
     const connect: Network["connect"] = (url, options, handlers) => {
       const onOpen = (): void => {

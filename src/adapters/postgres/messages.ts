@@ -35,7 +35,7 @@ export class MessageTable {
   readonly #exchange: string;
   readonly #deleteOld: string;
   readonly #clock: Clock;
-  /** When the last exchange has begun. */
+  /** The time (`clock.nowMs`) at which the most recent successful exchange began. */
   #lookedMs: number;
 
   /** @param s the quoted name of the schema */
@@ -60,8 +60,8 @@ export class MessageTable {
   /**
    * Sends rows, and receives the rows for an address, in one statement. The received rows are in no particular order.
    *
-   * @param takeRows returns the rows to send, for each attempt. If `isRepeated`, the failed attempt may have lost rows
-   * in both directions
+   * @param takeRows returns the rows to send, for each attempt. If `isRepeated`, the failed attempt might have lost
+   * rows in both directions
    */
   exchange(
     address: string,
@@ -85,7 +85,7 @@ export class MessageTable {
   }
 }
 
-/** Returns the values from $3 on. */
+/** Returns the parameters $3 to $7 of `#exchange`. */
 function toColumns(rows: readonly OutgoingRow[]): unknown[] {
   const sizes = rows.map(({ bytes }) => bytes.byteLength);
   let end = 0;

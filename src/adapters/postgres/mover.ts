@@ -26,8 +26,8 @@ const MAX_POLL_MS = 1_000;
 /** The shortest time between two attempts to add to a full queue, because each attempt writes a job to the log. */
 const RETRY_MS = 200;
 /**
- * The first command adds one job to a queue, and each further command this many times more. A full queue then rejects
- * only a small command.
+ * The first command adds one job to a queue, and each further command adds this many times as many jobs as the previous
+ * command. A full queue then rejects only a small command.
  */
 const GROWTH = 8;
 const MAX_REASON_LENGTH = 1_000;
@@ -40,7 +40,7 @@ export class Mover {
   #retryAtMs = Number.NEGATIVE_INFINITY;
   /**
    * The round of receipts that the queues' machine is in: see `receipts.ts`. Null if it is unknown, or if rows that
-   * were already moved may be left in the table.
+   * were already moved might be left in the table.
    */
   #round: number | null = null;
 
@@ -72,13 +72,13 @@ export class Mover {
     }
   }
 
-  /** Gives each queue a turn. Returns true if there may be more to do. */
+  /** Gives each queue a turn. Returns true if there might be more to do. */
   async #visitQueues(signal: AbortSignal): Promise<boolean> {
     const isRetry = this.#clock.nowMs() >= this.#retryAtMs;
     if (isRetry) this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
     let hasProgress = false;
     for (let after = ""; ; ) {
-      const round = this.#round; // The round must be from before the read.
+      const round = this.#round; // `#round` must be read before the rows are read.
       const rows = await this.#table.read(after, isRetry, signal);
       if (rows.length === 0) return hasProgress;
       if (round === null) {
@@ -125,8 +125,8 @@ export class Mover {
       } catch (error) {
         const isInvalid = hasCode(error, "TOO_LARGE", "INVALID_ARGUMENT");
         if (!isInvalid && !hasCode(error, "BUSY", "QUOTA_EXCEEDED")) throw error;
-        // Marks a row only if it was sent alone, because any of several jobs may be the cause. At a later turn, the job
-        // at fault is first in its queue, and so is sent alone.
+        // Marks a row only if it was sent alone, because any of several jobs might be the cause. At a later turn, the
+        // job at fault is first in its queue, and so is sent alone.
         const row = rows.find(({ receipt }) => jobs.length === 1 && receipt === jobs[0]?.receipt);
         if (row !== undefined) await this.#mark(row, isInvalid ? "rejected" : "waiting", error, signal);
       }
@@ -160,7 +160,7 @@ export class Mover {
   }
 }
 
-/** Checks a row as `push` checks its arguments, because plain SQL may have inserted it. @throws if it is invalid */
+/** Checks a row as `push` checks its arguments, because plain SQL might have inserted it. @throws if it is invalid */
 function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }: OutboxRow): OutboxJob {
   const owner = "the column `options`";
   const options: RowOptions = JSON.parse(json);

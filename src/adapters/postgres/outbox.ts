@@ -17,7 +17,10 @@ import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
 import type { Connection } from "./connection.ts";
 import { executeIn } from "./transaction.ts";
 
-/** The most rows and bytes that are read at once, so that they fit into one command. A single row may be larger. */
+/**
+ * The maximum number and total bytes of rows that are read at once, so that they fit into one command. A larger row is
+ * read alone.
+ */
 const MAX_ROWS = 500;
 const MAX_BYTES = 400_000;
 
@@ -85,7 +88,7 @@ export class OutboxTable implements Outbox {
   /**
    * Returns the first rows of the queues whose names follow `after`, ordered by queue and position. The query jumps
    * through the index from queue to queue, so the many rows of a full queue cost nothing. On a standby it returns
-   * nothing, because a standby may still have rows that are already deleted.
+   * nothing, because a standby might still have rows that are already deleted.
    *
    * @param isRetry whether to return the first row of a queue that is `waiting`. Otherwise such a queue is skipped
    */
@@ -126,7 +129,7 @@ export class OutboxTable implements Outbox {
     const text = `
       DELETE FROM ${this.name} WHERE receipt = ANY ($1::uuid[])
         AND ${LIMIT_WAIT} AND set_config('synchronous_commit', 'on', true) IS NOT NULL`;
-    // Filtered, because any client may have stored an invalid receipt.
+    // Filtered, because any client might have stored an invalid receipt.
     const uuids = receipts.filter((receipt) => UUID.test(receipt));
     await this.#connection.run(signal, (query) => query(text, [uuids]));
   }
@@ -134,7 +137,7 @@ export class OutboxTable implements Outbox {
   /** Records why a row is still there. */
   async mark(receipt: string, state: RowState, reason: string, signal: AbortSignal): Promise<void> {
     const text = `UPDATE ${this.name} SET state = $2, reason = $3 WHERE receipt = $1 AND ${LIMIT_WAIT}`;
-    // Replaces unusual characters, because the reason may quote the row, and PostgreSQL rejects the character 0 and
+    // Replaces unusual characters, because the reason might quote the row, and PostgreSQL rejects the character 0 and
     // characters that its encoding lacks.
     await this.#connection.run(signal, (query) => query(text, [receipt, state, reason.replace(/[^ -~]/g, "?")]));
   }

@@ -1,6 +1,6 @@
 /**
- * Links through the database: a `Network` whose messages are rows. Processes therefore need not reach each other, and a
- * process on a copy of the database can't reach the original cluster.
+ * Connections (links) between processes through the database: a `Network` whose messages are rows. Processes therefore
+ * need not reach each other, and a process on a copy of the database can't reach the original cluster.
  *
  * Each relay has a random address, and runs one statement at a time. That statement inserts the rows that the relay
  * sends, and deletes the rows that it receives. The rows of a link are numbered, and are never sent twice. A missing
@@ -31,7 +31,7 @@ const MAX_POLL_MS = 500;
 const MAX_STATEMENT_BYTES = 1024 * 1024;
 /** The listening relay deletes rows of this age, at this interval, because their receivers must have ended. */
 const MAX_ROW_AGE_MS = 30_000;
-/** The longest time that `close` waits for the last rows to be inserted. */
+/** The longest time that `close` waits for the remaining rows to be inserted. */
 const MAX_CLOSE_MS = 1_000;
 
 /** RFC 6455, section 7.4.1. */
@@ -54,7 +54,7 @@ interface Packet {
   /** Counts from 0 for each link and direction. */
   readonly number: number;
   readonly messages: readonly Uint8Array[];
-  /** Set in the last packet. */
+  /** Set in the final packet of a link. */
   readonly closing: Closing | null;
 }
 
@@ -73,7 +73,7 @@ export class Relay implements Network {
   #lastLink = 0;
   /** The next statement must not wait for a poll. */
   #isDue = false;
-  /** The last time of a message other than a keep-alive. */
+  /** The time of the most recent message other than a keep-alive. */
   #activeMs = 0;
   #cleanedMs = Number.NEGATIVE_INFINITY;
   #timer: Timer | null = null;
@@ -215,7 +215,7 @@ export class Relay implements Network {
   }
 }
 
-/** One end of a link. It has no closing handshake: its last packet says why it has closed. */
+/** One end of a link. It has no closing handshake: its final packet says why it has closed. */
 class End implements AcceptedSocket {
   readonly channel = CHANNEL;
   readonly isTrusted = true;

@@ -32,8 +32,8 @@ const VERSION = 1;
 export type Status = "running" | "rolled-back" | "recover";
 
 /**
- * The values that a write expects in the row of `cluster`. If they differ, the write is fenced, which means that it
- * fails. That keeps a former holder from writing.
+ * The values that a write expects in the row of `cluster`. If the row has other values, the write fails ("is fenced").
+ * That keeps a former holder from writing.
  */
 export interface Fence {
   /** The number of takeovers. */
@@ -48,17 +48,18 @@ export interface Fence {
 export interface ClusterRow extends Fence {
   /** The address of the holder's relay. Null until its node runs. */
   readonly url: string | null;
-  /** Whether the database session that made the last write has ended. False if a pooler hides that. */
+  /** Whether the database session that made the latest write has ended. False if a pooler hides that. */
   readonly hasSessionEnded: boolean;
-  /** The time since the last write, by the clock of the database. Negative if that was set back. */
+  /** The time since the latest write, by the clock of the database. Negative if that clock was set back. */
   readonly idleMs: number;
-  /** When the tables were created, or last recovered. */
+  /** When the tables were created, or most recently recovered. */
   readonly foundedMs: number;
   /**
-   * The lowest index at which the log ended when a holder after the `known` holder started; null if none has started.
+   * The lowest `last_index` in `epochs` among the holders after the `known` holder, which was passed to `readCluster`.
+   * A holder's `last_index` is where the log ended when it took over. Null if no such holder has started.
    */
   readonly startIndex: number | null;
-  /** Whether `epochs` has the `known` holder that was passed to `readCluster`. */
+  /** Whether `epochs` has the `known` holder. */
   readonly hasHolder: boolean;
 }
 
@@ -126,7 +127,7 @@ export class Tables {
   }
 
   /**
-   * Creates the tables and their first rows, if they are missing. Several processes may do that at once.
+   * Creates the tables and their first rows, if they are missing. It is safe for several processes to do that at once.
    *
    * @throws as `exist`
    */
@@ -139,7 +140,7 @@ export class Tables {
       .catch((error: unknown) => Promise.reject(isMissingTable(error) && failure instanceof Error ? failure : error));
   }
 
-  /** Fails now, and not at a takeover, if the user may not write. @throws as `exist` */
+  /** Fails now, and not at a takeover, if the database user lacks a right that the node needs. @throws as `exist` */
   async checkRights(): Promise<void> {
     const s = this.schema;
     const statements = ["cluster", "epochs", "files", "blocks", "messages"].map(
@@ -155,7 +156,7 @@ export class Tables {
   /**
    * Reads the row of `cluster`. Returns null if the row was deleted.
    *
-   * @param known the last holder that this process has seen, to which `startIndex` and `hasHolder` refer
+   * @param known the most recent holder that this process has seen, to which `startIndex` and `hasHolder` refer
    */
   readCluster(known: Fence | null, signal: AbortSignal | null): Promise<ClusterRow | null> {
     const s = this.schema;
@@ -187,7 +188,7 @@ export class Tables {
 
   /**
    * Sets the status "rolled-back", which stops all processes. Returns false if the tables no longer match `seen`, which
-   * may have been read from an old primary after a failover.
+   * might have been read from an old primary after a failover.
    *
    * @param seen the result of `readCluster(known)`
    */
@@ -206,7 +207,7 @@ export class Tables {
    * Makes a change, in one transaction with the check that `cluster` still has the values of the fence.
    *
    * @returns "fenced" if the values differ; "unknown" if they differ after an earlier attempt whose answer was lost,
-   * because that attempt may have changed them itself
+   * because that attempt might have changed them itself
    */
   write(fence: Fence, change: Change, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
     const s = this.schema;
@@ -219,7 +220,7 @@ export class Tables {
       ) ${also.map((statement, i) => `, change${i} AS (${statement})`).join("")}
       SELECT ${COMMIT_DURABLY} FROM fence`;
     return this.connection.run(signal, async (query, isRepeated) => {
-      // Ignores a failure, because the user may lack the right to end a session.
+      // Ignores a failure, because the database user might lack the right to end a session.
       if (isRepeated) await query(endStuckWrite(s)).catch(() => {});
       const text = textOf(this.connection.hasOwnSession ? "pg_backend_pid()" : "NULL");
       const rows = await query(text, [fence.writes, fence.epoch, fence.holder, fence.status, ...values]);
@@ -229,8 +230,8 @@ export class Tables {
   }
 
   /**
-   * Reconnects until the connection leads to a server that has the last write of the fence. After a failover, the old
-   * primary may still answer every statement that does not wait for a standby.
+   * Reconnects until the connection leads to a server that has all writes up to `fence`. After a failover, the old
+   * primary might still answer every statement that does not wait for a standby.
    */
   reachPrimary(fence: Fence, connection: Connection, signal: AbortSignal): Promise<void> {
     return connection.run(signal, async (query) => {
@@ -275,7 +276,7 @@ export class Tables {
 const selectStartIndex = (s: string): string => `(SELECT min(last_index) FROM ${s}.epochs WHERE epoch > $1)`;
 const countHolders = (s: string): string => `(SELECT count(*) FROM ${s}.epochs WHERE holder = $2)`;
 
-/** Reads also check that this process still holds the lock, because the next holder may have deleted files. */
+/** Reads also check that this process still holds the lock, because the next holder might have deleted files. */
 const IS_STILL_HELD = "writes >= $1 AND holder = $2";
 
 /**

@@ -196,8 +196,8 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
 }
 
 /**
- * Describes a socket for another server. Leaves out the session store that programs may add to the handshake, because
- * it can't be encoded.
+ * Describes a socket for another server. Leaves out the session store that programs might add to Socket.IO's
+ * `handshake` object, because it can't be encoded.
  */
 const describeSocket = ({ id, handshake, rooms, data }: SocketDetails): SocketDetails => ({
   id,

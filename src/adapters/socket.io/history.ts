@@ -1,6 +1,6 @@
 /**
- * The latest events and sessions, for Socket.IO's connection state recovery: a client that connects again, to any server, gets
- * the events that it has missed.
+ * The latest events and sessions, for Socket.IO's connection state recovery: a client that connects again, to any
+ * server, gets the events that it has missed.
  *
  * All servers receive all events in the same order, except that each server sends its own events to its clients at
  * once. A client has therefore received all events up to some position in that order, and its own server's events up to
@@ -31,7 +31,10 @@ export interface HistoryOptions {
   readonly server: string;
   /** The time after which a session has expired. */
   readonly sessionMs: number;
-  /** The time after which all clients have received an event, or have lost their connection and their session has expired. */
+  /**
+   * The time after which all clients have received an event, or have lost their connection and their session has
+   * expired.
+   */
   readonly eventMs: number;
 }
 
@@ -44,9 +47,9 @@ export class History {
   readonly #events = new Map<string, StoredEvent & { readonly timeMs: number }>();
   /** Events of this server that it has sent, but not received yet. */
   readonly #sent = new Map<number, StoredEvent>();
-  /** For each server the number of its last event that was deleted. */
+  /** For each server the number of its latest event that was deleted. */
   readonly #deleted = new Map<string, number>();
-  /** For each server the number of its last event that was received. */
+  /** For each server the number of its latest event that was received. */
   readonly #received = new Map<string, number>();
   readonly #sessions = new Map<string, Session & { readonly timeMs: number }>();
   #position = "";
@@ -72,7 +75,7 @@ export class History {
   }
 
   /**
-   * Adds an event that this server has received, which may be its own event. If an earlier event of the same sender is
+   * Adds an event that this server has received, which can be its own event. If an earlier event of the same sender is
    * missing, first deletes all stored events, because they are incomplete.
    */
   receive(event: StoredEvent): void {
@@ -89,7 +92,7 @@ export class History {
     if (this.#events.size > MAX_EVENTS) this.clear();
   }
 
-  /** Deletes all events. Has to be called if some may be missing. */
+  /** Deletes all events. Has to be called if some events might be missing. */
   clear(): void {
     for (const map of [this.#events, this.#sent, this.#deleted]) map.clear();
   }
@@ -105,7 +108,10 @@ export class History {
     this.#sessions.delete(pid);
   }
 
-  /** Returns a session with the events that the client has missed; null if it has expired, or if events may be missing. */
+  /**
+   * Returns a session with the events that the client has missed; null if it has expired, or if events might be
+   * missing.
+   */
   restore(namespace: string, pid: string, offset: string): RestoredSession | null {
     const session = this.#sessions.get(pid);
     // Middleware has admitted the client only to the namespace of its session.

@@ -1,4 +1,7 @@
-/** Messages between Socket.IO servers. They are JSON with binary data, so that all servers and browsers get the same values. */
+/**
+ * Messages between Socket.IO servers. They are JSON with binary data, so that all servers and browsers get the same
+ * values.
+ */
 
 import * as v from "valibot";
 import { standardRandom } from "../../platform/runtime/clock.ts";
@@ -35,7 +38,9 @@ export type Request =
   | { readonly type: "fetch"; readonly target: Target<Room[]> }
   | { readonly type: "emit" | "emit-with-ack"; readonly args: unknown[] };
 
-/** Sent to all other servers when a client has lost its connection, and without a session when it has connected again. */
+/**
+ * Sent to all other servers when a client has lost its connection, and without a session when it has connected again.
+ */
 export interface SessionChange {
   readonly type: "session";
   readonly pid: string;

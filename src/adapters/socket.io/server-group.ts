@@ -1,4 +1,4 @@
-/** The connection of one Socket.IO server to those of other processes. */
+/** Connects one Socket.IO server to the servers of other processes. */
 
 import type { Client, Presence } from "../../client.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
@@ -39,7 +39,7 @@ export interface AnswerHandlers {
 }
 
 interface PendingRequest extends AnswerHandlers {
-  /** The servers that were present. */
+  /** The other servers that were in the group when the request was sent. */
   readonly asked: Set<string>;
   /** The servers that have not answered yet. */
   readonly missing: Set<string>;
@@ -136,7 +136,11 @@ export class ServerGroup {
     return session;
   }
 
-  /** Sends a request, and resolves when all other servers have answered. @throws Error if some have not answered in time */
+  /**
+   * Sends a request, and resolves when all other servers have answered.
+   *
+   * @throws Error if some have not answered in time
+   */
   ask(namespace: string, request: Request, handlers: AnswerHandlers): Promise<void> {
     if (isLocal(request)) return Promise.resolve();
     const id = standardRandom.id();
@@ -254,7 +258,7 @@ export class ServerGroup {
   #endAnswer(from: string, id: string): void {
     const request = this.#pending.get(id);
     request?.missing.delete(from);
-    // A request with `onAck` stays open until its timeout, because clients may still acknowledge.
+    // A request with `onAck` stays open until its timeout, because clients might still acknowledge.
     if (request?.missing.size === 0 && request.onAck === undefined) request.end();
   }
 

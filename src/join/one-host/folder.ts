@@ -96,7 +96,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
     return onDisk(this.path, async () => {
       const id = await readId(this.path);
       if (id === null) return false;
-      if (getUserId() !== 0) await checkOwner(path.join(this.path, "id")); // Root is allowed to connect to any user's node.
+      if (getUserId() !== 0) await checkOwner(path.join(this.path, "id")); // Root can connect to any user's node.
       this.id = id;
       return true;
     });

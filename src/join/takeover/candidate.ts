@@ -5,7 +5,7 @@
  *
  * A process asks for the node only if it has all active machines. Its additional machines then become active too, so
  * the previous process can't ask for the node again. The processes announce their machines with the broadcast messages
- * of the actor feature, which clients with an access token can't send.
+ * of the actor feature, which the access tokens of end users do not allow.
  */
 
 import type { Client } from "../../features/client.ts";

@@ -1,6 +1,7 @@
 /**
- * `defineMachine` defines a replicated state machine by its state and plain synchronous functions. Nodes run the definition
- * (`typed-machine.ts`), and clients derive the names and types of its methods from it (`client/machine-client.ts`).
+ * `defineMachine` defines a replicated state machine by its state and plain synchronous functions. Nodes run the
+ * definition (`typed-machine.ts`), and clients derive the names and types of its methods from it
+ * (`client/machine-client.ts`).
  */
 
 import { brandClass } from "../../platform/brand.ts";
@@ -246,7 +247,8 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   readonly sharesLeaves?: boolean;
   /**
-   * The state is an instance of `Tables`, which commands change without a draft. Each name in it has a share of the quota.
+   * The state is an instance of `Tables`, which commands change without a draft. Each name in it has a share of the
+   * quota.
    *
    * @internal
    */

@@ -18,7 +18,9 @@ export interface Row {
   readonly id: string;
 }
 
-/** Writes or reads the rows of one name, in their order. Equal rows must give equal bytes, also after they were read. */
+/**
+ * Writes or reads the rows of one name, in their order. Equal rows must give equal bytes, also after they were read.
+ */
 export interface RowFormat<R> {
   write(writer: ByteWriter, row: R): void;
   read(reader: ByteReader): R;
@@ -152,7 +154,9 @@ const plainFormat = <R>(): RowFormat<R> => {
   };
 };
 
-/** Precedes each item of a snapshot: a row, the table and the name of the rows that follow, or the number of all rows. */
+/**
+ * Precedes each item of a snapshot: a row, the table and the name of the rows that follow, or the number of all rows.
+ */
 const Item = { row: 0, part: 1, end: 2 } as const;
 
 /** The base class of a state that consists of tables. See `MachineOptions.hasTables`. */

@@ -1,6 +1,6 @@
 /**
- * The replicated state of a machine that was defined with `defineMachine`, and its format in snapshots. Each piece starts
- * with its kind: one `head`, then the changes and the user's state.
+ * The replicated state of a machine that was defined with `defineMachine`, and its format in snapshots. Each piece
+ * starts with its kind: one `head`, then the changes and the user's state.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";

@@ -1,6 +1,6 @@
 /**
- * Runs a machine that was defined with `defineMachine`: applies its commands to the state, answers queries, and keeps its
- * changes. `machines.ts` combines all machines of a cluster.
+ * Runs a machine that was defined with `defineMachine`: applies its commands to the state, answers queries, and keeps
+ * its changes. `machines.ts` combines all machines of a cluster.
  */
 
 import type { Metric } from "../../platform/codec/prometheus.ts";

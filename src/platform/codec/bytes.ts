@@ -15,7 +15,7 @@ const MAX_LOOP_LENGTH = 64;
  * collection.
  */
 const MAX_IN_PLACE_LENGTH = 4_096;
-/** Up to this size, checking for ASCII and decoding that is faster than `TextDecoder`. */
+/** Up to this size, checking for ASCII and decoding with `latin1Slice` is faster than `TextDecoder`. */
 const MAX_ASCII_CHECK_BYTES = 128;
 /** Node's fast decoder for ASCII. Browsers have none. */
 const latin1Slice = (globalThis.Buffer as { prototype: Latin1 } | undefined)?.prototype.latin1Slice;
@@ -35,7 +35,8 @@ const MAX_KNOWN_TEXT_BYTES = 32;
 /** A cache of the strings that `knownText` has read recently, indexed by a hash. */
 const knownTexts: string[] = Array.from({ length: MAX_KNOWN_TEXTS }, () => "");
 /**
- * The UTF-8 bytes of each cached string, and below their lengths. Comparing bytes is faster than comparing characters.
+ * The UTF-8 bytes of each cached string, whose length is in `knownLengths`. Comparing bytes is faster than comparing
+ * characters.
  */
 const knownBytes = new Uint8Array(MAX_KNOWN_TEXTS * MAX_KNOWN_TEXT_BYTES);
 const knownLengths = new Uint8Array(MAX_KNOWN_TEXTS);
@@ -77,7 +78,7 @@ function textAt(bytes: Uint8Array, start: number, end: number): string {
   try {
     return decoder.decode(bytes.subarray(start, end));
   } catch {
-    // Throw a fixed message, because the runtime's own message could differ between nodes, and may end up in the
+    // Throw a fixed message, because the runtime's own message could differ between nodes, and might end up in the
     // replicated state.
     throw new TypeError("a text is not valid UTF-8");
   }

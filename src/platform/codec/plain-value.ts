@@ -1,10 +1,10 @@
 /**
- * Plain values: those that replicated state, arguments and results may consist of. They are primitives, plain objects,
+ * Replicated state, arguments and results must consist of plain values. Plain values are primitives, plain objects,
  * arrays, Maps, Sets, Dates and binary data. Errors about any other value contain its path, such as
  * `accounts["a"].owner`.
  */
 
-/** A Map or Set. Commands change these in place, because they may be too large to copy. */
+/** A Map or Set. Commands change these in place, because they can be too large to copy. */
 export type Collection = Map<unknown, unknown> | Set<unknown>;
 /**
  * A value that contains other values. Commands never change an object or array of the state in place, but replace it.
@@ -14,7 +14,7 @@ export type PlainObject = Record<PropertyKey, unknown>;
 /** A mutable object that contains no other values. */
 export type Leaf = Date | ArrayBuffer | ArrayBufferView;
 
-/** How deep containers may be nested. */
+/** The maximum nesting depth of containers. */
 export const MAX_DEPTH = 100;
 /** V8 can't store more entries in a Map or Set. */
 export const MAX_COLLECTION_SIZE = 2 ** 24 - 1;
@@ -88,7 +88,7 @@ export function checkPrimitive(value: unknown, position: ValuePosition | null): 
   }
 }
 
-/** This takes five times as long as `instanceof`, so the checks below try `instanceof` first. */
+/** `Object.getPrototypeOf` takes five times as long as `instanceof`, so the checks below try `instanceof` first. */
 const prototypeOf: (value: object) => unknown = Object.getPrototypeOf;
 
 // Additional properties of an array, Map, Set or Date are ignored.
@@ -111,7 +111,9 @@ export function elementOf(array: readonly unknown[], index: number, position: Va
 }
 
 /**
- * Returns the keys of an object in their order. @throws TypeError if it has a symbol as a key, or an accessor property
+ * Returns the keys of an object in their order.
+ *
+ * @throws TypeError if it has a symbol as a key, or an accessor property
  */
 export function keysOf(object: PlainObject, position: ValuePosition): string[] {
   if (Object.getOwnPropertySymbols(object).length > 0) throw notStorable(position.parent, "a symbol as a key");

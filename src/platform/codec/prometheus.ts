@@ -12,7 +12,7 @@ export interface Metric {
 
 /** Counts values in buckets. */
 export class Histogram {
-  /** The largest value of each bucket but the last, which is unlimited. */
+  /** The upper bound of each bucket. The final bucket is unlimited, and has no element here. */
   readonly bounds: readonly number[];
   readonly counts: number[];
   sum = 0;
@@ -44,7 +44,7 @@ export function encodeMetrics(metrics: readonly Metric[]): string {
   return `${lines.join("\n")}\n`;
 }
 
-/** The count of each bucket includes those before it. */
+/** Prometheus expects cumulative counts: each bucket includes all lower buckets. */
 function encodeHistogram(name: string, labels: Labels, { bounds, counts, sum }: Histogram): string[] {
   let count = 0;
   const buckets = counts.map((own, i) => {

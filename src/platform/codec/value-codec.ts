@@ -1,6 +1,6 @@
 /**
- * Encodes plain values as bytes: the state, arguments and results of machines that were defined with `defineMachine`. Equal
- * values, with their keys in the same order, give equal bytes on every runtime.
+ * Encodes plain values as bytes: the state, arguments and results of machines that were defined with `defineMachine`.
+ * Equal values, with their keys in the same order, give equal bytes on every runtime.
  *
  * msgpackr 2.1 and cbor-x 1.6 are not used, because both silently change values (-0, `__proto__` keys, functions, lone
  * surrogates), and adversarial input makes them allocate 190 bytes for each byte received.
@@ -79,7 +79,7 @@ const SMALL_INTEGER_END = 128;
  * occurrences share one string.
  */
 const MAX_WORD_BYTES = 12;
-/** The most keys in `WriteOptions.keyNumbers`, so that the number of a key fits into one byte. */
+/** The maximum number of keys in `WriteOptions.keyNumbers`, so that the number of a key fits into one byte. */
 const MAX_NUMBERED_KEYS = 127;
 
 export interface WriteOptions {
@@ -140,7 +140,8 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
 }
 
 /**
- * Like `decodeUntrusted`, for a value from a limited secret. Stricter limits ensure that no value takes long to decode.
+ * Like `decodeUntrusted`, for a value from a client with a limited secret, such as an access token. Stricter limits
+ * ensure that no value takes long to decode.
  */
 export function decodeFromUser(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
@@ -150,8 +151,8 @@ export function decodeFromUser(bytes: Uint8Array): unknown {
 }
 
 /**
- * Like `decodeFromUser`, for a caller that decodes and keeps many values at once. A small value may contain only few
- * objects, because a user can store thousands of such values.
+ * Like `decodeFromUser`, for a caller that decodes and keeps many values at once. It allows far fewer objects in a
+ * small value, because a client can store thousands of such values.
  */
 export function decodeOneOfMany(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
@@ -294,21 +295,21 @@ interface DecodingState {
 
 /** More than any value can contain. V8 decrements integers of this size without allocating. */
 const NO_LIMIT = 2 ** 30;
-/** A message can contain this many objects, and another one for every `BYTES_PER_OBJECT`. */
+/** A message can contain this many objects, plus one object for every `BYTES_PER_OBJECT` bytes of its size. */
 const MIN_OBJECTS = 100_000;
 const MIN_OBJECTS_OF_MANY = 100;
 const BYTES_PER_OBJECT = 16;
 /**
- * The most numeric keys in the Maps and Sets of a message. Engines hash numbers without a seed, so a sender can choose
- * numbers that all collide. Filling a Map then takes quadratic time, about a second at this limit. Hashes of text are
- * seeded.
+ * The maximum number of numeric keys in the Maps and Sets of a message. Engines hash numbers without a seed, so a
+ * sender can choose numbers that all collide. Filling a Map then takes quadratic time, about a second at this limit.
+ * Hashes of text are seeded.
  */
 const MAX_NUMERIC_KEYS = 16_384;
-/** The same limit for a limited secret. Colliding keys then cost only a few milliseconds. */
+/** Replaces `MAX_NUMERIC_KEYS` for clients with a limited secret. Colliding keys then cost only a few milliseconds. */
 export const MAX_USER_NUMERIC_KEYS = 1_024;
 /**
- * The most `DecodingState.parts` in a value from a limited secret. Each part takes up to 2 µs to decode, and as long
- * again in a command.
+ * The maximum of `DecodingState.parts` for a value from a client with a limited secret. Each part takes up to 2 µs to
+ * decode, and as long again in a command.
  */
 const MAX_USER_PARTS = 32_768;
 const ELEMENTS_PER_PART = 8;

@@ -25,7 +25,7 @@ export async function readConfig(file: string): Promise<Config> {
   try {
     json = JSON.parse(text);
   } catch (error) {
-    // Remove the parser's quote from the file, because the user may have named a file with secrets by mistake.
+    // Remove the parser's quote from the file, because the user might have named a file with secrets by mistake.
     const reason = messageOf(error).replace(/(?<=Unexpected token|Unrecognized token) .*|[ ,.]*".*/s, "");
     throw invalid(file, `this is not valid JSON: ${reason}`);
   }

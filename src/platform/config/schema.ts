@@ -129,7 +129,7 @@ export interface Config {
   readonly limits: LimitSettings;
 }
 
-/** The shortest election timeout, in heartbeats. Two heartbeats may then be lost without an election. */
+/** The shortest election timeout, in heartbeats. Two heartbeats can then be lost without an election. */
 const MIN_HEARTBEATS_PER_TIMEOUT = 3;
 
 interface Problem {

@@ -13,7 +13,7 @@ const registrations = new WeakMap<AbortSignal, SignalListeners>();
 
 /**
  * Calls a listener when the signal is aborted. All listeners of a signal share one event listener: Node prints a
- * `MaxListenersExceededWarning` at the eleventh, and programs often pass one signal to many calls.
+ * `MaxListenersExceededWarning` at the eleventh event listener, and programs often pass one signal to many calls.
  *
  * @returns a function that removes the listener
  */
@@ -44,8 +44,9 @@ function register(signal: AbortSignal): SignalListeners {
 }
 
 /**
- * Aborts the controller, with the same reason, as soon as one of the signals is aborted. Callers have to abort the controller
- * when their work is done: this removes its listeners from the signals, which may live as long as the process.
+ * Aborts the controller, with the same reason, as soon as one of the signals is aborted. Callers have to abort the
+ * controller when their work is done: this removes its listeners from the signals, which might live as long as the
+ * process.
  *
  * `AbortSignal.any` is not used: Node keeps its signals in memory until one of their sources is aborted.
  *
@@ -105,7 +106,7 @@ const EXPOSED: ThisType<ExposedSignal> = {
  * Prepares the signal of a lock, job or method for the program. Each listener runs in the `AsyncLocalStorage` context
  * in which it was added, even if another request aborts the signal.
  *
- * @param check runs before each read of the signal's state, and may abort it
+ * @param check runs before each read of the signal's state, and can abort the signal
  */
 export function exposeSignal(controller: AbortController, check: () => void): AbortSignal {
   const signal: ExposedSignal = Object.setPrototypeOf(controller.signal, EXPOSED);

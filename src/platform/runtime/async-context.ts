@@ -1,6 +1,7 @@
 /**
  * Decides what the program's functions find in an `AsyncLocalStorage`. One client serves all requests of a process, so
- * its timers and batches inherit the context of whichever request came first. No function may see that context:
+ * its timers and batches inherit the context of whichever request came first. The program's functions must not see that
+ * context:
  *
  * - A callback runs in the context in which the program has passed it to Conclave.
  * - The functions of actors and machines serve many callers, and run in an empty context.
@@ -34,7 +35,7 @@ export function bindCallbacks<Options extends object>(options: Options): Options
 export const withoutContext = runInEmptyContext(() => bindContext(<T>(run: () => T): T => run()));
 
 /**
- * Runs a function in an empty context. The current context may belong to a request that has imported the package, and
+ * Runs a function in an empty context. The current context might belong to a request that has imported the package, and
  * no runtime has an API for an empty context. So this clears the symbols under which Node keeps its stores. On a
  * runtime without these symbols, the function runs in the context of the import.
  */

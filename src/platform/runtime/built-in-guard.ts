@@ -50,7 +50,7 @@ export function shareChecks<T>(apply: () => T): T {
 /** Runs the methods of one actor, and undoes their writes to built-in objects. */
 export class BuiltInGuard {
   /**
-   * Whether any input so far has contained an `INHERITED_NAME`. This stays true, because a method may have stored the
+   * Whether any input so far has contained an `INHERITED_NAME`. This stays true, because a method might have stored the
    * name.
    */
   #hasName = false;
@@ -113,8 +113,8 @@ interface AwaitHook {
 let awaitHook: AwaitHook | null = null;
 
 /**
- * Returns null on Bun, which has no promise hooks. There, the built-in objects are restored at the next turn of a
- * mailbox.
+ * Returns null on Bun, which has no promise hooks. There, the built-in objects are restored when a mailbox next
+ * processes messages.
  */
 function startAwaitHook(): AwaitHook | null {
   const builtin = globalThis.process?.getBuiltinModule;

@@ -10,7 +10,8 @@
  * comparison runs for every input, because a function can decode a dangerous name from any data. That takes about 10 µs
  * each time.
  *
- * The code that compares and restores calls no method of a built-in object, because the method may have been replaced.
+ * The code that compares and restores calls no method of a built-in object, because the method might have been
+ * replaced.
  */
 
 import { VIEW_TYPES } from "../codec/plain-value.ts";
@@ -22,12 +23,12 @@ const PLAIN_TYPES = [Object, Function, Array, Map, Set, Date, String, Number, Bo
 const BINARY_TYPES = [ArrayBuffer, Reflect.getPrototypeOf(Uint8Array), ...VIEW_TYPES];
 
 /**
- * Says whose code has run since the last check. Writes of a "call" to a machine or actor are undone, and writes of the
- * "program" stay. For "unknown", only writes that no package would make are undone.
+ * Says whose code has run since the previous check. Writes of a "call" to a machine or actor are undone, and writes of
+ * the "program" stay. For "unknown", only writes that no package would make are undone.
  */
 export type Writer = "call" | "program" | "unknown";
 
-/** The built-in objects as they were at the last check. */
+/** The built-in objects as they were at the most recent check. */
 interface Recorded {
   /** The constructors and prototypes of plain values. */
   readonly owners: readonly BuiltIn[];
@@ -59,8 +60,8 @@ interface Property {
 let recorded: Recorded | null = null;
 
 /**
- * Undoes or accepts the changes since the last check. Never throws, because a command must have the same outcome on all
- * nodes.
+ * Undoes or accepts the changes since the previous check. Never throws, because a command must have the same outcome on
+ * all nodes.
  *
  * @param isQuick skips the search for properties that were added to methods. The next full check finds them
  */
@@ -75,7 +76,7 @@ export function checkBuiltIns(writer: Writer, isQuick = false): void {
 
 /**
  * Returns true if nothing has changed. It never leaves a loop early, because that would call the iterator's `return`,
- * which may be polluted.
+ * which might be polluted.
  */
 function isIntact({ owners, methods }: Recorded, isQuick: boolean): boolean {
   let isSame = true;
@@ -142,8 +143,8 @@ function recordAll(): Recorded {
 }
 
 /**
- * Only native functions are checked, because the program's own functions may legitimately keep data on themselves, as a
- * spy of a test does. Proxies are excluded, because they may throw.
+ * Only native functions are checked, because the program's own functions can legitimately keep data on themselves, as a
+ * spy of a test does. Proxies are excluded, because they might throw.
  */
 const isNativeFunction = (value: unknown): value is object =>
   typeof value === "function" &&

@@ -4,8 +4,9 @@ import { nanoid } from "nanoid";
 import type { Clock, Random, Timer } from "./environment.ts";
 
 /**
- * Test runners such as vitest and jest replace the global timers and clocks by fake ones, under which a cluster would stand still.
- * Node's own modules keep the real ones. A browser has only the global ones, which are saved when this module is loaded.
+ * Test runners such as vitest and jest replace the global timers and clocks with fake ones, under which a cluster would
+ * stand still. Node's own modules keep the real ones. A browser has only the global ones, which are saved when this
+ * module is loaded.
  */
 const builtin = globalThis.process?.getBuiltinModule;
 const { setTimeout, clearTimeout, setImmediate } = builtin?.("node:timers") ?? globalThis;

@@ -136,7 +136,7 @@ export class ShortLivedSet<T> implements Iterable<T> {
     this.#map.clear();
   }
 
-  /** No item may be added during the iteration. */
+  /** Do not add items during the iteration, because adding can replace the underlying Map. */
   [Symbol.iterator](): Iterator<T> {
     return this.#map.values()[Symbol.iterator]();
   }

@@ -23,7 +23,10 @@ function needsNoMask(url: string): boolean {
 
 const leaveMaskAtZero = (): void => {};
 
-/** How a connection is encrypted: with the certificates of the cluster, with those that the runtime trusts, or not at all. */
+/**
+ * How a connection is encrypted: with the certificates of the cluster, with those that the runtime trusts, or not at
+ * all.
+ */
 type Protection = "cluster" | "public" | "none";
 
 /** Returns the kinds of encryption to try, one after the other. */
@@ -37,7 +40,7 @@ function protectionsOf(url: string, security: Partial<Security>): readonly Prote
     if (!isSecure && (!sendsToken || LOOPBACK.test(hostname))) return ["none"];
     return !isSecure && isInsecure ? ["public", "none"] : ["public"];
   }
-  // With mutual TLS, trust only the configured authorities, because the certificate may be the only proof that the
+  // With mutual TLS, trust only the configured authorities, because the certificate might be the only proof that the
   // other side is a node.
   if (encryption.requestsCertificates) return ["cluster"];
   // A node that shares its program's HTTP server has the certificate of that server, or none, so try those cases too.
@@ -45,7 +48,7 @@ function protectionsOf(url: string, security: Partial<Security>): readonly Prote
   return encryption.allowsPlainText || LOOPBACK.test(hostname) ? ["cluster", "none"] : ["cluster"];
 }
 
-/** Whether this kind of encryption may succeed after another one has failed with the error. */
+/** Whether this kind of encryption might succeed after another one has failed with the error. */
 const canHelp = (protection: Protection, error: Error): boolean =>
   protection === "none" ? mayBePlainText(error) : isUntrusted(error);
 
@@ -82,8 +85,8 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     const onClose = (code: number, reason: string): void => {
       const next = left.shift();
       if (hasOpened || next === undefined || failure === undefined || !canHelp(next, failure)) {
-        // Fetch a new token, because the last token may have named no certificate authority, or an authority that was
-        // replaced since.
+        // Fetch a new token, because the current token might name no certificate authority, or an authority that has
+        // been replaced.
         const needsToken = rejectionCode !== undefined || (failure !== undefined && isUntrusted(failure));
         const authenticator = needsToken ? security?.authenticator : undefined;
         if (authenticator instanceof TokenAuthenticator) authenticator.refresh();

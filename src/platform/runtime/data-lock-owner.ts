@@ -4,8 +4,8 @@
  * process or its worker thread has ended. This also works between containers on one host, where host names and process
  * ids are not reliable.
  *
- * On Windows the socket is a named pipe. Where a file system has no sockets, such as a Windows drive in WSL, the process
- * id decides.
+ * On Windows the socket is a named pipe. Where a file system has no sockets, such as a Windows drive in WSL, the
+ * process id decides.
  *
  * An owner counts as dead only with proof. A check that is not permitted, as on Deno, or that fails, proves nothing.
  */
@@ -22,17 +22,17 @@ import { standardClock } from "./clock.ts";
 import { isPermitted, requirePermissions } from "./permissions.ts";
 import { warn } from "./warning.ts";
 
-/** The owner as described in the lock file. */
+/** The process that holds the lock, as the lock file describes it. */
 export interface Owner {
   readonly host: string;
   readonly pid: number;
   /** The start time of the process, in a format that depends on the system; "" if it is unknown. */
   readonly started: string;
-  /** The name of its socket in the directory; null if the file system has no sockets. */
+  /** The name of the owner's socket in the data directory; null if the file system has no sockets. */
   readonly socket: string | null;
   /**
-   * Identifies the kernel, and the mount or PID namespace, of the owner. A process with another scope may be unable to
-   * see the owner although it runs.
+   * Identifies the kernel, and the mount or PID namespace, of the owner. A process with another scope might be unable
+   * to see the owner although it runs.
    */
   readonly scope: string;
   /**
@@ -43,7 +43,7 @@ export interface Owner {
 
 type State = "running" | "dead" | "unknown";
 
-/** The types of local file systems on Linux (statfs(2)). Any other may be a network file system. */
+/** The types of local file systems on Linux (statfs(2)). Any other type might be a network file system. */
 const LOCAL_TYPES: ReadonlySet<number> = new Set([
   0xef53, // ext2, ext3, ext4
   0x58465342, // XFS
@@ -63,7 +63,7 @@ const MAX_ADDRESS_BYTES = process.platform === "linux" ? 107 : 103;
 
 let ownStart: Promise<string> | undefined;
 
-/** Returns "" if the program may not know the name. */
+/** Returns "" if Deno does not permit reading the host name. */
 export const getHostName = (): string => (isPermitted({ name: "sys", kind: "hostname" }) ? os.hostname() : "");
 
 /** Returns "" if the file can't be read. */
@@ -134,8 +134,8 @@ export async function ownerState(folder: string, owner: Owner): Promise<State> {
 }
 
 /**
- * Whether a refused connection may come from a running owner. macOS and Bun also refuse connections if hundreds of them
- * wait for a paused process.
+ * Whether the owner might still be running although it has refused a connection. macOS and Bun also refuse connections
+ * if hundreds of them wait for a paused process.
  */
 async function mayBeOverloaded({ pid, started }: Owner): Promise<boolean> {
   if (process.platform !== "darwin" && !("Bun" in globalThis)) return false;
@@ -143,12 +143,12 @@ async function mayBeOverloaded({ pid, started }: Owner): Promise<boolean> {
 }
 
 /**
- * Resolves when the owner may have ended, or the signal is aborted. It keeps one connection open instead of polling,
+ * Resolves when the owner might have ended, or the signal is aborted. It keeps one connection open instead of polling,
  * because repeated connections would fill the accept queue of a paused owner.
  */
 export async function waitForOwner(folder: string, { socket }: Owner, signal: AbortSignal): Promise<void> {
-  // `open` resolves as soon as it is connected, because the address may be a temporary link. A process that is killed
-  // during the wait would leave that link behind.
+  // `open` resolves as soon as it is connected, because the address might be a temporary symbolic link. A process that
+  // is killed during the wait would leave that link behind.
   const open = (address: string): Promise<{ readonly closed: Promise<void> } | null> =>
     new Promise((resolve) => {
       const connection = net.connect({ path: address }, () => resolve({ closed }));
@@ -231,7 +231,7 @@ const listen = (address: string, waiting: Set<net.Socket>): Promise<net.Server> 
       connection.unref();
     });
     server.once("error", reject);
-    // Without `exclusive`, a worker of `node:cluster` would let the primary process listen, which may outlive the
+    // Without `exclusive`, a worker of `node:cluster` would let the primary process listen, which might outlive the
     // worker.
     server.listen({ path: address, exclusive: true }, () => {
       server.off("error", reject);
@@ -264,7 +264,8 @@ const connect = (address: string): Promise<State | "refused"> =>
   });
 
 /**
- * Checks an owner by its process id. It also compares the start time, because another process may have reused the id.
+ * Checks whether the lock's owner still runs, by its process id. Also compares the start time, because the system might
+ * have given the id to a new process.
  */
 async function processState({ pid, started }: Owner): Promise<State> {
   try {
@@ -282,7 +283,7 @@ async function processStart(pid: number): Promise<string> {
   if (process.platform === "win32") return "";
   if (process.platform === "darwin") return processStartOnMacos(pid).catch(() => "");
   const stat = await readSystemFile(`/proc/${pid}/stat`);
-  // Fields 3 and 22 of proc(5). The second field is in parentheses, and may contain spaces.
+  // Fields 3 and 22 of proc(5). The second field is in parentheses, and can contain spaces.
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   return fields[0] === "Z" ? "ended" : (fields[19] ?? "");
 }

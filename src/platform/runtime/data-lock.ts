@@ -1,11 +1,11 @@
 /**
- * Locks a data directory for one process. Node has no advisory file locks. Instead, a file names the owner of the lock, and
- * the lock is stale once the owner is dead (`data-lock-owner.ts`).
+ * Locks a data directory for one process. Node has no advisory file locks. Instead, a file names the owner of the lock,
+ * and the lock is stale once the owner is dead (`data-lock-owner.ts`).
  *
- * A file whose owner may still run is never renamed or deleted. To take over a stale lock, a process creates the file of the
- * next generation: `lock`, then `lock.g1`, `lock.g2` and so on. Only one of several processes can create it, with link(2).
- * Before that process deletes the stale files, it lists the folder again. If another process has created a file of another
- * generation at the same time, the later one of the two sees both files, and gives up.
+ * A file whose owner might still run is never renamed or deleted. To take over a stale lock, a process creates the file
+ * of the next generation: `lock`, then `lock.g1`, `lock.g2` and so on. Only one of several processes can create it,
+ * with link(2). Before that process deletes the stale files, it lists the folder again. If another process has created
+ * a file of another generation at the same time, the later one of the two sees both files, and gives up.
  */
 
 import * as fsp from "node:fs/promises";
@@ -23,9 +23,12 @@ const GENERATION = /^lock(?:\.g(\d+))?$/;
 const FORMAT_VERSION = 1;
 const MAX_ATTEMPTS = 5;
 
-/** @throws ConclaveError `DATA_LOCKED`, or an error of the system. Then this call leaves no file in the folder */
+/**
+ * @throws ConclaveError `DATA_LOCKED`, or an error of the system. After an error, this call leaves no file in the
+ * folder
+ */
 export async function lockFolder(folder: string): Promise<FolderLock & { readonly owner: Owner }> {
-  // Use a random id, because processes in several containers that share a folder may have the same process id.
+  // Use a random id, because processes in several containers that share a folder can have the same process id.
   const id = nanoid();
   const draft = path.join(folder, `${LOCK_FILE}.${id}`);
   const { owner, end } = await claimOwnership(folder, `${LOCK_FILE}.${id}.socket`);
@@ -46,7 +49,7 @@ export async function lockFolder(folder: string): Promise<FolderLock & { readonl
     return {
       owner,
       release: () => {
-        // Release only once, because a file of this name may later belong to another process.
+        // Release only once, because a file of this name might later belong to another process.
         released ??= release();
         return released;
       },
@@ -138,7 +141,7 @@ async function staleFilesOf(folder: string, file: string): Promise<string[]> {
   const owner = parseOwner(folder, file, content);
   const state = owner === null ? "dead" : await ownerState(folder, owner);
   if (owner !== null && state !== "dead") throw locked(folder, file, owner, state);
-  // Read the file again. The owner may seem dead only because it has just released the lock, and the file may now
+  // Read the file again. The owner might seem dead only because it has just released the lock, and the file might now
   // belong to the next owner.
   if ((await readIfPresent(file)) !== content) return staleFilesOf(folder, file);
   return owner === null || owner.socket === null ? [file] : [file, path.join(folder, owner.socket)];

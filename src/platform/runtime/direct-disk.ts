@@ -16,8 +16,8 @@ const SLOW_FLUSH_MS = 5;
 /** A longer flush on the main thread could delay heartbeats. */
 const STALL_MS = 50;
 /**
- * After a slow flush, the main thread is avoided for this many times its duration. Slow flushes thus block that thread
- * for at most 1 % of the time.
+ * After a slow flush, the main thread is avoided for this many times the duration of that flush. Slow flushes thus
+ * block that thread for at most 1 % of the time.
  */
 const RETRY_FACTOR = 100;
 
@@ -47,7 +47,7 @@ export class Flusher {
     } else {
       await onThreadPool();
       const endMs = this.#nowMs();
-      // This duration includes the delay of the event loop. So it can prove that the disk is fast, but not that it is slow.
+      // This duration includes the event loop's delay, so it can only prove that the disk is fast, not slow.
       if (endMs >= this.#retryMs && endMs - startMs < STALL_MS) this.#isDirect = true;
     }
   }

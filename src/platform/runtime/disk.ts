@@ -12,8 +12,9 @@ import { makeFolder, retryWhileInUse, syncFolder } from "./folders.ts";
 /** The system accepts at most this number of buffers per write (IOV_MAX). */
 const CHUNKS_PER_WRITE = 1024;
 /**
- * The most threads of the pool that this disk uses, so that a stalled disk leaves threads for the program's DNS lookups
- * and files. The pool of libuv has four threads. The pool of Bun has one for each processor, and at least two.
+ * The maximum number of threads in the runtime's thread pool that this disk uses, so that a stalled disk leaves threads
+ * for the program's DNS lookups and files. The pool of libuv has four threads. The pool of Bun has one for each
+ * processor, and at least two.
  */
 const MAX_THREADS = "Bun" in globalThis && availableParallelism() < 4 ? 1 : 2;
 
@@ -49,7 +50,7 @@ export async function writeAll(
 }
 
 /**
- * Returns the chunks without their first `bytes` bytes. It is needed because the system may write less than it was
+ * Returns the chunks without their first `bytes` bytes. It is needed because the system can write less than it was
  * given.
  */
 function skipBytes(chunks: readonly Uint8Array[], bytes: number): Uint8Array[] {
@@ -64,7 +65,7 @@ function skipBytes(chunks: readonly Uint8Array[], bytes: number): Uint8Array[] {
 
 const FLAGS: Readonly<Record<OpenMode, string>> = { existing: "r+", create: "wx+", reading: "r" };
 
-/** Only the owner may read the files, because logs and snapshots hold everything that the cluster stores. */
+/** Only the owner can read the files, because logs and snapshots hold everything that the cluster stores. */
 const FILE_MODE = 0o600;
 /** The option for `stat` that returns bigints, because inode numbers can exceed the safe integers. */
 export const EXACT = { bigint: true } as const;

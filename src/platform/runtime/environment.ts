@@ -1,6 +1,7 @@
 /**
- * The interfaces through which actors use clocks, timers, random numbers, sockets and files. Production passes the
- * implementations of this folder, the simulator passes deterministic ones. No other code has access to these things.
+ * The interfaces through which nodes and clients use clocks, timers, random numbers, sockets and files. Production
+ * passes the implementations of this folder, the simulator passes deterministic ones. Code that runs in the simulator
+ * must use only these interfaces.
  */
 
 import type { Channel } from "../security/admission.ts";
@@ -14,7 +15,8 @@ export interface Environment {
   readonly network: Network;
   readonly disk: Disk;
   /**
-   * The most heap memory that the process can use, in bytes. The default quota is derived from it. Default: no limit.
+   * The maximum heap memory that the process can use, in bytes. The default quota is derived from it. Default: no
+   * limit.
    */
   readonly memoryBytes?: number | undefined;
   /** Finds other hosts for the option `discover`. Default: the resolver of the operating system. */
@@ -37,13 +39,13 @@ export interface Environment {
 /**
  * Reports a failure to the operator of the process.
  *
- * @param kind warnings of the same kind share a rate limit. It may contain names from the program, but no text from a
- * client
+ * @param kind warnings of the same kind share a rate limit. It can contain names from the program, but must not contain
+ * text from a client
  * @param detail shown below the text, such as a stack trace
  */
 export type Warn = (kind: string, text: string, detail?: string) => void;
 
-/** The environment of a client, which has no disk: it may run in a browser. */
+/** The environment of a client, which has no disk: it might run in a browser. */
 export interface ClientEnvironment extends Omit<Environment, "disk" | "memoryBytes"> {
   /** Set by the client, and aborted when it is closed. This ends its calls, and the waits between retries. */
   readonly closed?: AbortSignal;
@@ -59,7 +61,7 @@ export interface ProgramThread {
 export interface Clock {
   /** Milliseconds, with fractions, since an arbitrary start. Never decreases. */
   nowMs(): number;
-  /** The time of day in whole milliseconds since 1970. It may jump in both directions. */
+  /** The time of day in whole milliseconds since 1970. It can jump in both directions. */
   timeMs(): number;
   /** Calls `fire` once, no earlier than after `delayMs`. */
   setTimer(delayMs: number, fire: () => void): Timer;
@@ -69,7 +71,10 @@ export interface Clock {
   readonly test?: TestClockHooks;
 }
 
-/** @internal The parts of a cluster tell `advanceTime` through these functions what it has to wait for, and to call. */
+/**
+ * @internal Through these functions, nodes and clients tell `advanceTime` what it has to wait for, and what it has to
+ * call.
+ */
 export interface TestClockHooks {
   /** The handler of a job, or the method of an actor, runs until this promise is settled. */
   trackHandler(ended: Promise<unknown>): void;
@@ -111,7 +116,7 @@ export interface Resolver {
 /** The beginning of the close reason of a connection that the host has refused. */
 export const NOTHING_LISTENS = "nothing listens there";
 
-/** The part of the WebSocket protocol (RFC 6455) that links use. */
+/** The part of the WebSocket protocol (RFC 6455) that Conclave uses. */
 export interface Network {
   /**
    * The longest time by which the runtime delays a new connection after earlier attempts have failed, as browsers do.
@@ -141,11 +146,14 @@ export interface ListenOptions extends SocketOptions {
   readonly url?: string | undefined;
   /** Connections from web pages of other origins are rejected with HTTP 403. */
   readonly allowedOrigins: readonly string[];
-  /** The most open WebSockets that have finished their handshake. Further connections are rejected with HTTP 503. */
+  /**
+   * The maximum number of open WebSockets that are authenticated (see `AcceptedSocket.endHandshake`). Further
+   * connections are rejected with HTTP 503.
+   */
   readonly maxConnections: number;
   /** A connection that sends more than this before `endHandshake` is called is closed. Default: unlimited. */
   readonly maxHandshakeBytes?: number;
-  /** How long a connection may take to become a WebSocket before it is broken. Default: 10,000 ms. */
+  /** The time limit for a connection's upgrade to a WebSocket. A slower connection is broken. Default: 10,000 ms. */
   readonly upgradeTimeoutMs?: number;
   /** The URL of the process begins with wss://, so it must be reached over TLS. */
   readonly isSecure?: boolean;
@@ -198,13 +206,16 @@ export interface Socket {
   send(message: Uint8Array): void;
   /** How many bytes were passed to `send` and not yet to the operating system. */
   readonly bufferedBytes: number;
-  /** The SHA-256 fingerprint of the server's certificate, once the connection is open. Missing without TLS, or if it is not known. */
+  /**
+   * The SHA-256 fingerprint of the server's certificate, once the connection is open. Missing without TLS, or if it is
+   * not known.
+   */
   readonly certificate?: string | undefined;
   /** See `Channel.isTrusted`. Known once the connection is open. */
   readonly isTrusted?: boolean | undefined;
-  /** Starts the closing handshake. */
+  /** Starts the WebSocket closing handshake. */
   close(code: number, reason: string): void;
-  /** Breaks the connection without a handshake. `onClose` follows. */
+  /** Breaks the connection without a closing handshake. `onClose` follows. */
   terminate(): void;
 }
 
@@ -233,11 +244,13 @@ export interface SocketHandlers {
   onMessage(message: Uint8Array): void;
   /** A text message was received. It is not delivered. */
   onText(): void;
-  /** Called exactly once, last. The code is 1006 if there was no closing handshake. */
+  /** Called exactly once. No other handler is called afterwards. The code is 1006 if there was no closing handshake. */
   onClose(code: number, reason: string): void;
 }
 
-/** `existing`: reads and writes an existing file. `create`: creates a new file. `reading`: only reads an existing file. */
+/**
+ * `existing`: reads and writes an existing file. `create`: creates a new file. `reading`: only reads an existing file.
+ */
 export type OpenMode = "existing" | "create" | "reading";
 
 /**

@@ -6,12 +6,14 @@ import { sleep } from "./abort.ts";
 import { standardClock } from "./clock.ts";
 import { isPermitted, requirePermissions } from "./permissions.ts";
 
-/** Only the owner may open a new folder. On Windows it has the permissions of its parent instead. */
+/** Only the owner can open a new folder. On Windows it has the permissions of its parent instead. */
 const FOLDER_MODE = 0o700;
 
 /** The errors of file systems that can't flush a folder, such as those that a virtual machine shares with its host. */
 const NO_FLUSH = ["EINVAL", "ENOTSUP"];
-/** Windows flushes a folder only on some file systems, and only if it is open for writing, which not all runtimes do. */
+/**
+ * Windows flushes a folder only on some file systems, and only if it is open for writing, which not all runtimes do.
+ */
 const NO_FLUSH_ON_WINDOWS = [...NO_FLUSH, "EPERM", "EACCES", "EISDIR", "EBADF"];
 
 /** The errors of Windows for a file that is open elsewhere, or deleted but still open. */

@@ -1,6 +1,6 @@
 /**
- * A map that all copies of the package in one thread share: bundlers and dev servers load a package more than once. It is a
- * property of `globalThis` only while it has entries.
+ * A map that all copies of the package in one thread share: bundlers and dev servers load a package more than once. It
+ * is a property of `globalThis` only while it has entries.
  */
 export class GlobalMap<Key, Value> {
   readonly #symbol: symbol;

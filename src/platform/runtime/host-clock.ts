@@ -21,8 +21,8 @@ export const hostClock: { readonly name: string; readonly stepMs: number; nowMs(
     : { name: "hrtime", stepMs: 1, nowMs: () => Number(getNanoseconds()) / 1e6 };
 
 /**
- * Returns an id of the host. Only Linux has a real id, so other systems use the host name. On Linux, the name is no
- * fallback, because containers on different hosts may have the same name.
+ * Returns an id of the host. Only Linux has a real id, so other systems use the host name. Linux does not fall back to
+ * the name, because containers on different hosts can have the same name.
  */
 export const findHostId = async (resolver: Resolver): Promise<string | null> =>
   (await resolver.getHostId()) ?? (process.platform === "linux" ? null : resolver.getHostName());

@@ -5,9 +5,11 @@
 import * as fsp from "node:fs/promises";
 import { isPermitted, readOptionalVariable, requirePermissions } from "./permissions.ts";
 
-/** Docker, Podman and Kubernetes create these. */
+/** Docker, Podman and Kubernetes create these paths in a container. */
 const CONTAINER_FILES = ["/.dockerenv", "/run/.containerenv", "/var/run/secrets/kubernetes.io"];
-/** Kubernetes, Amazon ECS, Cloud Run, Fly.io, Heroku, and Podman or systemd-nspawn set these. */
+/**
+ * Kubernetes, Amazon ECS, Cloud Run, Fly.io, Heroku, and Podman or systemd-nspawn set these variables in a container.
+ */
 const CONTAINER_VARIABLES = [
   "KUBERNETES_SERVICE_HOST",
   "ECS_CONTAINER_METADATA_URI_V4",

@@ -34,7 +34,9 @@ export interface HttpRequest {
   readonly isStream: boolean;
   /** Uses a separate pool of connections, so that the request does not wait behind ordinary requests. */
   readonly isUrgent?: boolean;
-  /** The time for the head of the response to arrive, from when the request gets a connection. Default: unlimited. */
+  /**
+   * The time limit for the head of the response, counted from when the request gets a connection. Default: unlimited.
+   */
   readonly answerTimeoutMs?: number;
 }
 
@@ -124,7 +126,7 @@ export class HttpClient {
     });
   }
 
-  /** Closes the connections without requests. */
+  /** Closes all pooled connections. Requests with `isStream` are not affected, because they use no pool. */
   close(): void {
     for (const agent of [this.#agents, this.#urgentAgents].flatMap(Object.values)) agent.destroy();
   }

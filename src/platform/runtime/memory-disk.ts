@@ -160,14 +160,14 @@ function rename(names: Map<string, Inode>, change: NameChange): void {
  * ```
  */
 export class MemoryDisk implements Disk {
-  /** Called after each operation that changes something. It may call `crash`. */
+  /** Called after each operation that changes something. The function can call `crash`. */
   onOperation: (operation: DiskOperation, path: string) => void = () => {};
   /**
    * Set this to slow operations down: each operation waits for the promise that this function returns. A sync covers
    * only what was written before the sync started.
    */
   delay: (operation: DiskOperation) => Promise<void> | null = () => null;
-  /** By how many bytes the files may grow before the disk is full. */
+  /** By how many bytes the files can grow before the disk is full. */
   freeBytes = Number.POSITIVE_INFINITY;
   /** While this is false, operations that need a file descriptor fail with EMFILE. */
   hasFreeDescriptors = true;
@@ -217,7 +217,7 @@ export class MemoryDisk implements Disk {
     return after;
   }
 
-  /** Returns the results of all possible crashes of the host now. */
+  /** Yields the result of `crash` for every useful combination of `CrashOptions`. */
   *everyCrash(): Generator<MemoryDisk> {
     for (let namesKept = 0; namesKept <= this.unsyncedNames; namesKept++) {
       for (let bytesKept = 0; bytesKept < this.unsyncedBytes; bytesKept++) {
@@ -391,7 +391,7 @@ export class MemoryDisk implements Disk {
     await gate?.open;
     await this.delay(operation);
     if (!this.hasFreeDescriptors && NEED_DESCRIPTOR.includes(operation)) throw systemError("EMFILE", path);
-    // Writes and syncs call `#fault` themselves, because they may have an effect before they fail.
+    // Writes and syncs call `#fault` themselves, because they can have an effect before they fail.
     if (operation === "write" || operation === "sync") return;
     const fault = this.#fault(operation);
     if (fault !== undefined) throw systemError(fault.code, path);
@@ -436,7 +436,7 @@ export class MemoryDisk implements Disk {
       sync: async (expectedPath) => {
         const covered = new Set(this.#changes.filter((change) => change.inode === inode));
         await begin("sync");
-        // Skip the changes that another sync has already made durable, because a later sync may have finished first.
+        // Skip the changes that another sync has already made durable, because a later sync might have finished first.
         const synced = this.#changes.filter((change) => covered.has(change));
         this.#changes = this.#changes.filter((change) => !covered.has(change));
         const fault = this.#fault("sync");

@@ -7,7 +7,10 @@ import { resourceLimits } from "node:worker_threads";
 import { isPermitted } from "./permissions.ts";
 
 const MiB = 1024 * 1024;
-/** The memory of a process beside its long-lived objects: the runtime, compiled code, buffers and new objects. */
+/**
+ * The memory that a process needs in addition to its long-lived objects: the runtime, compiled code, buffers and new
+ * objects.
+ */
 const RUNTIME_BYTES = 128 * MiB;
 /** V8's heap limit includes the space for new objects. By default, that takes less than this share. */
 const YOUNG_SHARE = 1 / 8;
@@ -19,7 +22,7 @@ const DENO_YOUNG_BYTES = 96 * MiB;
 
 const { Deno, Bun } = globalThis as { readonly Deno?: unknown; readonly Bun?: unknown };
 
-/** Returns the most bytes of long-lived objects that fit both into the heap and into the container or host. */
+/** Returns the maximum bytes of long-lived objects that fit both into the heap and into the container or host. */
 export const getMemoryLimit = (): number => Math.max(0, Math.min(getHeapLimit(), getHostLimit() - RUNTIME_BYTES));
 
 function getHeapLimit(): number {
@@ -30,7 +33,10 @@ function getHeapLimit(): number {
   return configuredMb === undefined ? limit * (1 - YOUNG_SHARE) : configuredMb * MiB;
 }
 
-/** Returns the limit with which Node was started. The last flag counts, and it also applies to worker threads. */
+/**
+ * Returns the limit with which Node was started. If the flag is repeated, its final value counts. The flag also applies
+ * to worker threads.
+ */
 function getOldSpaceMb(): number | undefined {
   const flags = [process.env["NODE_OPTIONS"], ...process.execArgv].join(" ");
   const flagMb = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1]);

@@ -20,17 +20,17 @@ type Item =
   | { readonly type: "message"; readonly message: Uint8Array }
   | { readonly type: "close"; readonly code: number; readonly reason: string };
 
-/** The close code of a connection that breaks. */
+/** The WebSocket close code for a connection that ends without a closing handshake (RFC 6455, section 7.4.1). */
 const ABNORMAL = 1006;
 const TOO_BIG = 1009;
-/** How long the other end may take to answer a closing handshake. */
+/** The time limit for the other end to answer a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
 
 /** One end of a connection. What it sends arrives in a later turn of the event loop, in order. */
 class SocketEnd {
   readonly #clock: Clock;
   readonly #maxMessageBytes: number;
-  /** While this returns true, sent items wait. */
+  /** Returns true during a simulated network partition. Sent items are then held back. */
   readonly #isCut: () => boolean;
   other: SocketEnd | null = null;
   handlers: Omit<SocketHandlers, "onOpen"> | null = null;
@@ -122,9 +122,9 @@ class SocketEnd {
 export interface MemoryConnection {
   /** The end of the side that has connected. */
   readonly socket: Socket;
-  /** Delivers the messages that have waited, after the connection was cut. */
+  /** Delivers the messages that were held back while the connection was cut. */
   wake(): void;
-  /** Closes both ends without a handshake. */
+  /** Closes both ends without a closing handshake. */
   breakOff(): void;
 }
 

@@ -22,12 +22,9 @@ import { withTls } from "./tls-front.ts";
 import { warn } from "./warning.ts";
 import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
 
-/**
- * How long a connection may take to request a WebSocket. Without this limit, idle connections would use up
- * `maxConnections`.
- */
+/** The time limit for a new connection to request a WebSocket. It keeps idle connections from staying open forever. */
 const UPGRADE_TIMEOUT_MS = 10_000;
-/** The most connections that have not finished their handshake, HTTP requests included. */
+/** The maximum number of connections that are not authenticated yet, including plain HTTP requests. */
 const MAX_STRANGERS = 1_000;
 
 /** RFC 6455, section 7.4.1. */
@@ -53,7 +50,7 @@ function acceptor(
     verifyClient: ({ req }, decide) => {
       const { origin } = req.headers;
       const admission = admit(options.security, channelOf(req));
-      // With `insecure`, skip the check of `Host` for programs, which may use any name, such as that of a service.
+      // With `insecure`, skip the check of `Host` for programs, which can use any name, such as that of a service.
       // Browsers are recognized by the header `Origin`.
       const hostDenial = options.security?.isInsecure && origin === undefined ? null : findHostDenial(req, options);
       if (origin !== undefined && !options.allowedOrigins.includes(origin)) decide(false, 403, "origin not allowed");
@@ -91,7 +88,7 @@ function acceptor(
     close: async (): Promise<void> => {
       const all = [...server.clients].map((socket) => new Promise((resolve) => void socket.once("close", resolve)));
       for (const socket of server.clients) socket.terminate();
-      // Do not wait for its callback, which uses `process.nextTick`. Fake timers may replace that function.
+      // Do not wait for its callback, which uses `process.nextTick`. Fake timers might replace that function.
       server.close();
       await Promise.all(all);
     },
@@ -99,7 +96,7 @@ function acceptor(
 }
 
 /**
- * Closes a connection that sends more than `maxBytes` during its handshake. Otherwise `ws` would buffer up to
+ * Closes a connection that sends more than `maxBytes` before it is authenticated. Otherwise `ws` would buffer up to
  * `maxMessageBytes` for each connection, which is too much for unauthenticated peers. Has no effect on Bun, whose
  * streams emit no data events.
  *
@@ -127,7 +124,7 @@ function countIncomplete(stream: Duplex, socket: WebSocket, add: (bytes: number)
     add(-bytes);
     bytes = 0;
   };
-  // Prepend the listener, so that it counts a chunk before `ws` reads it. The chunk may complete a message, which
+  // Prepend the listener, so that it counts a chunk before `ws` reads it. The chunk might complete a message, which
   // resets the count.
   stream.prependListener("data", (chunk: Uint8Array) => {
     bytes += chunk.byteLength;
@@ -142,7 +139,7 @@ function fingerprintOf(stream: TLSSocket): string | undefined {
   return certificate != null && "fingerprint256" in certificate ? String(certificate.fingerprint256) : undefined;
 }
 
-/** Listens on a port of its own. Accepts WebSockets at every path, because a proxy may change it. */
+/** Listens on a port of its own. Accepts WebSockets at every path, because a proxy might change the path. */
 async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
   if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `Invalid host ${REDACTED}. ${OTHER_HOST}`);
   const encryption = options.security?.encryption;
@@ -219,8 +216,8 @@ const addressOf = (server: NetServer): Partial<AddressInfo> => {
 };
 
 /**
- * The network of a node that shares the HTTP server of a program. The node accepts WebSockets at `path`, and has its pages below
- * it. All other requests remain the program's, and the program closes the server.
+ * The network of a node that shares the HTTP server of a program. The node accepts WebSockets at `path`, and has its
+ * pages below it. All other requests remain the program's, and the program closes the server.
  *
  * @param onClose called when the program closes the server. The connections stay open until its promise has resolved
  */
@@ -237,7 +234,7 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
       };
       const exposure = findProblem();
       if (exposure !== null) throw exposure;
-      // The program may listen later, or again at another address.
+      // The program might listen later, or again at another address.
       const warnIfExposed = (): void => {
         const problem = findProblem();
         if (problem !== null)

@@ -30,7 +30,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   }
   const admission = admit(options.security, channelOf(request));
   const isAdmitted = admission.type === "admitted";
-  // A page that needs no right may be requested without TLS, because the request contains no secret.
+  // A page that needs no right can be requested without TLS, because the request contains no secret.
   if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
     return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
   }

@@ -1,4 +1,6 @@
-/** The permissions of Deno, which asks at the terminal for each one that is missing. Other runtimes permit everything. */
+/**
+ * The permissions of Deno, which asks at the terminal for each one that is missing. Other runtimes permit everything.
+ */
 
 import { ConclaveError } from "../errors.ts";
 
@@ -16,7 +18,7 @@ const { Deno } = globalThis as { readonly Deno?: { readonly permissions: { query
 export const isPermitted = (permission: Permission): boolean =>
   Deno === undefined || Deno.permissions.querySync(permission).state === "granted";
 
-/** Returns an environment variable; undefined if it is not set, or if the program may not read it. */
+/** Returns an environment variable; undefined if it is not set, or if the program is not permitted to read it. */
 export const readOptionalVariable = (variable: string): string | undefined =>
   isPermitted({ name: "env", variable }) ? globalThis.process?.env[variable] : undefined;
 

@@ -7,7 +7,7 @@ import { isPermitted } from "./permissions.ts";
 const host = isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : "unknown host";
 
 /**
- * Only an absolute path is the program's file. After `node -e`, `argv[1]` is an argument instead, which may be a
+ * Only an absolute path is the program's file. After `node -e`, `argv[1]` is an argument instead, which might be a
  * secret.
  */
 const [, file = ""] = process.argv;

@@ -44,5 +44,8 @@ export const realEnvironment: Environment = {
 
 let last: { readonly variables: string; readonly security: Security | undefined } | undefined;
 
-/** True if NODE_ENV is "production". False if the program may not read it, as on Deno without the permission. */
+/**
+ * True if NODE_ENV is "production". False if the program is not permitted to read the variable, as on Deno without the
+ * permission.
+ */
 export const isProduction = (): boolean => readOptionalVariable("NODE_ENV") === "production";

@@ -230,7 +230,7 @@ function wrapMethod<Args extends unknown[]>(
   wrapper: (callOriginal: () => unknown, ...args: Args) => unknown,
 ): () => void {
   const own = Object.hasOwn(target, name) ? Reflect.get(target, name) : undefined;
-  // The prototype is read at each call, because tracing packages may change it later.
+  // The prototype is read at each call, because tracing packages might change it later.
   const wrapped = (...args: Args): unknown =>
     wrapper(() => (own ?? Object.getPrototypeOf(target)[name]).apply(target, args), ...args);
   if (name in target) Reflect.set(target, name, wrapped);

@@ -1,5 +1,5 @@
 /**
- * Runs actions at the signals that end a process, and at its exit. The actions may delay the end, but the process still
+ * Runs actions at the signals that end a process, and at its exit. The actions can delay the end, but the process still
  * ends by the same signal.
  */
 
@@ -22,15 +22,17 @@ export interface StopActions {
 }
 
 /**
- * The longest time by which the end of the process is delayed. It is longer than a replica tries to leave, and shorter
- * than the 30 s that Kubernetes and ECS wait.
+ * The longest time by which the end of the process is delayed. It is longer than the time for which a replica tries to
+ * give its vote away, and shorter than the 30 s after which Kubernetes and ECS kill a process.
  */
 export const MAX_STOP_MS = 25_000;
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 type Signal = (typeof SIGNALS)[number];
 
-/** Calls one of the actions at each SIGTERM and SIGINT, and at the exit. Returns a function that removes the listeners. */
+/**
+ * Calls one of the actions at each SIGTERM and SIGINT, and at the exit. Returns a function that removes the listeners.
+ */
 export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): () => void {
   let isListening = true;
   const listeners = SIGNALS.map((signal) => {
@@ -78,7 +80,7 @@ export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): ()
 }
 
 /**
- * Keeps a signal from ending the process until the returned function is called. A listener may remove itself and send
+ * Keeps a signal from ending the process until the returned function is called. A listener might remove itself and send
  * the signal again, so this adds an empty listener when the last one is removed. It does not work on Bun, which does
  * not report the removal.
  */

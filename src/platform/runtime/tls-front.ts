@@ -22,10 +22,10 @@ const UPGRADE_REQUIRED = [
 ].join("\r\n");
 
 /**
- * Returns a server that decrypts connections and passes them to `http`, which does not listen itself. Plain text is passed on if
- * `encryption` allows it, and otherwise answered with HTTP 426.
+ * Returns a server that decrypts connections and passes them to `http`, which does not listen itself. Plain text is
+ * passed on if `encryption` allows it, and otherwise answered with HTTP 426.
  *
- * @param timeoutMs how long a connection may take until its first request. Bun's own timeouts do not apply here
+ * @param timeoutMs the time limit for a connection's first request. Bun's own timeouts do not apply here
  */
 export function withTls(http: HttpServer, encryption: Encryption, timeoutMs: number): Server {
   const { requestsCertificates = false, allowsPlainText } = encryption;

@@ -1,7 +1,8 @@
 /** The tracing channels of `node:diagnostics_channel`. They do not exist in browsers. */
 
 /**
- * The context objects of the tracing channels, by the name of the channel. They contain names and keys, and never values.
+ * The context objects of the tracing channels, by the name of the channel. They contain names and keys, and never
+ * values.
  */
 export interface TraceContexts {
   /** A command, from its call to its result. */
@@ -17,8 +18,8 @@ export interface TraceContexts {
     /** The index of the log entry whose result the client received. */
     index?: number;
     /**
-     * A W3C `traceparent`. A subscriber to `start` may set it. It is then stored in the log with the command, and each replica
-     * publishes `conclave.apply`.
+     * A W3C `traceparent`. A subscriber to `start` can set it. It is then stored in the log with the command, and each
+     * replica publishes `conclave.apply`.
      */
     traceparent?: string;
   };
@@ -29,7 +30,10 @@ export interface TraceContexts {
     readonly keys: readonly string[];
     readonly consistency: "linearizable" | "lease" | "stale";
   };
-  /** A lock, a permit of a semaphore, or the leadership of an election. There is one event for waiting, and one for holding it. */
+  /**
+   * A lock, a permit of a semaphore, or the leadership of an election. There is one event for waiting, and one for
+   * holding it.
+   */
   readonly "conclave.lock": {
     readonly phase: "wait" | "hold";
     /** The name and the kind, such as "invoices:lock". */
@@ -43,7 +47,7 @@ export interface TraceContexts {
     readonly attempt: number;
     /** The W3C `traceparent` of the command that has added the job, if it had one. */
     readonly traceparent?: string;
-    /** A subscriber to `start` may set it, to run the function of a worker within a context of its own. */
+    /** A subscriber to `start` can set it, to run the function of a worker within a context of its own. */
     around?: <T>(run: () => T) => T;
   };
   /**
@@ -55,9 +59,11 @@ export interface TraceContexts {
     /** The type and the id of the actor, such as "room/lobby". */
     readonly name: string;
     readonly method: string;
-    /** A W3C `traceparent`. A subscriber to `start` of the call may set it, and the process of the actor receives it. */
+    /**
+     * A W3C `traceparent`. A subscriber to `start` of the call can set it, and the process of the actor receives it.
+     */
     traceparent: string | null;
-    /** A subscriber to `start` may set it, to run the method within a context of its own. */
+    /** A subscriber to `start` can set it, to run the method within a context of its own. */
     around?: <T>(run: () => T) => T;
   };
   /** A replica applies a command that has a `traceparent`. This event is synchronous. */
@@ -81,7 +87,7 @@ export interface TraceContexts {
 const diagnostics = globalThis.process?.getBuiltinModule?.("node:diagnostics_channel");
 const EVENTS = ["start", "end", "asyncStart", "asyncEnd", "error"] as const;
 
-/** Receives the context object of an operation. If that has failed, the object contains the error. */
+/** Receives the context object of an operation. If the operation has failed, the object contains the error. */
 type Subscriber<Context> = (context: Context & { readonly error?: unknown }) => void;
 
 /** A tracing channel. In browsers it has no subscribers. */
@@ -100,7 +106,7 @@ export class TracingChannel<Context extends object> {
     return channel.hasSubscribers ?? EVENTS.some((event) => channel[event].hasSubscribers);
   }
 
-  /** Runs an asynchronous function. Its result is not published, because it may contain values. */
+  /** Runs an asynchronous function. Its result is not published, because it might contain the program's data. */
   trace<T>(context: Context, run: () => Promise<T>): Promise<T> {
     const channel = this.#channel;
     if (channel === undefined || !this.hasSubscribers) return run();

@@ -5,10 +5,10 @@ import { standardClock } from "./clock.ts";
 import { shortened } from "./close-reason.ts";
 import type { Socket, SocketHandlers, Timer } from "./environment.ts";
 
-/** Compression costs more than links gain from it, and binary frames hold no text to validate. */
+/** Compression costs more than it gains for Conclave's messages, and binary frames hold no text to validate. */
 export const SOCKET_OPTIONS = { perMessageDeflate: false, skipUTF8Validation: true } as const;
 
-/** How long the other side may take to answer a closing handshake. */
+/** The time limit for the other side to answer a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
 
 /** RFC 6455, section 7.4.1. */

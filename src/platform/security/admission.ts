@@ -1,6 +1,6 @@
 /**
- * Decides for each incoming connection whether it is admitted, and how it must authenticate. Links and HTTP pages get
- * their `Verifier` from `admit`. Only this file grants rights to a connection that has no secret.
+ * Decides for each incoming connection whether it is admitted, and how it must authenticate. WebSocket connections and
+ * HTTP pages get their `Verifier` from `admit`. Only this file grants rights to a connection that has no secret.
  */
 
 import { ConclaveError } from "../errors.ts";
@@ -33,7 +33,7 @@ export const IN_PROCESS: Channel = { address: null, isLoopback: true, isForwarde
 
 export type AdmissionResult =
   | { readonly type: "admitted"; readonly verifier: Verifier }
-  /** `plain-text` rejects only this unencrypted connection. The peer may connect again with TLS. */
+  /** `plain-text` rejects only this unencrypted connection. The peer can connect again with TLS. */
   | { readonly type: "forbidden" | "plain-text"; readonly reason: string };
 
 /** @param security undefined if the process has no secret, and no other security option */

@@ -1,8 +1,8 @@
 /**
- * Authentication in the handshake of a link. The dialer is the side that opens the connection, and the acceptor is the
- * side that listens. First the acceptor proves that it is a node of the cluster. Then the dialer proves which secret it
- * has. Both proofs cover everything that was exchanged, so an attacker in between can't change or reuse any part of the
- * exchange.
+ * Authentication in the first messages (the handshake) of a connection. The dialer is the side that opens the
+ * connection, and the acceptor is the side that listens. First the acceptor proves that it is a node of the cluster.
+ * Then the dialer proves which secret it has. Both proofs cover everything that was exchanged, so an attacker in
+ * between can't change or reuse any part of the exchange.
  */
 
 import type { Identity } from "./rights.ts";
@@ -12,9 +12,9 @@ export const MAX_SECRET_LENGTH = 15 * 1024;
 
 /** The data that both sides have exchanged before a proof, which covers all of it. */
 export interface Exchange {
-  /** The hello of the dialer, with its offer. */
+  /** The dialer's first message (its hello), including the result of `offer`. */
   readonly dialerHello: Uint8Array;
-  /** The hello of the acceptor, without its answer. */
+  /** The acceptor's first message, without the result of `answer`. */
   readonly acceptorHello: Uint8Array;
   /** The SHA-256 fingerprint of the server's certificate; null without TLS, or if this side does not know it. */
   readonly certificate: string | null;
@@ -22,7 +22,7 @@ export interface Exchange {
 
 /** The dialer's side. `prove` throws a ConclaveError, such as `WRONG_SECRET`, if the acceptor is not a node. */
 export interface Authenticator {
-  /** True if the next connection may use a new token, so that a rejection of the current token is not final. */
+  /** True if the next connection might use a new token, so that a rejection of the current token is not final. */
   readonly canChange?: boolean;
   /** Returns the authentication data for the dialer's hello message. */
   offer(): Uint8Array;

@@ -18,7 +18,7 @@ export class CertificateFiles {
   #certificate: ServerCertificate | null;
   #authorities: readonly string[];
   #checkedMs = performance.now();
-  /** The number of checks that have failed since the files were last read. */
+  /** The number of checks that have failed since the files were last read successfully. */
   #failures = 0;
 
   /** @throws ConclaveError `INVALID_ARGUMENT`, `SECRET_INVALID` */
@@ -65,7 +65,7 @@ export class CertificateFiles {
 }
 
 /**
- * Returns why the option `tls` can't take effect. The text never quotes a value, because a user may have passed the
+ * Returns why the option `tls` can't take effect. The text never quotes a value, because a user might have passed the
  * private key instead of its path.
  */
 function findProblem({ cert, key, ca, requestCertificates }: TlsFiles): string | null {

@@ -1,6 +1,6 @@
 /**
- * X.509 certificates for the links between nodes, created in memory when a process starts (RFC 5280). The authority's key is
- * derived from the cluster's secret, so nodes trust each other's certificates without any files.
+ * X.509 certificates for the connections between nodes, created in memory when a process starts (RFC 5280). The
+ * authority's key is derived from the cluster's secret, so nodes trust each other's certificates without any files.
  *
  * No library is used, because this takes about a hundred lines, while the libraries add 228 to 363 KB. Tests check the
  * results with OpenSSL.
@@ -29,7 +29,7 @@ const TRUE = der(0x01, Buffer.from([0xff]));
 
 const ECDSA_WITH_SHA256 = sequence(objectId("2a8648ce3d040302"));
 const P256 = sequence(objectId("2a8648ce3d0201"), objectId("2a8648ce3d030107"));
-/** Certificates are valid from 1970 to 9999, because the cluster's secret does not expire, and clocks may be wrong. */
+/** Certificates are valid from 1970 to 9999, because the cluster's secret does not expire, and clocks can be wrong. */
 const VALIDITY = sequence(der(0x17, Buffer.from("700101000000Z")), der(0x18, Buffer.from("99991231235959Z")));
 
 const nameOf = (text: string): Buffer =>
@@ -120,7 +120,7 @@ export function authorityCertificate(authority: CertificateAuthority): string {
  * Creates a key pair and its certificate for this process. Returns null if it has no authority's private key.
  *
  * @param authorities the first authority signs the certificate. Each further authority cross-signs the first, because
- * clients may trust only an older authority
+ * clients might trust only an older authority
  */
 export function createServerCertificate([
   authority,

@@ -22,9 +22,10 @@ export interface SecurityOptions {
    * restart every node with `[old, new]`, then with `[new, old]`, and then with `[new]`. To add the first secret or
    * remove the last one in the same way, use "none" in place of the missing secret.
    *
-   * Default: the environment variable CONCLAVE_SECRET, which may list several secrets with commas, or the content of
+   * Default: the environment variable CONCLAVE_SECRET, which can list several secrets with commas, or the content of
    * the file that CONCLAVE_SECRET_FILE names. Without a secret, or with "none" in the list, every connection has all
-   * rights, so the process only accepts connections from its own host.
+   * rights, so the process only accepts connections from its own host, unless `insecure` or `tls.requestCertificates`
+   * is set.
    */
   readonly secret?: string | readonly string[] | undefined;
   /**
@@ -43,8 +44,8 @@ export interface SecurityOptions {
    */
   readonly insecure?: boolean | undefined;
   /**
-   * Checks a token that Conclave has not issued, for example a session token of your users. Returns what the sender may
-   * do, or null if the token is not valid.
+   * Checks a token that Conclave has not issued, for example a session token of your users. Returns what the sender is
+   * allowed to do, or null if the token is not valid.
    */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }

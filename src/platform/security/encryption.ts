@@ -42,7 +42,9 @@ export interface TlsFiles {
   readonly key?: string;
   /** The certificate of the certificate authority. Not needed if the runtime already trusts that authority. */
   readonly ca?: string;
-  /** Only accepts connections from processes that have a certificate of the authority, too (mutual TLS). Default: false. */
+  /**
+   * Only accepts connections from processes that have a certificate of the authority, too (mutual TLS). Default: false.
+   */
   readonly requestCertificates?: boolean;
 }
 

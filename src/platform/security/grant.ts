@@ -59,7 +59,7 @@ export function identityOf(grants: readonly Grant[]): Identity {
   return { right, grants, caller: account ?? subject, account, secretIds: grants.flatMap(({ id }) => id ?? []) };
 }
 
-/** Returns why one of the grants may not name its subject, or null if all subjects are allowed. */
+/** Returns why one of the grants is not allowed to name its subject, or null if all subjects are allowed. */
 export function findForgedSubject(grants: readonly Grant[]): string | null {
   const first = grants.findIndex(({ subject }) => subject !== undefined);
   const subject = grants[first]?.subject;

@@ -17,11 +17,11 @@ export const REDACTED = "(not shown: it may have a password or secret)";
 
 export const mayHaveSecret = (text: string): boolean => SIGNS_OF_SECRETS.some((sign) => sign.test(text));
 
-/** Returns the text for an error message, or a placeholder if the text may contain a secret. */
+/** Returns the text for an error message, or a placeholder if the text might contain a secret. */
 export const redact = (text: string): string => (mayHaveSecret(text) ? REDACTED : text);
 
 /**
- * Whether a parser may take a part of the password in a URL for something else, such as the host, the path or a
+ * Whether a parser might take a part of the password in a URL for something else, such as the host, the path or a
  * parameter. The password could then leak, because errors of drivers, name servers and databases quote these parts.
  */
 export function mayMisreadPassword(url: string): boolean {
@@ -29,7 +29,8 @@ export function mayMisreadPassword(url: string): boolean {
   const [, rest = url] = /^[\w+]+:\/\/(?:[^:=/?#]*(?::[^/?#]*)?@)?(.*)$/s.exec(url) ?? [];
   const [place = ""] = rest.split("?", 1);
   const parameters = rest.slice(place.length + 1).split("&");
-  // Only a last `password` parameter is safe, because any parameter after it may really be a part of the password.
+  // A `password` parameter is safe only at the end, because any parameter after it might really be a part of the
+  // password.
   if (parameters.at(-1)?.startsWith("password=")) parameters.pop();
   return rest.includes("@") || [place, ...parameters].some(mayHaveSecret);
 }

@@ -1,4 +1,4 @@
-/** The rights that messages require, and the rights of the process at the other end of a link. */
+/** The rights that messages require, and the rights of the process at the other end of a connection. */
 
 import { shorten } from "../errors.ts";
 
@@ -21,7 +21,7 @@ interface Typed {
 /** The right that each type of message requires. A type without a right does not compile. */
 export type Rights<Message extends Typed> = Readonly<Record<Message["type"], Right>>;
 
-/** Says what a derived secret or token may do. */
+/** Says what a derived secret or token is allowed to do. */
 export interface Grant {
   /**
    * `read` allows queries and watches. `write` also allows commands, locks and every other change of the state. `admin`
@@ -36,10 +36,10 @@ export interface Grant {
    */
   readonly subject?: string;
   /**
-   * The names that the secret may use, by feature or state machine and by verb:
-   * `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list in place of the verbs stands for `read` and `write`.
-   * A name that ends with "/" allows all names that begin with it, and "" allows all names. `keys` is the key-value
-   * store. Default: nothing is allowed.
+   * The names that the secret is allowed to use, by feature or state machine and by verb: `{ queues: { write: ["mail"],
+   * take: ["reports/"] } }`. A list in place of the verbs stands for `read` and `write`. A name that ends with "/"
+   * allows all names that begin with it, and "" allows all names. `keys` is the key-value store. Default: nothing is
+   * allowed.
    */
   readonly allow?: "all" | Readonly<Record<string, readonly string[] | Readonly<Record<string, readonly string[]>>>>;
   /** The time of day, in milliseconds since 1970, at which the secret expires. Default: never. */
@@ -54,8 +54,8 @@ export interface Principal {
    */
   readonly caller: string | null;
   /**
-   * Equal to `caller` if the secret is limited, and otherwise null. All secrets of an account share one part of each
-   * limit, see `shares.ts`.
+   * Equal to `caller` if the secret is limited, and otherwise null. All secrets with the same account together get one
+   * share of each limit, see `shares.ts`.
    */
   readonly account: string | null;
   /**
@@ -65,7 +65,7 @@ export interface Principal {
   readonly secretIds: readonly string[];
 }
 
-/** The process at the other end of a link. */
+/** The process at the other end of a connection. */
 export interface Identity extends Principal {
   readonly right: Right;
   /**
@@ -78,7 +78,9 @@ export interface Identity extends Principal {
 /** The identity of a node, and of every process in a cluster that has no secret. */
 export const UNRESTRICTED: Identity = { right: "node", grants: [], caller: null, account: null, secretIds: [] };
 
-/** Entries of `allow` that are not state machines. These four names are reserved, so no machine can have them. */
+/**
+ * The keys of `Grant.allow` that are not state machines. These four names are reserved, so no machine can have them.
+ */
 export const KEY_VALUE_STORE = "keys";
 export const TOPICS = "topics";
 export const METRICS = "metrics";
@@ -86,7 +88,9 @@ export const SUBJECTS = "subjects";
 
 /** A part of the state that a message reads or changes. */
 export interface Scope {
-  /** The entry of `allow`, such as "queues". Null stands for the whole cluster, which no limited secret may touch. */
+  /**
+   * The key in `Grant.allow`, such as "queues". Null stands for the whole cluster, which limited secrets can't access.
+   */
   readonly machine: string | null;
   /** A secret must allow one of these verbs. If the list is empty, any verb is enough. */
   readonly verbs: readonly string[];
@@ -142,12 +146,12 @@ export function findMissingRight(identity: Identity, required: Right): string | 
   return `This requires the right "${required}", and the secret is limited, with the right "${right}".`;
 }
 
-/** The most characters of a name that an error or a log repeats. */
+/** The maximum length of a name that is quoted in an error or a log. */
 const MAX_QUOTED_LENGTH = 100;
 
 const quote = (name: string): string => JSON.stringify(shorten(name, MAX_QUOTED_LENGTH));
 
-/** Returns why a process may not touch one of the scopes, or null if it may touch all. */
+/** Returns why a process is not allowed to access one of the scopes, or null if all scopes are allowed. */
 export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: Iterable<Scope>): string | null {
   for (const scope of scopes) {
     if (grants.every((grant) => allows(grant, scope))) continue;

@@ -1,4 +1,6 @@
-/** Authentication with secrets, on Node, Deno and Bun. Browsers have access tokens instead (`token-authenticator.ts`). */
+/**
+ * Authentication with secrets, on Node, Deno and Bun. Browsers have access tokens instead (`token-authenticator.ts`).
+ */
 
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
@@ -22,7 +24,7 @@ export interface SecretAuthenticatorOptions {
   readonly timeMs?: (() => number) | undefined;
   /** Checks a token that was not created by this cluster. Returns null if it is not valid. */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
-  /** The ids of revoked secrets. The owner of the set may add ids at any time. */
+  /** The ids of revoked secrets. The owner of the set can add ids at any time. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
 }
 

@@ -8,7 +8,7 @@ import { ConclaveError } from "../errors.ts";
 /**
  * Returns the content of the file that an option or variable names.
  *
- * @throws ConclaveError `SECRET_INVALID`, without the path, because a user may have passed the secret instead of its
+ * @throws ConclaveError `SECRET_INVALID`, without the path, because a user might have passed the secret instead of its
  * path
  */
 export type SecretReader = (path: string, source: string) => string;
@@ -22,7 +22,7 @@ export const readSecretFile: SecretReader = (path, source) => {
   }
 };
 
-/** Reads files without blocking the thread, and returns a reader that knows only these. Never rejects. */
+/** Reads files without blocking the thread, and returns a reader that knows only these files. Never rejects. */
 export async function loadSecretFiles(paths: readonly (string | undefined)[]): Promise<SecretReader> {
   const results = new Map<string, unknown>();
   for (const path of paths)

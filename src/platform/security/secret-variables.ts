@@ -45,7 +45,11 @@ export function readSecrets(read = readSecretFile): string[] {
 /** Returns the secret that the process uses: the first of `readSecrets`. @throws ConclaveError `SECRET_INVALID` */
 export const readOwnSecret = (): string | undefined => readSecrets().find((secret) => secret !== NO_SECRET);
 
-/** Returns CONCLAVE_SECRET and CONCLAVE_SECRET_FILE. @throws ConclaveError `SECRET_INVALID` if the program may not read them */
+/**
+ * Returns CONCLAVE_SECRET and CONCLAVE_SECRET_FILE.
+ *
+ * @throws ConclaveError `SECRET_INVALID` if the program is not permitted to read them
+ */
 export function readSecretVariables(): readonly [text: string | undefined, file: string | undefined] {
   try {
     return [process.env["CONCLAVE_SECRET"], process.env["CONCLAVE_SECRET_FILE"]];

@@ -1,7 +1,7 @@
 /**
- * Secrets. The cluster's secret is 32 random bytes, which only nodes and directories have. Weaker secrets are derived
- * from it, and from each other. Each derivation adds a grant, which restricts the secret further. Nodes compute the
- * bytes of a derived secret from its grants, so they need no list of secrets.
+ * Secrets. The cluster's secret is 32 random bytes, which only nodes and directories (name servers) have. Weaker
+ * secrets are derived from it, and from each other. Each derivation adds a grant, which restricts the secret further.
+ * Nodes compute the bytes of a derived secret from its grants, so they need no list of secrets.
  *
  *     bytes of the cluster   --HKDF-->  authority, a key pair: signs the handshakes and certificates of nodes
  *                            --HKDF-->  proof of nodes
@@ -25,7 +25,10 @@ export const INVITATION_PREFIX = "conclave-invitation-";
 /** The longest chain of secrets that are derived from each other. */
 export const MAX_GRANTS = 8;
 
-/** The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not pose as one. */
+/**
+ * The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not
+ * pose as one.
+ */
 export interface Authority {
   /** Identifies the secret of the cluster. It is not confidential. */
   readonly id: string;
@@ -59,7 +62,10 @@ export function createSecret(...rest: []): string {
   return CLUSTER_PREFIX + randomBytes(SECRET_BYTES).toString("base64url");
 }
 
-/** Whether a text is meant to be a secret of Conclave, and not a token of another issuer. It may be malformed. */
+/**
+ * Whether a text is meant to be a secret of Conclave, and not a token of another issuer. The secret might still be
+ * malformed.
+ */
 export const hasSecretPrefix = (text: string): boolean =>
   [CLUSTER_PREFIX, ACCESS_PREFIX, INVITATION_PREFIX].some((prefix) => text.includes(prefix));
 
@@ -130,7 +136,7 @@ function parseAccessSecret(text: string): Secret | string {
   }
 }
 
-/** Returns a new secret that may do only what both the given secret and the grant allow. */
+/** Returns a new secret that is allowed to do only what both the given secret and the grant allow. */
 export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant): string {
   if (grants.length === MAX_GRANTS) {
     throw invalidArgument(`This secret was derived ${MAX_GRANTS} times, which is the maximum.`);

@@ -9,7 +9,7 @@ import type { Grant } from "./rights.ts";
 export const REJECTION_CODES = { SECRET_REQUIRED: 4008, WRONG_SECRET: 4009, SECRET_EXPIRED: 4010 } as const;
 export type RejectionCode = keyof typeof REJECTION_CODES;
 
-/** The reason with which a node closes the link of a secret that was revoked. */
+/** The reason with which a node closes a connection whose secret was revoked. */
 export const REVOKED = "the secret was revoked";
 
 export const isRejectionCode = (code: string): code is RejectionCode => Object.hasOwn(REJECTION_CODES, code);

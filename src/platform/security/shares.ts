@@ -1,29 +1,42 @@
 /**
- * Divides a limit among accounts, which are the holders of limited secrets. Together they get 75 % of it, and the rest
- * stays for nodes and programs with unlimited secrets. One account gets 10 % of the room that the other accounts leave
- * (dynamic thresholds: Choudhury and Hahne, 1998), so a new account finds room until dozens have used up their shares.
+ * Divides a limit among accounts. An account identifies a client with a limited secret, such as a user with an access
+ * token. All accounts together get 75 % of the limit, and the rest stays for nodes and programs with unlimited secrets.
+ * One account gets 10 % of the room that the other accounts leave (dynamic thresholds: Choudhury and Hahne, 1998), so a
+ * new account finds room until dozens have used up their shares.
  */
 
 import type { Clock } from "../runtime/environment.ts";
 
 const ALL_ACCOUNTS_SHARE = 0.75;
 const ACCOUNT_SHARE = 0.1;
-/** The share of the time that a process spends on one account, and how much an idle account can spend at once. */
+/**
+ * The maximum share of a process's time that one account gets, and the work that an account can use at once after it
+ * was idle.
+ */
 export const TIME_SHARE = 1 / 4;
 const BURST_MS = 250;
-/** The most that one piece of work costs. It may have taken longer because the process was paused. */
+/**
+ * The maximum time that is charged for one piece of work. A longer duration might only mean that the process was
+ * paused.
+ */
 const MAX_WORK_MS = 500;
-/** For the work that can't be measured, such as that of the disk and of the receivers of a message. */
+/**
+ * Converts bytes to time in a `TimeShare`, for work that can't be measured, such as the work of the disk and of a
+ * message's receivers.
+ */
 export const HANDLED_BYTES_PER_MS = 32 * 1024;
-/** For the work to receive or to send a message. */
+/** Converts bytes to time in a `TimeShare`, for the work of receiving or sending a message. */
 export const SOCKET_BYTES_PER_MS = 256 * 1024;
 
-/** Counts how much of one resource each account uses. The account null, of unlimited secrets, is not counted. */
+/**
+ * Counts how much of one resource each account uses. Clients with unlimited secrets have the account null, and are not
+ * counted.
+ */
 export class Shares {
   readonly #used = new Map<string, number>();
   #total = 0;
 
-  /** The use of all accounts. */
+  /** The amount that all accounts use together. */
   get total(): number {
     return this.#total;
   }
@@ -33,7 +46,7 @@ export class Shares {
   }
 
   /**
-   * Returns how much more of a limit an account may use; 0 or less if it has used up its share.
+   * Returns how much more of a limit an account is allowed to use; 0 or less if it has used up its share.
    *
    * @param allShare the share of the limit for all accounts together
    */
@@ -56,7 +69,7 @@ export class Shares {
 /** The time that a process has worked for one account: a token bucket. */
 export class TimeShare {
   readonly #clock: Clock;
-  /** The time at which the work so far has used no more than the share. */
+  /** The time (`clock.nowMs`) from which the work so far is within the account's share. */
   #paidMs = Number.NEGATIVE_INFINITY;
 
   constructor(clock: Clock) {
@@ -68,7 +81,7 @@ export class TimeShare {
     this.#paidMs = fromMs + Math.min(workMs, MAX_WORK_MS) / TIME_SHARE;
   }
 
-  /** The time for which the process must not work for the account; 0 or less if it may. */
+  /** The time for which the process must not work for the account; 0 or less if there is no need to wait. */
   get waitMs(): number {
     return this.#paidMs - this.#clock.nowMs();
   }

@@ -25,7 +25,7 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /**
-   * Fetches a new token after a failed connection, because the new token may name a certificate authority that this
+   * Fetches a new token after a failed connection, because the new token might name a certificate authority that this
    * process does not trust yet.
    */
   refresh(): void {

@@ -19,7 +19,7 @@ type Message =
   | { readonly name: string; readonly args: readonly unknown[]; readonly id?: number }
   | { readonly id: number; readonly result?: unknown; readonly error?: SentError };
 
-/** Bounds the calls that wait while the other thread is blocked. */
+/** The maximum number of unanswered calls of `ask`. It bounds the memory while the other thread is blocked. */
 const MAX_CALLS = 10_000;
 const MAX_CAUSES = 4;
 
@@ -53,7 +53,7 @@ export class Bridge<Remote extends Functions> {
   /**
    * Returns the listener for the messages of the port.
    *
-   * @param functions the functions that the other thread may call
+   * @param functions the functions that the other thread can call
    */
   serve(functions: Functions): (message: Message) => void {
     return (message) => {

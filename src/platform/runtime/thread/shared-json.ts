@@ -35,7 +35,7 @@ export class SharedJson<T> {
       if (writes === this.#last?.writes) return this.#last.value;
       const start = (writes & 1) * SLOT_BYTES;
       const text = this.#bytes.toString("utf8", start, start + Atomics.load(this.#header, 1 + (writes & 1)));
-      // Retry if another write has finished, because the write after that may already have begun to overwrite this
+      // Retry if another write has finished, because the write after that might already have begun to overwrite this
       // slot.
       if (Atomics.load(this.#header, 0) !== writes) continue;
       this.#last = { writes, value: JSON.parse(text) };

@@ -19,7 +19,7 @@ export type SocketFunctions = {
 
 type Handlers = Omit<SocketHandlers, "onOpen">;
 
-/** The close code of a connection that breaks. */
+/** The WebSocket close code for a connection that ends without a closing handshake (RFC 6455, section 7.4.1). */
 const ABNORMAL = 1006;
 
 export class ThreadSockets {
@@ -76,7 +76,7 @@ export class ThreadSockets {
         const isView = message.byteLength < message.buffer.byteLength;
         this.#bridge.tell("receive", id, isView ? new Uint8Array(message) : message);
       },
-      // The link limits these bytes, as it does for a real socket whose peer does not read.
+      // `maxSendBufferBytes` limits these bytes, as it does for a real socket whose peer does not read.
       get bufferedBytes() {
         return Atomics.load(outgoing, 0);
       },

@@ -12,17 +12,21 @@ import { isPermitted } from "../permissions.ts";
 export const threads = { isDefault: true };
 
 /**
- * The flags of Node that the node's thread inherits. Other flags are dropped, because they may load the program's code.
+ * The flags of Node that the node's thread inherits. Other flags are dropped, because they might load the program's
+ * code.
  */
 const PASSED_FLAG = /^--(tls-m(in|ax)-|dns-result-order=)/;
 
 const IS_DENO = "Deno" in globalThis;
 
-/** @throws Error if the file is missing, as in a bundle, or if the process may not read it or start a thread */
+/**
+ * @throws Error if the file is missing, as in a bundle, or if the process is not permitted to read it or to start a
+ * thread
+ */
 export async function checkThread(file: string): Promise<void> {
   if (IS_DENO && cluster.isWorker) throw new Error("on Deno, a thread fails in a worker of node:cluster");
-  // A thread with other flags would escape the permission model, and a thread with the same flags may not flush files
-  // synchronously.
+  // A thread with other flags would escape the permission model, and a thread with the same flags is not permitted to
+  // flush files synchronously.
   if (!IS_DENO && process.permission !== undefined) throw new Error("Node runs with its permission model");
   if (!isPermitted({ name: "read", path: file })) throw new Error(`Deno needs --allow-read for ${file}`);
   // Check that the file exists, because Deno would print an error if the thread failed to load it.
