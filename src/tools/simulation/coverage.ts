@@ -35,7 +35,7 @@ export const NO_COVERAGE = {
   /** Grants that ended before their clients released them. */
   grantsLost: 0,
   timersFired: 0,
-  /** Commands for which the quota had no room. */
+  /** Commands that were rejected because the memory quota had no room for them. */
   quotaRejections: 0,
   /** Calls of virtual actors that have succeeded. */
   actorCalls: 0,
@@ -76,7 +76,7 @@ const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof
   "disk-full": "fullDisks",
 };
 
-/** Counts an event that a node or the directory has reported. */
+/** Counts an event that a node or the directory service has reported. */
 export function countEvent(
   coverage: typeof NO_COVERAGE,
   event: NodeEvent | DirectoryEvent,

@@ -1,4 +1,4 @@
-/** The errors that calls may end with while faults occur. */
+/** The errors that are acceptable for a call while faults occur. */
 
 import { hasCode } from "../../platform/errors.ts";
 import { isRetryable } from "../../platform/retry.ts";

@@ -1,6 +1,6 @@
 /**
- * A deterministic simulator: runs a whole cluster in one process and in virtual time, injects faults that a seed determines,
- * and checks invariants after every event. It can run your own state machine.
+ * A deterministic simulator: runs a whole cluster in one process and in virtual time, injects faults that a seed
+ * determines, and checks invariants after every event. It can run your own state machine.
  *
  * @example
  * ```ts

@@ -27,7 +27,7 @@ export interface RecoveryOptions {
   hasViolation(): boolean;
 }
 
-/** The longest time that each step of the recovery may take. */
+/** The time limit for each step of the recovery, in virtual time. It is multiplied by `timeScale`. */
 const MAX_STEP_MS = 30_000;
 /** Ends a step in which the cluster is busy, but time hardly advances. */
 const MAX_STEP_EVENTS = 1_000_000;
@@ -51,7 +51,7 @@ export class ClusterRecovery {
   async run(): Promise<void> {
     const { cluster, workers, faultSchedule, count, hasViolation } = this.#options;
     this.#endFaults();
-    // The faults may have destroyed too many disks during a membership change.
+    // The faults might have destroyed too many disks during a membership change.
     if (!cluster.endState.canContinueWithout(null)) {
       count("unrecoverable");
       return;
@@ -107,7 +107,8 @@ export class ClusterRecovery {
   }
 
   /**
-   * Waits until every node has compared its state with the others after the last entry, and repaired it if necessary.
+   * Waits until every node has compared its state with the other nodes at an index beyond the current end of the log,
+   * and repaired it if necessary.
    */
   async #statesConfirmed(): Promise<void> {
     const { scheduler, cluster, hasViolation } = this.#options;
@@ -148,7 +149,7 @@ export class ClusterRecovery {
     const excusedBeforeMs = workers.excusedMs;
     const getEndMs = (): number => endMs + (workers.excusedMs - excusedBeforeMs);
     while (!isDone() && scheduler.nowMs < getEndMs()) {
-      // Repeated while waiting, because a change of the members may still remove the nodes that a client knows.
+      // Repeated while waiting, because a change of the members can still remove the nodes that a client knows.
       workers.replaceLostClients();
       await advance(Math.min(getEndMs(), scheduler.nowMs + LOST_CLIENTS_INTERVAL_MS), isDone);
     }

@@ -13,7 +13,7 @@ const MICROTASK_TURNS_BEFORE_PROGRESS = 1_000;
 
 export class RunLog {
   readonly coverage = { ...NO_COVERAGE };
-  /** The first violation. Later violations are ignored, because they may be consequences of the first. */
+  /** The first violation. Later violations are ignored, because they might be consequences of the first. */
   violation: Violation | null = null;
   readonly #options: SimulationOptions;
   readonly #scheduler: Scheduler;

@@ -14,7 +14,7 @@ export interface ShrinkOptions {
     readonly faults: number;
     readonly events: number;
   }) => void;
-  /** Replaces `simulate`, for example to detect other failures. */
+  /** The function that is called in place of `simulate`, for example to detect other failures. */
   readonly simulate?: (options: SimulationOptions) => Promise<SimulationResult>;
 }
 
@@ -34,13 +34,13 @@ export interface ShrinkResult {
 }
 
 const MAX_ATTEMPTS = 200;
-/** The search for a shorter run ends when a step removes less than this share of the events. */
+/** The search for a shorter run ends when its step size falls below this share of the events. */
 const MIN_STEP_SHARE = 1 / 32;
 
 /**
- * Removes faults from a failing run, and ends it earlier, as long as the same invariant is violated. It removes faults by
- * delta debugging (Zeller and Hildebrandt, 2002): first half of them, then smaller parts, until every single one is needed.
- * The same run always gives the same result.
+ * Removes faults from a failing run, and ends it earlier, as long as the same invariant is violated. It removes faults
+ * by delta debugging (Zeller and Hildebrandt, 2002): first half of them, then smaller parts, until every single fault
+ * is needed or `maxAttempts` runs were made. The same run always gives the same result.
  *
  * @example
  * ```ts
@@ -126,7 +126,7 @@ class Search {
 
   /**
    * Searches for a shorter run that also fails. This is needed only if the violation was found during or after the
-   * recovery, because its time then does not tell when the bug occurred.
+   * recovery, because the time of the violation then does not tell when the bug occurred.
    */
   async endEarlier(): Promise<void> {
     const { violation } = this.#best.result;

@@ -60,8 +60,8 @@ const UPGRADE_CHANCE = 0.3;
 const COMPARISON_INTERVAL_MS = 700;
 
 /**
- * Simulates a cluster until an invariant is violated, or until it has recovered from all faults. The same options give the
- * same run, event by event, on every runtime.
+ * Simulates a cluster until an invariant is violated, or until it has recovered from all faults. The same options give
+ * the same run, event by event, on every runtime.
  *
  * @example
  * ```ts
@@ -107,7 +107,8 @@ class Simulation {
   readonly #recovery: ClusterRecovery;
   readonly #log: RunLog;
   /**
-   * True if the leader must stay. False if `faultKinds` adds faults to the calm profile that may replace the leader.
+   * True if the leader must never be replaced. That is so in the calm profile, unless `faultKinds` adds faults of other
+   * profiles.
    */
   readonly #isCalm: boolean;
   /** The leader that must not be replaced in the calm profile. */
@@ -175,8 +176,8 @@ class Simulation {
       onClientStop: (client) => this.#workers.nodeStopped(client),
       onEvent: (process, event) => this.#handleEvent(process, event),
       onNodeDown: (id, hasFailedToStart) => {
-        // A failed start does not restart the time limits. With a disk that stays full, a node fails again and again,
-        // so the run would never end.
+        // A failed start does not restart the time limits of `LivenessChecker`. Otherwise the run would never end,
+        // because a node whose disk stays full fails again and again.
         if (!hasFailedToStart) this.#liveness.disturb();
         this.#faultSchedule.scheduleRestart(id);
       },
@@ -228,7 +229,7 @@ class Simulation {
     await this.#log.runUntil(() => this.#scheduler.events - this.#idle.events >= events && !this.#liveness.isWaiting);
     this.#liveness.stop();
     if (this.#log.violation === null) await this.#recovery.run();
-    // In the diverging profile, clients may have read a wrong state before it was repaired.
+    // In the diverging profile, clients might have read a wrong state before it was repaired.
     if (this.#log.violation === null && this.#profile !== "diverging") this.#checkWorkload();
     return this.#log.getResult(this.#workload.features ?? [], this.#faultSchedule.kinds);
   }
@@ -259,7 +260,10 @@ class Simulation {
     if (this.#isCalm) this.#checkStableLeader();
   }
 
-  /** Checks that the leader is never replaced once all nodes know it. Until then, a node may start another election. */
+  /**
+   * Checks that the leader is never replaced once all nodes know it. Until then, a node is allowed to start another
+   * election.
+   */
   #checkStableLeader(): void {
     const { rafts, leader } = this.#cluster;
     if (leader === this.#stableLeader) return;
@@ -281,7 +285,10 @@ class Simulation {
   }
 }
 
-/** Returns the state machine of a node. Unless the workload has only `machine`, this includes the built-in machines. */
+/**
+ * Returns the state machine of a node. It includes the built-in machines, unless the workload has `machine` but no
+ * `machines`.
+ */
 function createMachine({ machine, machines }: Workload): StateMachine {
   if (machine !== undefined && machines === undefined) return machine();
   const store = machine?.() ?? new KeyValueMachine();

@@ -13,17 +13,21 @@ import type { Workload, WorkloadContext } from "./workload.ts";
 export interface SimulationOptions {
   /** An integer of 32 bits that determines the whole run. */
   readonly seed: number;
-  /** The number of nodes at the start, at least 3; default 3 or 5, depending on the seed. */
+  /**
+   * The number of nodes at the start, at least 3; default 3 or 5, depending on the seed (or 1, in the profile
+   * `replicas`).
+   */
   readonly nodes?: number;
   /** The selection of faults; default `adversarial`. */
   readonly profile?: Profile;
   /**
-   * The number of events during which faults occur. Then the cluster has to recover. Default 10,000.
-   * Events in idle periods do not count.
+   * The number of events during which faults occur. Then the cluster has to recover. Default 10,000. Events in idle
+   * periods, in which clients make no calls, do not count. The profile `replicas` runs for twice this number.
    */
   readonly events?: number;
   /**
-   * Creates the workload: the state machine and its clients. By default the key-value store, locks, queues and others.
+   * Creates the workload: the state machine and its clients. By default, clients use the key-value store, locks, queues
+   * and other features.
    */
   readonly workload?: (context: WorkloadContext) => Workload;
   /** The features that the default workload uses, such as `locks`; by default the seed picks a few. */
@@ -35,8 +39,8 @@ export interface SimulationOptions {
   /** Called for each line of the trace: each event of the scheduler, each log event of a node, and each fault. */
   readonly onTrace?: (line: TraceLine) => void;
   /**
-   * Called every few thousand events. The run waits for the promise, which gives the real event loop time for signals and
-   * timers. An error ends the run.
+   * Called every few thousand events. The run waits for the promise, which gives the real event loop time for signals
+   * and timers. If the promise rejects, `simulate` rejects with that error.
    */
   readonly onProgress?: (progress: { readonly events: number; readonly virtualMs: number }) => Promise<void>;
   /** @internal Receives the recorder and the core of every node process, for the live page. */
@@ -47,7 +51,7 @@ export interface SimulationOptions {
  * A line of the trace. Its type determines the other fields:
  *
  * - `event`: an event of the scheduler, such as the arrival of a message.
- * - `log`: an event that a node or the directory has reported, as in its log.
+ * - `log`: an event that a node or the directory service has reported, as in its log.
  * - `fault`: a fault, with its number.
  */
 export type TraceLine = {
@@ -85,6 +89,6 @@ export interface SimulationResult {
   readonly faults: readonly number[];
   readonly faultCounts: Readonly<Partial<Record<FaultKind, number>>>;
   readonly coverage: Coverage;
-  /** The last lines of the trace, without those of the type `event`. */
+  /** The final lines of the trace, without those of the type `event`. */
   readonly recentTrace: readonly TraceLine[];
 }

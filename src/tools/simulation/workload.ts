@@ -15,14 +15,17 @@ import type { ReportViolation } from "./invariants.ts";
 
 /** A loop that calls `Workload.work` with a client. Each call starts a moment after the previous call has ended. */
 export interface Worker {
-  /** The client, which several workers share. It runs on a host of its own, or is the `node.client` of a node. */
+  /**
+   * The client, which several workers share. It runs on a simulated computer of its own, or is the `node.client` of a
+   * node.
+   */
   readonly client: Client;
   /** The name of the client. A client gets a new name after each restart. */
   readonly name: string;
   readonly prng: Prng;
-  /** The names of all nodes. */
+  /** The names of all nodes at the time when the worker was created. */
   readonly nodes: readonly string[];
-  /** Resolves after this time by the clock of the client, which may be inaccurate. */
+  /** Resolves after this time by the clock of the client, which can be inaccurate. */
   sleep(ms: number): Promise<void>;
   /** The simulated process of the client. */
   readonly process: Process;
@@ -30,13 +33,14 @@ export interface Worker {
 
 /** Additional clients, whose workers run their own `work` instead of `Workload.work`. */
 export interface WorkerGroup {
-  /** The clients have this name and a number. */
+  /** The clients are named with this text and a number, such as `user1`. */
   readonly name: string;
   readonly clients: number;
   readonly workersPerClient: number;
   /**
-   * Limits how much slower than a node's clock the clocks of most of these clients run, as a fraction. There is no
-   * limit by default. A client with a slower clock may lose its locks before it notices.
+   * The maximum fraction by which a client's clock runs slower than a node's clock, such as 0.1 for 10 %. A quarter of
+   * the clients ignore the limit on purpose, and might lose their locks before they notice. By default, there is no
+   * limit.
    */
   readonly maxClockLag?: number;
   /** Performs an operation, like `Workload.work`. */
@@ -50,18 +54,22 @@ export interface WorkerGroup {
 export interface Workload {
   /** State machines that were created with `defineMachine`, as for `join`. */
   readonly machines?: readonly AnyMachine[];
-  /** Creates a low-level state machine that replaces the key-value store. Called at each start of each node. */
+  /**
+   * Creates a low-level state machine that replaces the key-value store. Called at each start of each node. Unless
+   * `machines` is set too, the nodes then have no built-in machines, such as locks and queues.
+   */
   machine?(): StateMachine;
   /** Creates the state machine of an older version. Some runs start with it, and upgrade the nodes one by one. */
   oldMachine?(): StateMachine;
   /**
-   * Performs an operation, or a few. Called repeatedly by each worker. Errors such as `TIMEOUT` and `UNKNOWN_OUTCOME` are
-   * expected while faults occur, and need not be caught. Any other error is a violation.
+   * Performs an operation, or a few. Called repeatedly by each worker. Errors such as `TIMEOUT` and `UNKNOWN_OUTCOME`
+   * are expected while faults occur, and need not be caught. Any other error is a violation.
    */
   work(worker: Worker): Promise<void>;
   readonly groups?: readonly WorkerGroup[];
   /**
-   * Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called at its start.
+   * Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called when the
+   * client starts.
    */
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
@@ -79,10 +87,13 @@ export interface Workload {
   /** Returns the names of the clients that faults should prefer now, for example because these clients hold a lock. */
   clientsAtRisk?(): readonly string[];
   /**
-   * Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation.
+   * Performs the final operations, after all faults have ended and the cluster has recovered. Any error is a violation.
    */
   finish?(worker: Worker): Promise<void>;
-  /** Returns how long `finish` has waited so far for something that may be slow. Its time limit grows by this time. */
+  /**
+   * Returns how long `finish` has waited so far for something that is allowed to be slow. The time limit of `finish`
+   * grows by this time.
+   */
   getExcusedMs?(): number;
   /**
    * Checks the answers that were collected, and throws an error if they are wrong. Not called in the `diverging`
@@ -102,18 +113,18 @@ export interface WorkloadContext {
   schedule(delayMs: number, act: () => void): void;
   /** Increments a counter of the coverage. */
   readonly count: Count;
-  /** The rate of the fastest clock that a node may have; 1 is accurate. */
+  /** The rate of the fastest clock that a node can have; 1 is accurate. */
   readonly fastestClock: number;
   /** @internal */
   readonly timeline: Pick<Timeline, "find" | "renewedAt">;
-  /** @internal Whether the outcomes of the entry have a committed record. */
+  /** @internal Whether the log has a committed `record-outcomes` or `adopt-state` entry that covers this index. */
   isRecorded(index: number): boolean;
   /**
    * @internal Runs `oldMachine` on all members for `forMs`, if `isUpgrade`. While `isPrepared` returns true, the old
    * version has to start on every member.
    */
   rollBack(forMs: number, isPrepared: () => boolean): void;
-  /** True if the nodes start with `oldMachine`, if there is one. */
+  /** True if this run has a rolling upgrade: the nodes start with `oldMachine`, if the workload has one. */
   readonly isUpgrade: boolean;
   readonly profile: FixedProfile;
   /** The option `features` of `simulate`; null if the workload picks them. */

@@ -1,11 +1,11 @@
 /**
  * Advances the time of a test cluster. Thirty days have 26 million heartbeats, so the time passes in two ways:
  *
- * - A **step** moves all clocks to the next timer. The cluster does all that it does in production.
+ * - A **step** moves all clocks to the next timer. The cluster does everything that it does in production.
  * - A **skip** moves only the time of day, up to the next timer of a state machine. The replicas count a skip as they
  *   count downtime: delayed jobs and keys age, and leases do not. So a skip can't take anything from its holder.
  *
- * A lease that is no longer renewed must expire, though. So the time passes in steps as long as the cluster may be
+ * A lease that is no longer renewed must expire, though. So the time passes in steps as long as the cluster might be
  * about to detect a failure, and in skips otherwise.
  */
 
@@ -19,17 +19,18 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import type { TestClock } from "./test-clock.ts";
 
-/**
- * After a fault, nothing is skipped for this time, in which leaders are elected, calls time out and clients reconnect.
- */
+/** No time is skipped for this long after a fault, so that elections end, calls time out and clients reconnect. */
 const RECOVERY_MS = 60_000;
-/** If clients have tokens, an advance ends with steps for this time: a token that has expired in a skip ends leases. */
+/**
+ * If clients have access tokens, this much time at the end of an advance passes in steps, so that the leases of a token
+ * that has expired in a skip can end.
+ */
 const TOKEN_STEPS_MS = 15_000;
 /** A leader notices that the time of day has jumped if the jump is longer than this, see `server/ticker.ts`. */
 const MIN_SKIP_MS = 1_000;
 /** A deadline fires a few milliseconds after its time, so an advance goes this much further than it was asked to. */
 const EXTRA_MS = 10;
-/** The real time for which a cluster may work without a break, besides the wait for one handler. */
+/** An advance fails with `TIMEOUT` if the cluster stays busy for this much real time, plus `maxWaitMs`. */
 const MAX_BUSY_MS = 10_000;
 
 const NEVER_IDLE =
@@ -39,22 +40,22 @@ const NEVER_IDLE =
 /** The parts of a test cluster that an advance uses. */
 export interface AdvancedCluster {
   readonly clock: TestClock;
-  /** The `nowMs` of the last kill, restart, partition or repair of the network. */
+  /** The `nowMs` of the most recent kill, restart, partition or repair of the network. */
   getFaultMs(): number;
   /** Whether a client was created with a token, or with a secret of its own. */
   readonly hasTokens: boolean;
   /** Returns the replica of the leader; without a leader, that of any running node. Null if no node runs. */
   findReplica(): { readonly replica: Replica; readonly isLeader: boolean } | null;
-  /** Whether a client renews this lease, and no partition can be in its way. */
+  /** Whether a client renews this lease, and the network is not partitioned. */
   isRenewed(lease: string): boolean;
   /** @throws ConclaveError `CLOSED` */
   checkOpen(): void;
 }
 
-/** A lease, or the deadline of a running job or of a lock, as an advance has seen it last. */
+/** A lease, or the deadline of a running job or of a lock, as the advance has most recently seen it. */
 interface Expiry {
   readonly dueMs: number;
-  /** The `nowMs` by which it ends. Null once it was renewed, which shows that its holder lives. */
+  /** The `nowMs` by which it ends. Null once it was renewed, which shows that its holder is still running. */
   readonly endsByMs: number | null;
 }
 
@@ -115,7 +116,9 @@ export class TimeAdvance {
     }
   }
 
-  /** Returns the time until the next timer of a state machine, or 0 if the cluster may be about to detect a failure. */
+  /**
+   * Returns the time until the next timer of a state machine, or 0 if the cluster might be about to detect a failure.
+   */
   #getSkippableMs(): number {
     const { clock, getFaultMs, findReplica } = this.#cluster;
     if (clock.nowMs() < getFaultMs() + RECOVERY_MS) return 0;
@@ -137,7 +140,8 @@ export class TimeAdvance {
   }
 
   /**
-   * Returns the `nowMs` by which all expiries end that were not renewed during this advance; null if there are none.
+   * Returns the `nowMs` by which every `Expiry` has ended that was not renewed during this advance. Returns null if all
+   * were renewed.
    */
   #watchExpiries(deadlines: Replica["deadlines"], hasLeader: boolean): number | null {
     const { uptimeMs } = deadlines.time;
@@ -146,7 +150,8 @@ export class TimeAdvance {
     let lastEndMs: number | null = null;
     for (const deadline of [...deadlines.list("lease"), ...deadlines.list("monotonic")]) {
       const { id, dueMs } = deadline;
-      // This saves the steps until the next renewal, which take 12 minutes for a lease of an hour.
+      // Ignores a lease that a client renews. Otherwise the time would pass in steps until the next renewal, which is
+      // 12 minutes away for a lease of an hour.
       if (isOfProgram(deadline) || (hasLeader && this.#cluster.isRenewed(id))) continue;
       let expiry = before.get(id);
       if (expiry?.dueMs !== dueMs) {
@@ -165,7 +170,7 @@ export class TimeAdvance {
  * Lets a replica count a skip, which it sees as a jump of the time of day between two entries. This depends only on the
  * log, so all replicas agree, also after a restart.
  *
- * @param last the time at the entry before the present one
+ * @param last the time at the previous log entry
  */
 export function countSkip(deadlines: Deadlines, last: ClusterTime): void {
   const { time } = deadlines;
@@ -178,6 +183,6 @@ export function countSkip(deadlines: Deadlines, last: ClusterTime): void {
   }
 }
 
-/** Returns false for leases, and for the timers of built-in machines. */
+/** Returns true for a timer of the tested program's own machines, and false for leases and built-in timers. */
 const isOfProgram = ({ kind, id }: Deadline): boolean =>
   kind !== "lease" && !BUILT_IN_MACHINES.some(({ name }) => id.startsWith(name + COLON));

@@ -13,7 +13,9 @@ export interface Call<Operation, Result> {
   readonly client: string;
   readonly operation: Operation;
   readonly start: Moment;
-  /** Null if the outcome is unknown: the call may have taken effect at any time since its start, or may still do so. */
+  /**
+   * Null if the outcome is unknown: the call might have taken effect at any time after its start, or might still do so.
+   */
   readonly outcome: { readonly result: Result; readonly end: Moment } | null;
 }
 
@@ -23,7 +25,7 @@ export interface PendingCall<Result> {
   ok(result: Result): void;
   /** The call has had no effect, and never will. Removes it from the history. */
   fail(): void;
-  /** The call may have taken effect, or may do so later. */
+  /** The call might have taken effect, or might do so later. */
   unknown(): void;
 }
 

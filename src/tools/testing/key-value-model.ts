@@ -95,7 +95,7 @@ export const keyValueModel: Model<StoreState, KeyValueOperation, KeyValueResult>
   mustPrecede: ({ operation: first, result: firstResult }, { operation: second, result: secondResult }) => {
     if (firstResult === null || secondResult === null) return false;
     if (first.op !== "get") return firstResult.revision - countChanges(first, firstResult) < secondResult.revision;
-    // A read returns the revision of its key. It may take effect after later changes of other keys.
+    // A read returns the revision of its key. It might take effect after later changes of other keys.
     const isSameKey = second.op !== "transaction" && second.key === first.key;
     const isComparable = second.op === "get" || countChanges(second, secondResult) > 0;
     return isSameKey && isComparable && firstResult.revision < secondResult.revision;
@@ -148,7 +148,7 @@ function toKeyOperation(operation: TransactionOperation): KeyOperation {
   return { op: "increment", key: operation.increment, by: operation.by ?? 1 };
 }
 
-/** The operations of a command if its comparisons succeed, or those if they fail. */
+/** One of the two ways that a command can take: its comparisons succeed, or they fail. */
 interface Branch {
   /** The state, with only those revisions for which the command takes this branch. */
   readonly state: StoreState;
@@ -223,10 +223,10 @@ function compareRevision(
 }
 
 /**
- * Applies a command with an unknown result. Returns no state if it changes nothing, because the search can omit it as
- * well.
+ * Applies a command with an unknown result. Returns no state if the command changes nothing, because the search already
+ * tries the case that it never took effect.
  *
- * Each change increases the revision of the store, but this function leaves the lowest possible revision as it is. Then
+ * Each change increases the revision of the store, but this function leaves the store's `minRevision` as it is. Then
  * two unknown puts lead to the same state as the second put alone, and the search need not visit that state twice.
  */
 function applyUnknown({ state, operations }: Branch): StoreState[] {

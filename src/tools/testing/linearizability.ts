@@ -13,7 +13,7 @@
  * - It first tries explanations in which at most one such call takes effect before each result, then two, then any
  *   number.
  * - Equal calls are interchangeable: only the earliest unused one is tried.
- * - If a state was reached before with fewer unknown calls, the search does not continue from it again.
+ * - If a state was reached before with a subset of the same unknown calls, the search does not continue from it again.
  */
 
 import { checkOptions } from "../../platform/options.ts";
@@ -49,7 +49,7 @@ export interface CompletedOperation<Operation, Result> {
   readonly result: Result;
 }
 
-/** The reason why a history was not accepted. */
+/** The reason why `checkLinearizability` has not accepted a history. */
 export interface Finding<Operation = unknown, Result = unknown> {
   /** `undecided`: the search was stopped because it took too many steps. */
   readonly type: "violation" | "undecided";
@@ -62,7 +62,10 @@ export interface Finding<Operation = unknown, Result = unknown> {
 }
 
 const MAX_STEPS = 2_000_000;
-/** For each attempt of the search: how many calls with an unknown outcome may take effect before each result. */
+/**
+ * For each attempt of the search: the maximum number of calls with an unknown outcome that take effect before each
+ * result.
+ */
 const MAX_UNKNOWN_CALLS = [1, 2, Number.POSITIVE_INFINITY];
 /** Remembering a state costs one more step for each 64 characters. */
 const CHARACTERS_PER_STEP = 64;
@@ -141,11 +144,11 @@ interface CompletedCall<Operation, Result> extends CompletedOperation<Operation,
 /** The arrival of a result. */
 interface ReceivedResult<Operation, Result> {
   readonly call: CompletedCall<Operation, Result>;
-  /** The completed calls that were running at this moment, starting with `call`. */
+  /** The calls with a known result that were running at this moment, starting with `call`. */
   readonly concurrent: readonly NextCall<Operation, Result>[];
 }
 
-/** A call that may take effect next. */
+/** A call that can take effect next. */
 interface NextCall<Operation, Result> {
   readonly call: CompletedCall<Operation, Result>;
   /** The bits of the calls that must take effect before it. */
@@ -196,7 +199,10 @@ interface UnknownCalls<Operation> {
   readonly calls: readonly { readonly startOrder: number; readonly bit: bigint }[];
 }
 
-/** Returns the latest operations first, because most calls take effect soon or never. */
+/**
+ * Returns the calls with an unknown outcome, grouped by operation. The latest operations come first, because most calls
+ * take effect soon or never.
+ */
 function getUnknownCalls<State, Operation, Result>(
   model: Model<State, Operation, Result>,
   calls: readonly Call<Operation, Result>[],
@@ -225,9 +231,9 @@ interface PartialExplanation<State> {
 class Search<State, Operation, Result> {
   /** The highest number of results that any order of the calls explains. */
   explained = 0;
-  /** The descriptions of the states that are possible then. */
+  /** The descriptions of the states that are possible after the first `explained` results. */
   states = new Set<string>();
-  /** True if an explanation with more unknown calls may exist. */
+  /** True if `maxUnknown` has cut the search short, so that a run with a higher limit might succeed. */
   wasLimited = false;
   stepsLeft: number;
   readonly #model: Model<State, Operation, Result>;
@@ -275,7 +281,7 @@ class Search<State, Operation, Result> {
     return this.#results.length === 0;
   }
 
-  /** Yields the explanations of one more result, those with the fewest unknown calls first. */
+  /** Yields the explanations of one more result. Explanations with fewer unknown calls come first. */
   *#explainNext(from: PartialExplanation<State>, maxUnknown: number): Generator<PartialExplanation<State>, undefined> {
     const next = this.#results[from.explained];
     if (next === undefined) return;
@@ -287,7 +293,7 @@ class Search<State, Operation, Result> {
     }
     let level = [from];
     for (let unknown = 0; level.length > 0; unknown++) {
-      // The loop also visits what it appends: any number of concurrent calls may take effect first.
+      // The loop also visits what it appends: any number of concurrent calls can take effect first.
       for (const progress of level) {
         for (const candidate of concurrent) {
           const { bit } = candidate.call;
@@ -327,8 +333,8 @@ class Search<State, Operation, Result> {
   }
 
   /**
-   * Returns false if the same state was reached before with fewer unknown calls, or if no steps are left. Without
-   * steps, every loop of the search ends for that reason.
+   * Marks a state as visited. Returns false if it was reached before with a subset of the same unknown calls. Also
+   * returns false once `stepsLeft` is used up, which ends every loop of the search.
    */
   #visit({ explained, applied, unknownApplied, state }: PartialExplanation<State>): boolean {
     if (this.stepsLeft <= 0) return false;

@@ -48,8 +48,8 @@ export function checkClientOrder<Operation, Result>(
 /**
  * Checks that each call saw at least the revisions that were produced by the calls that had ended before it started.
  *
- * @param groupOf only calls of the same group are compared. For example, a stale read may return an old revision,
- *   but not an older one than the same client has read before. So stale reads are grouped by client and key.
+ * @param groupOf only calls of the same group are compared. For example, a stale read is allowed to return an old
+ *   revision, but not an older one than the same client has read before. So stale reads are grouped by client and key.
  */
 export function checkRealTimeOrder<Operation, Result>(
   history: Iterable<Call<Operation, Result>>,

@@ -14,7 +14,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import type { History } from "./history.ts";
 import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";
 
-/** A failed command may have taken effect only if its error is `UNKNOWN_OUTCOME` or `MACHINE_FAILED`. */
+/** A failed command can have taken effect only if its error is `UNKNOWN_OUTCOME` or `MACHINE_FAILED`. */
 const hasNoEffect = (error: unknown): boolean =>
   error instanceof ConclaveError && error.code !== "UNKNOWN_OUTCOME" && error.code !== "MACHINE_FAILED";
 

@@ -23,7 +23,7 @@ interface PendingTimer {
 interface CronJob {
   readonly next: (afterMs: number) => number | null;
   readonly run: (timeMs: number) => Promise<void>;
-  /** The time of day of its last run, or at which it was added. */
+  /** The time of day of its most recent run, or at which it was added. */
   lastMs: number;
   /** The time of day of its next run. Only valid while the clock is paused. */
   dueMs: number;
@@ -92,7 +92,7 @@ export class TestClock implements Clock {
 
   pause(): void {
     for (const job of this.#cronJobs) {
-      // A job that is new, or was stopped during the last advance, does not make up for earlier runs.
+      // A job that is new, or was stopped during the previous advance, does not make up for earlier runs.
       if (job.dueMs === NEVER) job.lastMs = this.timeMs();
       job.dueMs = job.next(job.lastMs) ?? NEVER;
     }
@@ -130,7 +130,7 @@ export class TestClock implements Clock {
   runCronJobs(): void {
     for (const job of this.#cronJobs) {
       if (job.dueMs > this.timeMs()) continue;
-      // The job may have been stopped since its time was computed.
+      // The job might have been stopped after its `dueMs` was computed.
       if (job.next(job.lastMs) !== null) this.test.trackHandler(job.run(job.dueMs));
       job.lastMs = job.dueMs;
       job.dueMs = job.next(job.lastMs) ?? NEVER;

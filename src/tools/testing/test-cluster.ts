@@ -31,9 +31,12 @@ import { TestClock } from "./test-clock.ts";
 export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "actors" | "ttlMs" | "checkDeterminism"> {
   /** The number of nodes, from 1 to 31; default 3. Their names are `n1`, `n2` and so on. */
   readonly nodes?: number;
-  /** Creates a state machine of bytes in place of the key-value store. Called at each start of each node. */
+  /**
+   * Creates a low-level state machine, whose commands are bytes, in place of the key-value store. Called at each start
+   * of each node.
+   */
   readonly machine?: () => NonNullable<JoinOptions["machine"]>;
-  /** The path of a backup, with whose state the cluster starts. */
+  /** The path of a backup file. The cluster starts with the state in that backup. */
   readonly restore?: string;
   /**
    * The secret of the cluster, from `createSecret`, for tests with access tokens. Each client uses this secret,
@@ -68,7 +71,8 @@ const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
 /**
  * A cluster in the memory of this process. It does not use the network, and writes no files.
  *
- * Methods throw a `ConclaveError` with the code `CLOSED` after `close`, and with `INVALID_ARGUMENT` for unknown names.
+ * Methods throw a `ConclaveError` with the code `INVALID_ARGUMENT` for the name of an unknown node. After `close`, all
+ * methods except `node`, `now` and `close` throw one with the code `CLOSED`.
  */
 export interface TestCluster {
   /** The names of all nodes, running or not. */
@@ -86,15 +90,15 @@ export interface TestCluster {
   /**
    * Starts a killed node with the data on its disk. A running node is killed first. Resolves when the node is ready, so
    * that it is safe to restart the next node, or when the node has failed. During a partition, or while no majority
-   * runs, the node may not get ready, so this does not wait for that.
+   * runs, the node might never get ready, so `restart` then resolves without waiting for that.
    *
-   * @param options another version of the program. Default: the version of the node's last start
+   * @param options another version of the program. Default: the version with which the node was most recently started
    */
   restart(id: string, options?: Pick<JoinOptions, "machines" | "actors">): Promise<ClusterNode>;
   /**
    * Cuts the connections between groups of nodes, until `heal`. Each group is an array of names, such as
-   * `["n1", "client"]`. A node that is in no group can reach all groups. The directory, from which clients learn of a
-   * new leader, is never cut off.
+   * `["n1", "client"]`. A node that is in no group can reach all groups. The directory, which is the service that tells
+   * clients of a new leader, is never cut off.
    */
   partition(...groups: readonly (readonly string[])[]): void;
   /** Restores all connections. */
@@ -108,8 +112,8 @@ export interface TestCluster {
    * schedules, scheduled calls of actors, timers of machines and expiries happen in their order. Resolves when they
    * have run.
    *
-   * Running nodes and clients keep their locks, leases and jobs. Those of a killed or partitioned node expire as in
-   * production. `Date.now()` and the timers of your program do not move.
+   * Running nodes and clients keep their locks, leases and jobs. The locks, leases and jobs of a killed or partitioned
+   * node expire as in production. `Date.now()` and the timers of your program do not move.
    *
    * @example
    * ```ts
@@ -121,10 +125,10 @@ export interface TestCluster {
    * console.log(await cluster.client.get("cart/ann")); // null
    * ```
    *
-   * @param options `maxWaitMs` is the real time for which this waits for each running handler of a job, and each
-   * running method of an actor. Default: 1,000 ms. A slower handler goes on while the time advances.
-   * @throws ConclaveError `INVALID_ARGUMENT`, also while another call runs; `CLOSED`; `TIMEOUT` if the cluster never
-   * gets idle, because a loop calls it without a pause
+   * @param options `maxWaitMs` is the maximum real time for which `advanceTime` waits for each running handler of a
+   * job, and each running method of an actor. Default: 1,000 ms. A slower handler goes on while the time advances.
+   * @throws ConclaveError `INVALID_ARGUMENT`, also while another `advanceTime` runs; `CLOSED`; `TIMEOUT` if the cluster
+   * never gets idle, because a loop calls it without a pause
    */
   advanceTime(ms: number, options?: { readonly maxWaitMs?: number }): Promise<void>;
   /** Closes all nodes and clients. */
@@ -138,9 +142,9 @@ const DIRECTORY = "directory";
 /** The copy of a backup on the disk of the first node. */
 const BACKUP = "/restore.backup";
 const PORT = 7_000;
-/** The most nodes that a configuration can have. */
+/** The maximum number of nodes in a configuration. */
 const MAX_NODES = 31;
-/** The start of the year 2200. A node takes a later time for a wrong clock. */
+/** The start of the year 2200. If a clock shows a later time, a node assumes that the clock is wrong. */
 const MAX_TIME_MS = 7_258_118_400_000;
 const DEFAULT_MAX_WAIT_MS = 1_000;
 const WITHOUT_SECRET =
@@ -162,7 +166,7 @@ const getUrl = (host: string): string => `ws://${host}:${PORT}`;
  * console.log((await cluster.client.get("greeting"))?.value); // hello
  * ```
  *
- * @throws ConclaveError `INVALID_ARGUMENT`, and as `join`
+ * @throws ConclaveError `INVALID_ARGUMENT`, and the errors of `join`
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
@@ -367,7 +371,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const failures = nodes.map(async ({ stopped }) => Promise.reject(await stopped));
     const leader = await Promise.race([findLeader(isReady), ...failures]);
     // The other nodes have joined n1, which has restored the backup. An empty change waits until that membership change
-    // is complete, because the cluster can't survive the loss of n1 before.
+    // is complete, because the cluster can't survive the loss of n1 until then.
     if (restore !== undefined) await leader.client.cluster.change([]);
   } catch (error) {
     await close();
@@ -414,11 +418,11 @@ type Program = Pick<JoinOptions, "machines" | "actors">;
 /** A node with its disk, which survives restarts. */
 interface TestHost {
   disk: MemoryDisk;
-  /** The program of the last start. */
+  /** The program with which the node was most recently started. */
   program: Program;
   /** Null while the node is down. */
   node: ClusterNode | null;
-  /** The inner state of the last start, which `advanceTime` reads. */
+  /** The internals of the node's most recent start, which `advanceTime` reads. */
   core: { readonly raft: Raft; readonly replica: Replica } | null;
   kills: number;
   /** Set while `restart` is running. */

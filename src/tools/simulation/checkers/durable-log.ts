@@ -108,7 +108,7 @@ class ReplayedLog {
   }
 }
 
-/** A state that a restart may find, with the log that it results from. */
+/** A state that a restart might find, with the log that it results from. */
 interface PossibleState {
   readonly state: DurableState;
   readonly log: ReplayedLog;
@@ -179,13 +179,13 @@ export class DurableLog {
     return this.#isContinuous && this.#log.entries.get(index)?.term === term;
   }
 
-  /** The states that a restart may find: everything that was flushed, and any number of the writes after it. */
+  /** The states that a restart might find: everything that was flushed, and any number of the writes after it. */
   get possibleStates(): readonly DurableState[] {
     return this.#possibleStates.map(({ state }) => state);
   }
 
   /**
-   * Works out the states that the next restart may find. If the process has exited before `recovered` was called, it
+   * Works out the states that the next restart might find. If the process has exited before `recovered` was called, it
    * has changed nothing, so the earlier states still apply.
    */
   processExited(): void {
@@ -195,7 +195,7 @@ export class DurableLog {
   }
 
   /**
-   * A node has restarted with this state, and has made it durable.
+   * Called when a node has restarted with this state, and has made it durable.
    *
    * @param foundingConfiguration the members with which the cluster was founded
    * @returns false if the disk cannot have contained this state
@@ -249,7 +249,7 @@ export class DurableLog {
       read: (offset, length) => file.read(offset, length),
       truncate: async (length) => {
         await file.truncate(length);
-        // Removes a frame that did not fit on a full disk.
+        // The node truncates the file to remove a frame that did not fit on a full disk.
         this.#unsyncedFrames = this.#unsyncedFrames.filter((frame) => frame.path !== path || frame.offset < length);
       },
       close: () => file.close(),
@@ -270,7 +270,7 @@ export class DurableLog {
         try {
           await file.sync(expectedPath);
         } catch (error) {
-          // A later flush does not make these frames durable (cockroach#37102), but a restart may still find them.
+          // A later flush does not make these frames durable (cockroach#37102), but a restart might still find them.
           for (const frame of frames) this.#failedFrames.add(frame);
           throw error;
         }

@@ -54,7 +54,7 @@ export class DurableSnapshots {
     }
   }
 
-  /** Returns the snapshots that are newer than `newest`, but not durable yet. A restart may or may not find them. */
+  /** Returns the snapshots that are newer than `newest`, but not durable yet. A restart might find them. */
   findUnsynced(disk: MemoryDisk): readonly DurableSnapshot[] {
     const newest = this.newest?.index ?? 0;
     const paths = disk.paths().filter((path) => SNAPSHOT_PATH.test(path));

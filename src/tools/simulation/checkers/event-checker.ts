@@ -44,8 +44,8 @@ export class EventChecker {
     const isLinked = (from: string, to: string): boolean => hosts.get(from)?.node?.status().links[to] === true;
     for (const [id, { machine }] of hosts) {
       if (machine === null || supports(machine, activation)) continue;
-      // Both sides must have the link. If only the leader has it, the link leads to a crashed process, which may have
-      // run another version of the program.
+      // Both sides must report the connection. If only the leader does, the connection leads to a crashed process,
+      // which might have run another version of the program.
       if (!isLinked(leader, id) || !isLinked(id, leader)) continue;
       const version = `version ${activation.version} of ${activation.name}`;
       report("activation-supported", `${leader} activates ${version}, which ${id} does not support`);
@@ -111,8 +111,8 @@ export class EventChecker {
 }
 
 /**
- * Returns the version of a state machine that an entry creates or upgrades to, or null. All simulated nodes have the
- * same protocol.
+ * Returns the version of a state machine that an entry creates or upgrades to, or null. Also returns null for the
+ * activation of a protocol version, because all simulated nodes support the same protocol.
  */
 function getActivation({ kind, payload }: Entry): MachineVersion | null {
   if (kind !== EntryKind.command) return null;

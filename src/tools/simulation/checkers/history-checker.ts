@@ -30,7 +30,7 @@ interface Settlement {
   readonly through: number;
   /** Null if an operator has adopted a state, which replaces all earlier outcomes. */
   readonly hashes: readonly OutcomeHash[] | null;
-  /** The first ready node that has applied the entry. */
+  /** The first ready node that has applied the entry, and its history. Other nodes must have the same history. */
   first?: { readonly id: string; readonly history: History };
 }
 
@@ -49,7 +49,7 @@ export class HistoryChecker {
   readonly #byContent = new Map<string, History>();
   readonly #replicas = new Map<string, { history: History; checkedIndex: number }>();
   readonly #settlements: Settlement[] = [];
-  /** The nodes whose state an operator has chosen. */
+  /** The nodes whose state an operator has told the cluster to adopt. */
   readonly chosen = new Set<string>();
   #readIndex = 0;
 

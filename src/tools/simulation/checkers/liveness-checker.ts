@@ -25,11 +25,11 @@ export interface LivenessCheckerOptions {
 /** Something that has to happen: an election has to end, or a call has to succeed. */
 interface Wait {
   readonly startMs: number;
-  /** The time since which no fault prevents the election or the call. Null while a fault prevents it. */
+  /** The time from which no fault has prevented the election or the call. Null while a fault prevents it. */
   unhinderedSinceMs: number | null;
   /** The longest flush plus the longest round trip since `unhinderedSinceMs`. */
   stepMs: number;
-  /** The last error of a call. */
+  /** The error of the call's most recent attempt. */
   error?: unknown;
 }
 
@@ -37,7 +37,7 @@ interface Wait {
 const CHECK_INTERVAL = 0.25;
 const LATE_AFTER = 4;
 const PROBE_INTERVAL = 2;
-/** In an idle period, the checks are at least this share of its duration apart. */
+/** In an idle period, the time between two checks is at least this share of the time that the period has lasted. */
 const IDLE_CHECK_SHARE = 0.05;
 /**
  * The time limits. Each is the sum of a fixed time, a number of election timeouts, and a number of steps. A step is one
@@ -121,8 +121,8 @@ export class LivenessChecker {
       const outcome = wait.error === undefined ? "has not ended" : `has only failed (${String(wait.error)})`;
       context.report("calls-succeed", `a call of ${client.name} ${outcome} ${this.#describe(wait, majority)}`);
     }
-    // If a fault still prevents progress long after the last disturbance, it is a lasting fault. Postponing the next
-    // faults would not help then.
+    // If a fault still prevents progress long after the most recent call of `disturb`, it is a lasting fault.
+    // Postponing the next faults would not help then.
     const canEnd = this.#disturbedMs > lateMs || waits.some(({ unhinderedSinceMs }) => unhinderedSinceMs !== null);
     const isWaiting = waits.length > 0 && canEnd;
     if (isWaiting && !this.#isWaiting) count("livenessWaits");
@@ -133,7 +133,7 @@ export class LivenessChecker {
     return { startMs: this.#options.context.scheduler.nowMs, unhinderedSinceMs: null, stepMs: 0 };
   }
 
-  /** Makes a call without a time limit, and repeats it until it succeeds. */
+  /** Calls `Workload.probe`, and repeats it until it succeeds. */
   #probe(client: SimulatedClient): void {
     const { context, workload } = this.#options;
     // Starts no probe while faults are postponed. On slow disks some call is always late, so with new probes the faults
@@ -156,8 +156,8 @@ export class LivenessChecker {
   }
 
   /**
-   * Returns true if the client is not paused, knows the address of a node of the majority, and can reach each node that
-   * may lead.
+   * Returns true if the client is not paused, knows the address of a node of the majority, and can reach all nodes of
+   * the majority and the leader.
    */
   #canCall({ process, nodes }: SimulatedClient, majority: readonly string[]): boolean {
     const { cluster } = this.#options;

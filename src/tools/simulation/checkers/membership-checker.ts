@@ -57,7 +57,7 @@ export class MembershipChecker {
 
   /**
    * Stores the founding configuration when a server that knows it has started. The configuration of the first leader
-   * replaces the stored one, because a bootstrap may have changed it.
+   * replaces the stored one, because a bootstrap might have changed it.
    */
   found(configuration: Configuration, isLeader: boolean): void {
     if (configuration.members.length === 0 || this.#isFounded) return;
@@ -83,7 +83,7 @@ export class MembershipChecker {
     const expected = last !== undefined && last.index > base ? last.configuration : this.getCommittedAt(base);
     const { configuration } = getConfigurationEntry(raft);
     const isJoining = base === 0 && last === undefined && configuration.members.length === 0;
-    // A server with an empty log is not checked, because it may still give up its configuration to join a bootstrapped
+    // A server with an empty log is not checked, because it can still give up its configuration to join a bootstrapped
     // cluster.
     if (expected === null || isJoining || raft.log.lastIndex === 0 || isEqual(configuration, expected)) return;
     this.#report(
@@ -119,8 +119,9 @@ export class MembershipChecker {
   }
 
   /**
-   * Checks that a leader may lead. A server can be elected if it is a voter in the newest configuration, or in an
-   * earlier configuration that may still be in force. It must step down once a configuration without it is committed.
+   * Checks that a leader is allowed to lead. A server can be elected if it is a voter in the newest configuration, or
+   * in an earlier configuration that might still be in force. It must step down once a configuration without it is
+   * committed.
    */
   checkLeader(id: string, raft: Raft, isNewLeader: boolean): void {
     const { incarnation } = raft.config;

@@ -37,7 +37,7 @@ export interface ReplicaObserver {
   needsState(index: number): boolean;
   /** Receives the digest of the current state. */
   checkState(digest: number): void;
-  /** Called after each command, timer and activation, and after changes or cached keys were dropped. */
+  /** Called after each command, timer and activation, and after `trim` has dropped old changes or cached keys. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
   /** Called when the state is larger than the quota allows. */
   exceeded(detail: string): void;
@@ -123,10 +123,10 @@ function digestOf(machine: StateMachine): number {
 const NO_RESULT = new Uint8Array(0);
 const QUOTA_WITH_RESERVES = 1.125;
 const MAX_PART_BYTES = 512;
-/** The first byte of a part. */
+/** The first byte of each part of a snapshot. It tells whether the part ends one of the machine's pieces. */
 const LAST_PART = 1;
 const OTHER_PART = 0;
-/** A part that belongs to `HistoryChecker`, and not to the machine. */
+/** The first byte of a part that belongs to `HistoryChecker`, and not to the machine. */
 export const HISTORY_PART = 2;
 
 const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>

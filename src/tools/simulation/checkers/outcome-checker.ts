@@ -1,4 +1,7 @@
-/** Checks what nodes do with the outcomes of users' commands against the records in the committed log. */
+/**
+ * Checks what nodes do with the outcomes of commands of user-defined machines. The reference is the committed records:
+ * the `record-outcomes` entries in the log, which contain a hash of each outcome.
+ */
 
 import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
 import { hasCode } from "../../../platform/errors.ts";
@@ -27,7 +30,7 @@ interface Run {
    * exposes the outcome, by answering a query or by writing a snapshot.
    */
   readonly replayed: Map<number, OutcomeHash>;
-  /** The last entry for which the process has reported `command-resumed`. */
+  /** The most recent entry for which the process has reported `command-resumed`. */
   resumedIndex: number;
 }
 
@@ -51,7 +54,7 @@ export class OutcomeChecker {
     this.#report = report;
   }
 
-  /** Whether a committed record or adoption covers the entry. */
+  /** Whether a committed `record-outcomes` or `adopt-state` entry covers this index. */
   isRecorded(index: number): boolean {
     this.#readRecords();
     return index <= this.#recordedIndex;
@@ -63,7 +66,8 @@ export class OutcomeChecker {
   }
 
   /**
-   * Called when an operator has chosen the state of this node. The outcomes of its replay are accepted from then on.
+   * Called when an operator has told the cluster to adopt the state of this node. The outcomes of the node's replay are
+   * accepted from then on.
    */
   handleChoice(id: string): void {
     const run = this.#runs.get(id);

@@ -28,8 +28,8 @@ export const findVoter = (configuration: Configuration, id: string): Member | un
   );
 
 /**
- * Returns true if every quorum of the one configuration shares a server with every quorum of the other. Tries all sets of
- * servers: if a set is a quorum of the first, the remaining servers must not be a quorum of the second.
+ * Returns true if every quorum of the one configuration shares a server with every quorum of the other. Tries all sets
+ * of servers: if a set is a quorum of the first, the remaining servers must not be a quorum of the second.
  */
 export function doQuorumsOverlap(one: Configuration, other: Configuration): boolean {
   const serverOf = identifyServers(one, other);

@@ -1,6 +1,6 @@
 /**
- * Checks the properties of Raft (paper, Figure 3) after every event, from outside: on the state of each server, and on what
- * is durable on its disk.
+ * Checks the properties of Raft (paper, Figure 3) after every event, from outside: on the state of each server, and on
+ * what is durable on its disk.
  */
 
 import {
@@ -26,7 +26,7 @@ import { areBytesEqual, ReplicaChecker } from "./replica-checker.ts";
 import { ServerDisks } from "./server-disks.ts";
 import type { Timeline } from "./timeline.ts";
 
-/** A running server, with its state after the last event. */
+/** A running server, with its state after its most recent event. */
 interface Server {
   readonly raft: Raft;
   readonly disk: DurableLog;
@@ -59,7 +59,10 @@ const CHECKS_PER_FULL_COMPARISON = 64;
 export interface RaftCheckerOptions {
   readonly report: ReportViolation;
   readonly count: Count;
-  /** Returns true if all other founding members have durably registered a node. */
+  /**
+   * Returns true if all other founding members have durably registered a node, which means that they have stored its
+   * incarnation.
+   */
   isRegisteredByAll(id: string): boolean;
   /** Called for each new entry, with the leader that has appended it. */
   onEntry?(leader: string, entry: Entry, raft: Raft): void;
@@ -70,8 +73,8 @@ export class RaftChecker {
   readonly replicas: ReplicaChecker;
   readonly disks = new ServerDisks();
   /**
-   * True if nodes run different code for one version of a machine. Their snapshots may then differ in the hashes of
-   * outcomes.
+   * True if nodes run different code for one version of a machine. Their snapshots are then allowed to differ in the
+   * hashes of outcomes.
    */
   hasEditedCode = false;
   readonly #options: RaftCheckerOptions;
@@ -119,8 +122,8 @@ export class RaftChecker {
     this.#options.timeline?.nodeStarted(raft);
     this.#checkRecovery(id, raft, disk);
     if (this.disks.isAdmitted(disk) && !raft.isAdmitted) {
-      // A node that has never voted may lose its admission: it can give up its first start to join a bootstrapped
-      // cluster.
+      // A node that has never voted is allowed to lose its admission: it can give up its first start to join a
+      // bootstrapped cluster.
       if (term === 0) this.disks.revokeAdmission(disk);
       else report("admission-durable", `${id} has to be admitted again`);
     }
@@ -273,7 +276,7 @@ export class RaftChecker {
     server.configurations = server.configurations.filter(({ index }) => index <= terms.length);
   }
 
-  /** Checks the entries that a log has received since the last check. */
+  /** Checks the entries that a log has received after the previous check. */
   #checkNewEntries(id: string, server: Server): void {
     const { raft, terms } = server;
     const { log } = raft;
@@ -357,7 +360,7 @@ export class RaftChecker {
   #checkReplicated(leader: string, id: string, raft: Raft, disks: readonly DurableLog[], index: number): void {
     if (index === 0) return;
     const term = this.#termAt(raft, index);
-    // A newer leader may have replaced the entry since the server acknowledged it.
+    // A newer leader might have replaced the entry after the server acknowledged it.
     if (disks.some((disk) => disk.term > raft.term || (term !== null && disk.contains(index, term)))) return;
     this.#options.report("acknowledged-durable", `${leader} counts entry ${index} at ${id}, where it is not durable`);
   }
@@ -441,7 +444,8 @@ export class RaftChecker {
     this.#committedTerms[index - 1] = term;
     const configuration = this.#entries.get(`${index}/${term}`)?.configuration ?? null;
     if (configuration !== null) this.#memberships.commit({ index: logIndex(index), configuration });
-    // Either configuration may have been in force, because the commit of one can append the next in the same event.
+    // The configuration before this event or the one after it might have been in force, because a leader can commit a
+    // configuration and append the next one in the same event.
     const configurations = [server.configuration, getConfiguration(raft)];
     if (!configurations.some((one) => isQuorum(one, (member) => this.disks.contains(member, index, term)))) {
       report("committed-durable", `${id} commits entry ${index}, which is not durable on a majority`);

@@ -58,7 +58,7 @@ export class ReadinessChecker {
     const { raft, durableLog } = host;
     const { configuration } = this.#raftChecker;
     const member = configuration === null ? undefined : findMember(configuration, id);
-    // A ready node may not know yet that it was removed, or that its leader was replaced. Both checks allow that.
+    // A ready node might not know yet that it was removed, or that its leader was replaced. Both checks allow that.
     if (configuration === null || (member !== undefined && member.incarnation !== raft.config.incarnation)) {
       this.#report("ready-means-safe", `${id} is ready, but the committed members do not have it with this disk`);
     }

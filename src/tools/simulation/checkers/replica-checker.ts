@@ -1,6 +1,6 @@
 /**
- * Checks that all replicas apply the same commands in the same order, with the same results and states. A replica may skip
- * entries by restoring a snapshot.
+ * Checks that all replicas apply the same commands in the same order, with the same results and states. A replica can
+ * skip entries by restoring a snapshot.
  */
 
 import type { ReportViolation } from "../invariants.ts";
@@ -33,7 +33,7 @@ export class ReplicaChecker {
   readonly #states = new Map<number, { readonly id: string; readonly digest: number }>();
   /** The replicas whose state has diverged. Their states are not compared with those of other replicas. */
   readonly #diverged = new Set<string>();
-  /** All replicas that have diverged since the last time when every state was correct. */
+  /** All replicas that have diverged after the most recent call of `diverged`, even if they were repaired. */
   readonly #everDiverged = new Set<string>();
 
   constructor(report: ReportViolation) {
@@ -55,12 +55,12 @@ export class ReplicaChecker {
     return this.#diverged.has(id);
   }
 
-  /** True if snapshots with a diverged state may still exist. */
+  /** True if snapshots with a diverged state might still exist. */
   get wasAnyDiverged(): boolean {
     return this.#everDiverged.size > 0;
   }
 
-  /** Returns true if at least half of the members have diverged, so that a correct node may be in the minority. */
+  /** Returns true if at least half of the members have diverged, so that a correct node might be in the minority. */
   canMajorityBeWrong(members: number): boolean {
     return this.wasAnyDiverged && 2 * this.#everDiverged.size >= members;
   }
@@ -75,7 +75,10 @@ export class ReplicaChecker {
     this.#progress.delete(id);
   }
 
-  /** @param isRepair true if the snapshot replaces a diverged state. It may then be older than that state. */
+  /**
+   * @param isRepair true if the snapshot replaces a diverged state. The snapshot is then allowed to be older than that
+   * state.
+   */
   restored(id: string, index: number, digest: number, isRepair: boolean): void {
     const before = this.#progress.get(id);
     if (before !== undefined && index < before.index && !isRepair) {
@@ -84,7 +87,7 @@ export class ReplicaChecker {
     this.started(id, index);
     const last = this.#lastEntryWithCommands(index);
     if (!this.wasAnyDiverged) this.#compare(id, last, digest);
-    // The snapshot may itself be wrong: the replica's own from before a repair, or one from a diverged replica.
+    // The snapshot might itself be wrong: the replica's own from before a repair, or one from a diverged replica.
     else if (this.#states.get(last)?.digest === digest) this.#diverged.delete(id);
     else {
       this.#diverged.add(id);
@@ -118,7 +121,7 @@ export class ReplicaChecker {
     }
     const position = index === progress.index ? (progress.commands ?? 0) : 0;
     this.#progress.set(id, { index, commands: position + 1 });
-    if (this.isDiverged(id)) return; // A diverged replica may also fire other timers, so nothing is compared.
+    if (this.isDiverged(id)) return; // A diverged replica can also fire other timers, so nothing is compared.
     if (index > progress.index) this.#checkCommandCounts(id, progress, index);
     this.#checkResult(id, index, position, { command, result });
   }
@@ -139,7 +142,7 @@ export class ReplicaChecker {
     this.#applied[index] ??= [];
     const expected = this.#applied[index][position];
     if (expected === undefined) {
-      // Stores copies, because state machines may reuse their buffers.
+      // Stores copies, because state machines are allowed to reuse their buffers.
       this.#applied[index][position] = { command: command.slice(), result: result.slice() };
       return;
     }

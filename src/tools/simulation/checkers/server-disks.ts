@@ -1,6 +1,6 @@
 /**
- * The disks of all servers. A server is identified by its disk: a node that comes back without it is a different server,
- * and nothing that it stores or sends counts for the earlier one (thesis, 4.1).
+ * The disks of all servers. A server is identified by its disk: a node that comes back without it is a different
+ * server, and nothing that it stores or sends counts for the earlier one (thesis, 4.1).
  */
 
 import type { Member } from "../../../raft/index.ts";
@@ -41,8 +41,8 @@ export class ServerDisks {
   }
 
   /**
-   * Returns the disks that a member may have. If its incarnation is unknown, returns the admitted disks with its id. If
-   * none is admitted, returns all disks with its id.
+   * Returns the disks that a member might have. If its incarnation is unknown, returns the admitted disks with its id.
+   * If none is admitted, returns all disks with its id.
    */
   disksOf({ id, incarnation }: Member): DurableLog[] {
     if (incarnation !== null) {
@@ -54,7 +54,7 @@ export class ServerDisks {
     return admitted.length > 0 ? admitted : disks;
   }
 
-  /** Returns the disk whose vote counts as that of the member, or null if it must not vote yet. */
+  /** Returns the disk whose vote counts as the member's vote, or null if the member must not vote yet. */
   votingDiskOf(member: Member): DurableLog | null {
     const [disk] = this.disksOf(member);
     return disk !== undefined && (member.incarnation !== null || this.#admitted.has(disk)) ? disk : null;

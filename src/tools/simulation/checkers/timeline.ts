@@ -1,7 +1,7 @@
 /**
  * Records the virtual time at which a leader has put its timestamps on each entry. From this, it calculates how much
- * time the replicas may count between two entries. The checkers of timers use these bounds, and do not trust the times
- * in the log.
+ * time the replicas are allowed to count between two entries. The checkers of timers use these bounds, and do not trust
+ * the times in the log.
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
@@ -21,14 +21,17 @@ export interface Moment {
   readonly termAtMs: number;
   readonly timeMs: number;
   readonly clockMs: number;
-  /** The last entry that the leader had applied. */
+  /** The leader's applied index when it created this entry. */
   readonly appliedIndex: number;
   readonly minElapsedMs: number;
   readonly maxElapsedMs: number;
   readonly minUptimeMs: number;
 }
 
-/** A clock reading that another node has passed on is too low by the delay of that message. */
+/**
+ * A clock reading that another node has passed on is too low by the delay of that message. This is the tolerance for
+ * that delay.
+ */
 const MESSAGE_DELAY_MS = 500;
 const ROUNDING_MS = 3;
 
@@ -40,17 +43,17 @@ export class Timeline {
   readonly #byEntry = new Map<string, Moment | undefined>();
   /** The moments by `index/timeMs`. */
   readonly #byStamp = new Map<string, Moment>();
-  /** For each term, the last time at which any log has received an entry of that term. */
+  /** For each term, the most recent time at which any log has received an entry of that term. */
   readonly #receivedMs = new Map<number, number>();
   /** The highest `minUptimeMs` of the renewals of each lease, committed or not. */
   readonly #renewals = new Map<string, number>();
   readonly #startMs = new WeakMap<Raft, number>();
   /**
-   * For each node and term, the index of the last command that the node has received from the leader of that term. The
-   * timestamp of this command is the node's last reading of the leader's clock.
+   * For each node and term, the index of the most recent command that the node has received from the leader of that
+   * term. The timestamp of this command is the node's newest reading of the leader's clock.
    */
   readonly #readings = new WeakMap<Raft, Map<number, number>>();
-  /** For each term, the index of the last command that its leader has appended. */
+  /** For each term, the index of the most recent command that its leader has appended. */
   readonly #lastCommands = new Map<number, number>();
 
   constructor(rates: ClockRates, nowMs: () => number, report: ReportViolation) {
@@ -64,7 +67,9 @@ export class Timeline {
     return this.#byStamp.get(`${index}/${timeMs}`);
   }
 
-  /** Returns the `minUptimeMs` of a lease's last renewal, or a later one; 0 if there was none. */
+  /**
+   * Returns the `minUptimeMs` of a lease's most recent renewal, even if it was never committed; 0 without a renewal.
+   */
   renewedAt(lease: string): number {
     return this.#renewals.get(lease) ?? 0;
   }
@@ -121,14 +126,14 @@ export class Timeline {
     const driftMs = (last.atMs - last.termAtMs) * (fastest - slowest);
     const readIndex = this.#readings.get(leader)?.get(last.term);
     if (readIndex === undefined || (this.#startMs.get(leader) ?? 0) >= last.atMs) {
-      // The new leader has restarted since the last entry, or has missed the term of that entry. Its reading of the old
-      // leader's clock may be outdated or missing, so it may use the wall clock.
+      // The new leader has restarted after the previous entry was stamped, or has missed the term of that entry. Its
+      // reading of the old leader's clock might be outdated or missing, so it is allowed to use the wall clock.
       const wallMs = Math.max(0, timeMs - last.timeMs);
       return [Math.max(0, Math.min(min - driftMs, wallMs)), Math.max(max + driftMs, wallMs), 0];
     }
     if (readIndex === this.#lastCommands.get(last.term)) return [min, max, min];
-    // The new leader has missed the last commands of the old term. Another node may have passed on a later reading of
-    // the old leader's clock, in a message with any delay.
+    // The new leader has missed the final commands of the old term. Another node might have passed on a later reading
+    // of the old leader's clock, in a message with any delay.
     return [0, readIndex < last.index ? max + driftMs : max, 0];
   }
 }

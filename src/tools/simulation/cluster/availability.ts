@@ -7,7 +7,7 @@ import type { ExpectedEndState } from "./expected-end-state.ts";
 import { getSyncMs, type Host } from "./host.ts";
 import { type ClusterContext, getUrl } from "./settings.ts";
 
-/** A node whose event loop was blocked within this time may be blocked again soon. */
+/** A node whose event loop was blocked within this time might be blocked again soon. */
 const RECENT_PAUSE_MS = 3_000;
 
 export class Availability {
@@ -28,7 +28,10 @@ export class Availability {
     this.#endState = endState;
   }
 
-  /** Returns healthy nodes that reach each other and are enough to elect a leader, or null. */
+  /**
+   * Returns healthy nodes that reach each other and are enough to elect a leader. Returns null if there are too few,
+   * and also while the state of a replica has diverged.
+   */
   findMajority(): readonly string[] | null {
     return this.#raftChecker.replicas.isAnyDiverged || this.findStateToAdopt() !== null ? null : this.#findConnected();
   }
@@ -40,7 +43,7 @@ export class Availability {
 
   /**
    * Returns the voter whose state an operator has to adopt, or null. That is needed if a majority is connected, but
-   * only diverged voters have its most up-to-date log.
+   * only diverged voters have the most up-to-date log of that majority.
    */
   findStateToAdopt(): string | null {
     const { diverged } = this;
@@ -64,7 +67,7 @@ export class Availability {
     return connected.length === nodes.length || this.#isSettledQuorum(connected) ? connected.map(({ id }) => id) : null;
   }
 
-  /** The longest time that a flush may take on any node. */
+  /** The longest time that a flush can take on any node. */
   get flushMs(): number {
     return Math.max(...[...this.#hosts.values()].map((host) => getSyncMs(host)[1]));
   }
@@ -74,7 +77,7 @@ export class Availability {
     return lastPauseEndMs < this.#context.scheduler.nowMs - RECENT_PAUSE_MS;
   }
 
-  /** Returns true if the nodes have started, and each has a link to all the others. */
+  /** Returns true if the nodes have started, and each is connected to all the others. */
   areLinked(ids: readonly string[]): boolean {
     return ids.every((id) => {
       const links = this.#hosts.get(id)?.node?.status().links;
@@ -100,7 +103,7 @@ export class Availability {
   }
 
   /**
-   * Returns true if the hosts are a quorum in every configuration that one of them uses. A plain majority may be too
+   * Returns true if the hosts are a quorum in every configuration that one of them uses. A plain majority can be too
    * few if a node is not admitted yet, or has missed a change of the members.
    */
   #isSettledQuorum(hosts: readonly Host[]): boolean {

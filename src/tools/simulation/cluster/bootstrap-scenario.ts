@@ -1,6 +1,6 @@
 /**
  * The first start of a cluster in the profile `bootstrapped`. The nodes start at different times, some of them before
- * the command `bootstrap` runs. The command may crash, and is then repeated. The simulated operator also makes
+ * the command `bootstrap` runs. The command sometimes crashes, and is then repeated. The simulated operator also makes
  * mistakes: bootstrapping a second node, or later a member that has lost its disk.
  */
 
@@ -81,7 +81,7 @@ export class BootstrapScenario {
     for (const [id, { process }] of this.#hosts) {
       if (process === null || !this.#commands.has(process)) continue;
       this.#cluster.kill(id);
-      // The last writes of the killed command may reach the disk only after `#correct` has read the disk.
+      // The last writes of the killed command might reach the disk only after `#correct` has read the disk.
       if (this.#clusterId !== null) this.#deleteData(id);
     }
     this.#correct();
@@ -96,13 +96,15 @@ export class BootstrapScenario {
     if (clusterId !== this.#clusterId) this.#context.report("one-cluster", `${id} leads a second cluster`);
   }
 
-  /** Returns true if a node has the data of a different cluster than the first leader. Such a node may stop. */
+  /**
+   * Returns true if a node has the data of a different cluster than the first leader. Such a node is allowed to stop.
+   */
   isInOtherCluster(id: string): boolean {
     const clusterId = this.#getClusterId(id);
     return this.#clusterId !== null && clusterId !== null && clusterId !== this.#clusterId;
   }
 
-  /** True once no founding member can join another cluster. Until then, no fault may destroy the data of a node. */
+  /** True once no founding member can join another cluster. Until then, faults must not destroy the data of a node. */
   get isComplete(): boolean {
     const clusterIds = [...this.#hosts.values()]
       .filter((host) => host.isFoundingMember)

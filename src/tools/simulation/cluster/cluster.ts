@@ -1,6 +1,6 @@
 /**
- * A simulated cluster: its hosts, the nodes and the directory that run on them, and the faults that concern whole
- * hosts.
+ * A simulated cluster: its hosts (computers), the nodes and the directory service that run on them, and the faults that
+ * concern whole hosts.
  */
 
 import { hasCode } from "../../../platform/errors.ts";
@@ -48,8 +48,8 @@ export interface SimulatedClusterOptions
 const MAX_ADDED_HOSTS = 20;
 
 /**
- * Returns true for a disk error that may stop the node. `EMFILE` may stop only a node that is starting or shutting
- * down, because a running node has to wait for a free file descriptor.
+ * Returns true for a disk error that is allowed to stop the node. `EMFILE` is allowed to stop only a node that is
+ * starting or shutting down, because a running node has to wait for a free file descriptor.
  */
 const isDiskError = ({ node, isShuttingDown }: Host, error: unknown): boolean =>
   hasCode(error, "DISK_FAILED", "DISK_FULL") && (node === null || isShuttingDown || !error.message.includes("EMFILE"));
@@ -165,7 +165,7 @@ export class SimulatedCluster {
     return this.#getHost(id).process;
   }
 
-  /** The running clients: those on hosts of their own, and those of the nodes that have to run. */
+  /** The running clients: the clients on hosts of their own, and the `node.client` of each node in `endState.nodes`. */
   get allClients(): SimulatedClient[] {
     return [...this.clients.clients.values(), ...this.endState.nodes.flatMap((id) => this.#getHost(id).client ?? [])];
   }
@@ -221,8 +221,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * True once the first start is complete, so that the members may change. The members must not change earlier, because
-   * a founding member that has not joined yet knows only the original addresses of the other members.
+   * True once the first start is complete, so that the members are allowed to change. The members must not change
+   * earlier, because a founding member that has not joined yet knows only the original addresses of the other members.
    */
   get isFounded(): boolean {
     return this.#bootstrap?.isComplete !== false;
@@ -234,7 +234,7 @@ export class SimulatedCluster {
     for (const id of this.ids) this.start(id);
   }
 
-  /** Starts a node, unless it is running or was removed from the cluster. */
+  /** Starts a node, unless it is running, is switched off, or was removed from the cluster. */
   start(id: string): void {
     const host = this.#getHost(id);
     if (host.process !== null || host.isSwitchedOff || host.dataState === "removed") return;
@@ -418,7 +418,10 @@ export class SimulatedCluster {
     if (this.directory.kill()) this.directory.start();
   }
 
-  /** Makes the state machine of a node apply a command twice. Returns false unless all states are correct. */
+  /**
+   * Makes the state machine of a node apply a command twice. Returns false, and does nothing, unless all states are
+   * correct.
+   */
   applyTwice(id: string): boolean {
     const { replicas } = this.#options.raftChecker;
     if (replicas.isAnyDiverged || [...this.#hosts.values()].some(({ appliesTwice }) => appliesTwice)) return false;
@@ -447,7 +450,7 @@ export class SimulatedCluster {
     return configuration !== null && !isQuorum(configuration, ({ id }) => !replicas.isDiverged(id));
   }
 
-  /** True if no node believes that its state has diverged, or waits for a comparison. */
+  /** True if every node reports the state `sound`: none has diverged, and none waits for a comparison. */
   get areStatesConfirmed(): boolean {
     return this.endState.nodes.every((id) => this.#getHost(id).node?.status().state === "sound");
   }

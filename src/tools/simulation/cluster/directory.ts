@@ -1,4 +1,7 @@
-/** The directory of a simulated cluster, if it has one, and a subscriber that checks what it announces. */
+/**
+ * The directory of a simulated cluster, which is the optional service that tells clients who leads, and a subscriber
+ * that checks what the directory announces.
+ */
 
 import { type DirectoryOptions, startDirectory } from "../../../server/directory/index.ts";
 import type { ActorContext } from "../../../transport/mailbox/index.ts";
@@ -25,7 +28,7 @@ export class SimulatedDirectory {
     this.#options = options;
   }
 
-  /** The leader that the directory has announced last. */
+  /** The leader that the directory has announced most recently. */
   get announced(): LeaderView | null {
     return this.#announced;
   }
@@ -89,7 +92,7 @@ export class SimulatedDirectory {
         for (const delivery of batch) {
           if (delivery.type === "message") receive(delivery.message.view);
           if (delivery.type !== "link" || !delivery.up) continue;
-          // Resets the check after a restart of the directory, which may not know the newest term yet.
+          // Resets the check after a restart of the directory, which might not know the newest term yet.
           if (delivery.peer.hello.process !== directoryProcess) newestTerm = 0;
           directoryProcess = delivery.peer.hello.process;
           directory.ask({ type: "subscribe" }, { timeoutMs: 60_000 }).then(

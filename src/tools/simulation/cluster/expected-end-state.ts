@@ -1,6 +1,6 @@
 /**
- * Determines which nodes have to run after the recovery, and in which state. Also determines which hosts may lose their
- * data before the recovery.
+ * Determines which nodes have to run after the recovery, and in which state. Also determines which hosts are allowed to
+ * lose their data before the recovery.
  */
 
 import { type Configuration, findMember, getConfiguration, type Member } from "../../../raft/index.ts";
@@ -8,7 +8,7 @@ import { isQuorum } from "../checkers/quorums.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import { type Host, measureFiles, readIdentity } from "./host.ts";
 
-/** A log exceeds its limit until the next segment can be deleted, and its last frame may be large. */
+/** A log exceeds its limit until the next segment can be deleted, and its last frame can be large. */
 const LOG_BYTES_TOLERANCE = 8_192;
 /**
  * A node keeps its newest snapshot, a snapshot that it is receiving, and the snapshots that it offered to followers.
@@ -26,7 +26,7 @@ export class ExpectedEndState {
     this.#maxLogBytes = maxLogBytes;
   }
 
-  /** The nodes that have to run: all except those that were removed, and had a chance to learn it. */
+  /** The nodes that have to run. A removed node is left out if it knows of its removal, or can never learn of it. */
   get nodes(): string[] {
     return [...this.#hosts.keys()].filter((id) => !this.isRemoved(id) && !this.#cannotLearnOfRemoval(id));
   }
@@ -52,7 +52,7 @@ export class ExpectedEndState {
     for (const id of this.nodes) {
       const { disk, durableLog } = this.#getHost(id);
       const { logBytes, snapshotBytes } = measureFiles(disk);
-      // The log may grow to twice the size of the snapshot before the next one is taken.
+      // The log is allowed to grow to twice the size of the snapshot before the next one is taken.
       const maxLogBytes = Math.max(this.#maxLogBytes, 2 * Math.max(0, ...snapshotBytes)) + LOG_BYTES_TOLERANCE;
       const count = snapshotBytes.length;
       if (logBytes > maxLogBytes && !durableLog.hasSegmentsPastEnd) {
@@ -67,7 +67,8 @@ export class ExpectedEndState {
   isRegisteredByAll(id: string): boolean {
     const { disk, raft } = this.#getHost(id);
     const incarnation = readIdentity(disk, id)?.incarnation;
-    // A node does not count if this node knows that it was removed, or if it has joined a bootstrapped cluster.
+    // Another founding member is ignored if `id` knows of that member's removal, or if the two have different cluster
+    // ids after a bootstrap.
     const counts = (other: Host): boolean =>
       other.id !== id &&
       other.isFoundingMember &&
@@ -83,7 +84,10 @@ export class ExpectedEndState {
       );
   }
 
-  /** Returns true if the cluster can continue without a host, whichever configuration is in force in the end. */
+  /**
+   * Returns true if the cluster can continue without the host `id`, whichever configuration is in force in the end.
+   * With null, only the hosts that have already lost their data are left out.
+   */
   canContinueWithout(id: string | null): boolean {
     const remaining = [...this.#hosts.values()].filter(
       (host) => host.id !== id && !["corrupt", "lost"].includes(this.#updateDataState(host)),

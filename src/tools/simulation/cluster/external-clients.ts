@@ -8,7 +8,7 @@ import type { ReportViolation } from "../invariants.ts";
 import { CLIENT_SECURITY } from "./secrets.ts";
 import { CLUSTER, type ClusterContext } from "./settings.ts";
 
-/** A client on a host of its own, or that of a node. */
+/** A client on a host of its own, or the `node.client` of a node. */
 export interface SimulatedClient {
   /** Unique within the run. */
   readonly name: string;

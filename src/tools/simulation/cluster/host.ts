@@ -1,4 +1,4 @@
-/** A host of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
+/** A host (computer) of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
 
 import type { ClusterNode } from "../../../join/index.ts";
 import type { StateMachine } from "../../../machine/index.ts";
@@ -12,7 +12,8 @@ import type { SimulatedClient } from "./external-clients.ts";
 /**
  * The condition of the data on a disk:
  *
- * - `latent-corruption`: a bit has flipped while the node was running. The node may continue until it reads the file.
+ * - `latent-corruption`: a bit has flipped while the node was running. The node is allowed to continue until it reads
+ *   the file.
  * - `corrupt`: the node must not start.
  * - `lost`: the disk was replaced by an empty one, and the node has to be admitted again.
  * - `removed`: the node was removed from the cluster, and knows it.
@@ -97,7 +98,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
 /** The longest flush of a disk without faults. */
 const MAX_SYNC_MS = 10;
 
-/** Returns the shortest and the longest time that a flush may take. The slowest fault counts. */
+/** Returns the shortest and the longest time that a flush can take. With several faults, the slowest one applies. */
 export function getSyncMs({ slowdowns }: Host): readonly [min: number, max: number] {
   let [min, max] = [0, MAX_SYNC_MS];
   for (const { minSyncMs, maxSyncMs } of slowdowns) [min, max] = [Math.max(min, minSyncMs), Math.max(max, maxSyncMs)];
@@ -122,7 +123,7 @@ export function readIdentity(disk: MemoryDisk, id: string): StoredIdentity | nul
   }
 }
 
-/** Returns all log segments except the last. In the last segment, a corrupt frame may look like a torn write. */
+/** Returns all log segments except the last. In the last segment, a corrupt frame can look like a torn write. */
 export const getClosedSegments = (disk: MemoryDisk): string[] =>
   disk
     .paths()
@@ -167,7 +168,7 @@ export function checkReceivedSnapshot(host: Host): void {
   host.dataState = "latent-corruption";
 }
 
-/** Returns true if a restart would read the corrupt byte. The file may have been replaced since. */
+/** Returns true if a restart would read the corrupt byte. The file might have been replaced after the bit flipped. */
 export function wouldReadCorruptByte({ corruptByte, disk }: Host): boolean {
   if (corruptByte === null) return false;
   const { path, offset, value } = corruptByte;

@@ -45,7 +45,10 @@ export interface NodeStarterOptions {
   onStartFailed(host: Host, error: unknown): void;
   /** Called when a node has stopped by itself. */
   onFailed(host: Host, error: unknown): void;
-  /** Receives the recorder and the core of every node process. Without it, nothing is recorded for the live page. */
+  /**
+   * Receives the `Recorder` and the `Raft` state of every node process. Without it, nothing is recorded for the live
+   * page.
+   */
   readonly onNodeStart?: ((recorder: Recorder, raft: Raft) => void) | undefined;
 }
 
@@ -226,7 +229,7 @@ export class NodeStarter {
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
     // If the error has stopped the node, `onFailed` decides whether the error was expected. A node with changed code
-    // may fail in its replay, before `join` has returned.
+    // can fail in its replay, before `join` has returned.
     const mayStopEarly = event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`);
     if (event.type === "handler-failed" && !(host.node === null ? mayStopEarly : host.node.status().failure)) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);

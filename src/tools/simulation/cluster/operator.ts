@@ -1,4 +1,4 @@
-/** The operator of a simulated cluster: changes its members, and sends requests to its leader. */
+/** The simulated person who operates the cluster: changes its members, and sends requests to its leader. */
 
 import { Client } from "../../../features/client.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
@@ -35,7 +35,10 @@ const MAX_MEMBERS = 7;
 const TIMEOUT_MS = 3_000;
 const REQUEST_TIMEOUT_MS = 1_000;
 const MAX_PRIORITY = 2;
-/** The probability that a change targets the leader. Otherwise it targets a random voter, which may also lead. */
+/**
+ * The probability that a change targets the leader. Otherwise it targets a random voter, which might also be the
+ * leader.
+ */
 const LEADER_SHARE = 0.3;
 
 /** The time between two checks for a diverged node, in election timeouts. */
@@ -79,7 +82,10 @@ export class Operator {
     node.ask(message, { timeoutMs: REQUEST_TIMEOUT_MS }).then(exit, exit);
   }
 
-  /** Polls the cluster while a node has diverged. Adopts the state of a diverged node if no other node can lead. */
+  /**
+   * Polls the cluster while a node has diverged. Adopts the state of a diverged node if no other node can lead. In runs
+   * with changed code, it sometimes adopts the leader's state (see `NEEDLESS_CHANCE`).
+   */
   watchDivergence(): void {
     if (this.#isWatching) return;
     const { scheduler, timing, prng } = this.#context;

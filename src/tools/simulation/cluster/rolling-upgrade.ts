@@ -1,6 +1,6 @@
 /**
  * A rolling upgrade: the founding members start with an old version of the program, and are restarted one by one. A
- * rollback takes a node back to the old version for some time. The workload may prepare the rollback by pinning the
+ * rollback takes a node back to the old version for some time. The workload can prepare the rollback by pinning the
  * state machine to the old version.
  */
 
@@ -22,7 +22,10 @@ export interface UpgradedCluster {
 
 /** All nodes are upgraded within this time. */
 const MAX_UPGRADE_MS = 2_500;
-/** The share of upgrades with a rollback. These upgrades end early, and the rollback starts within `ROLLBACK_MS`. */
+/**
+ * The share of upgrades with a rollback. Such an upgrade ends early, and its rollback starts at a time in the range
+ * `ROLLBACK_MS`.
+ */
 const ROLLBACK_CHANCE = 0.5;
 const ROLLBACK_MS = { min: 1_000, max: 1_600 };
 const RETRY_MS = 50;
@@ -36,7 +39,7 @@ export class RollingUpgrade {
   readonly #upgradesMs = new Map<string, number>();
   readonly #hasRollback: boolean;
   #isComplete = false;
-  /** For each member, returns whether the last pin still promises that the old version can start there. */
+  /** For each member, returns whether the most recent pin still promises that the old version can start there. */
   readonly #prepared = new Map<string, () => boolean>();
 
   constructor(

@@ -10,7 +10,7 @@ import type { Scheduler } from "../engine/scheduler.ts";
 import type { ReportViolation } from "../invariants.ts";
 
 export const CLUSTER = "simulated";
-/** The name of the directory's host. */
+/** The name of the host that runs the directory service. */
 export const DIRECTORY = "directory";
 export const PORT = 7000;
 
@@ -21,12 +21,15 @@ export interface ClusterSettings {
   /** The number of nodes at the start. */
   readonly nodes: number;
   readonly timing: Timing;
-  /** The factor by which the timing is slower than usual. Faults and pauses of workers last longer by it. */
+  /**
+   * The factor by which the timing is slower than usual. Faults, and the pauses of workers, are longer by the same
+   * factor.
+   */
   readonly timeScale: number;
   readonly limits: Limits;
   /** True if the nodes get only the option `peers`, so that they use the default timing and limits. */
   readonly hasDefaults: boolean;
-  /** The number of events that all idle periods together may take, as a multiple of `DEFAULT_EVENTS`. */
+  /** The maximum number of events in all idle periods together, as a multiple of `DEFAULT_EVENTS`. */
   readonly idleShare: number;
   /** The option `maxClockDrift` of the nodes. Null if leaders use no leases. */
   readonly maxClockDrift: number | null;
@@ -34,7 +37,7 @@ export interface ClusterSettings {
   readonly clockRates: ClockRates;
   /** True if the processes authenticate with secrets. */
   readonly hasSecrets: boolean;
-  /** The URL of the directory, if there is one. */
+  /** The URL of the directory service, if there is one. */
   readonly directories: readonly string[];
   /** True if most workers use the client that `join` returns, in the process of a node. */
   readonly hasWorkersOnNodes: boolean;

@@ -36,7 +36,7 @@ export interface WrongDisksOptions {
   createMachine(): StateMachine;
   kill(id: string): void;
   start(id: string): void;
-  /** Lets the leader append an entry. */
+  /** Makes the leader append an entry, so that an earlier copy of a disk becomes outdated. */
   write(): void;
 }
 

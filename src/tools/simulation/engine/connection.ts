@@ -38,7 +38,7 @@ export interface Route {
   readonly cuts: Set<object>;
   /** The active faults that end the connections that are opened in this direction. */
   readonly proxies: Set<BrokenProxy>;
-  /** The last time at which a cut of the route ended. */
+  /** The most recent time at which a cut of the route ended. */
   restoredMs: number;
 }
 
@@ -318,7 +318,7 @@ export class Connection {
   #send(end: ConnectionEnd, message: Uint8Array): void {
     if (end.state !== "open" || end.process?.isAlive !== true) return;
     const peer = this.#peerOf(end);
-    const copy = message.slice(); // The sender may reuse its buffer, and the receiver may keep the message.
+    const copy = message.slice(); // The sender can reuse its buffer, and the receiver can keep the message.
     end.outgoing.send(copy.byteLength, () => {
       if (this.#proxy !== null && this.#proxy.messagesLeft-- <= 0) this.#closeBoth(this.#proxy.closeCode);
       else if (peer.state === "closed") this.#sendReset(peer);

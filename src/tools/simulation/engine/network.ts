@@ -1,7 +1,8 @@
 /**
- * The network between the simulated hosts. Each direction between two hosts has its own latency, and can be slowed down or
- * cut; connections can break on one side or on both. A connection delivers its messages complete, once and in order, as TCP
- * does. Duplicates arise as in reality: after a connection has broken, clients and leaders repeat messages over a new one.
+ * The network between the simulated hosts. Each direction between two hosts has its own latency, and can be slowed down
+ * or cut; connections can break on one side or on both. A connection delivers its messages complete, once and in order,
+ * as TCP does. Duplicates arise as in reality: after a connection has broken, clients and leaders repeat messages over
+ * a new one.
  */
 
 import { ConclaveError } from "../../../platform/errors.ts";
@@ -26,7 +27,7 @@ import {
 import type { Prng } from "./prng.ts";
 import type { Scheduler } from "./scheduler.ts";
 
-/** Ends a fault. Further calls have no effect. */
+/** Ends a fault. Calling it again has no effect. */
 export type Undo = () => void;
 
 export type Direction = "both-ways" | "one-way";
@@ -75,7 +76,8 @@ export class SimulatedNetwork implements Routing {
   }
 
   /**
-   * Breaks the connections between two hosts, and sends new ones from the first through a proxy that ends them early.
+   * Breaks the connections between two hosts, and sends new connections from `from` to `to` through a proxy that ends
+   * them early.
    */
   addBrokenProxy(from: string, to: string, proxy: BrokenProxy): Undo {
     const { proxies } = this.route(from, to);
@@ -177,7 +179,7 @@ export class SimulatedNetwork implements Routing {
     accept: (socket: AcceptedSocket) => void,
   ): Promise<Listener> {
     const address = `${process.name}:${port}`;
-    // A pending promise may call this after the process has exited. A dead process must not occupy the port.
+    // A pending promise can call this after the process has exited. A dead process must not occupy the port.
     if (!process.isAlive) return new Promise(() => {});
     if (this.#listeners.has(address)) throw new ConclaveError("ADDRESS_IN_USE", `${address} is in use`);
     const listener = { process, accept };

@@ -14,7 +14,7 @@ export interface ProcessOptions {
   readonly memoryDisk?: MemoryDisk;
   /** A wrapper around `memoryDisk`, if its operations are observed. */
   readonly disk?: Disk;
-  /** Returns the shortest and the longest time that a flush may take now. */
+  /** Returns the shortest and the longest time that a flush can take now. */
   readonly getSyncMs?: () => readonly [min: number, max: number];
   readonly clockRates?: ClockRates;
   readonly security?: Security | undefined;
@@ -27,7 +27,7 @@ export interface ClockRates {
 }
 
 /**
- * Far less accurate than real clocks, so that an isolated leader may still lead long after the next leader was elected.
+ * Far less accurate than real clocks, so that an isolated leader can still lead long after the next leader was elected.
  */
 export const INACCURATE_CLOCKS: ClockRates = { min: 0.6, max: 1.6 };
 const NEARLY_ACCURATE_CLOCKS: ClockRates = { min: 0.98, max: 1.02 };
@@ -49,18 +49,18 @@ export class Process implements NetworkProcess {
   readonly name: string;
   readonly environment: Environment;
   readonly clockRate: number;
-  /** The last detail of each warning, by its text. */
+  /** The most recent detail of each warning, by its text. */
   readonly warnings: Map<string, string> = new Map();
   isAlive = true;
   pausedUntilMs = 0;
   /** The total time for which pauses and slow events have blocked the event loop, including the current one. */
   blockedMs = 0;
-  /** The end of the last pause. */
+  /** The end of the most recent pause. */
   lastPauseEndMs = Number.NEGATIVE_INFINITY;
   /**
    * The time until which `spendTime` has blocked the process. The clock jumps to this time at once. The clock does not
-   * jump to the end of a pause, because a long promise chain may still run when the pause begins. The messages of that
-   * chain would then arrive before the time at which they were sent.
+   * jump to the end of a pause, because a long promise chain might still run when the pause begins. The messages of
+   * that chain would then arrive before the time at which they were sent.
    */
   #spentUntilMs = 0;
   /** The sum of all jumps of the wall clock. */

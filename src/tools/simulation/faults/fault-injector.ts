@@ -17,14 +17,17 @@ const MAX_FREE_BYTES = 2_048;
 const FULL_UNTIL_RECOVERY = 0.2;
 /** The approximate size of the response to a heartbeat, including its envelope. */
 const RESPONSE_BYTES = 50;
-/** On a slow link, a response takes as long as this number of heartbeats. */
+/** In the fault `stale-leader`, each response to the leader takes this many heartbeat intervals to transmit. */
 const HEARTBEATS_PER_RESPONSE = 4;
-/** Longer than the time to live of the locks in the workload, so that clients lose their locks. */
+/** Longer than the time to live of most locks in the workload, so that clients lose their locks. */
 const MAX_CLIENT_FAULT_MS = 1_200;
 const CLIENT_DELAY_MS = { min: 30, max: 150 };
 /** Longer than most restarts. */
 const ROLLBACK_MS = { min: 500, max: 4_000 };
-/** The handshake has four messages, so the proxy ends a connection during the handshake or soon after it. */
+/**
+ * The handshake that opens a connection has four messages, so the proxy ends a connection during the handshake or soon
+ * after it.
+ */
 const MAX_PROXY_MESSAGES = 6;
 /** A reset, or a close frame: normal, going away, internal error, service restart. */
 const PROXY_CLOSE_CODES = [ABNORMAL_CLOSURE, ABNORMAL_CLOSURE, 1000, 1001, 1011, 1012];
@@ -35,7 +38,7 @@ export class FaultInjector {
   readonly #options: FaultInjectorOptions;
   readonly #profile: FaultProfile;
   readonly #lasting: LastingFaults;
-  /** Needless elections that have not happened yet. */
+  /** The faults of the kind `needless-election` that have not ended yet. */
   readonly #pendingElections = new Set<object>();
   /** The number of scheduled steps: second parts of faults, and their ends. */
   #pendingSteps = 0;
@@ -132,7 +135,7 @@ export class FaultInjector {
       case "restarted-voters":
         return this.#restartVoters(id, durationMs);
       case "partition": {
-        // The sides include the clients and the directory, so some clients do not learn of a new leader.
+        // The sides include the clients and the directory service, so some clients do not learn of a new leader.
         const side = cluster.hosts.filter(() => prng.chance(0.5));
         const others = cluster.hosts.filter((host) => !side.includes(host));
         return this.#partition(side, others, durationMs);
@@ -383,7 +386,7 @@ export class FaultInjector {
     return restarted.length === 0 ? null : `${restarted.join(" ")} for ${formatMs(forMs)}`;
   }
 
-  /** The proxy is in front of one node or of all, for one client or for all hosts. */
+  /** Puts a broken proxy in front of one node or all nodes. It affects one client, or all hosts. */
   #breakProxy(id: string, prng: Prng): string {
     const { cluster, network, workers } = this.#options;
     const client = prng.chance(0.5) ? workers.pickClient(prng) : null;

@@ -16,20 +16,20 @@ const KINDS = Object.keys(FAULTS) as FaultKind[];
 
 /** The share of runs with all kinds of faults of their profile. Some bugs show only with many kinds together. */
 const ALL_KINDS_CHANCE = 0.3;
-/** Long runs always have these kinds if their profile has them, and with this weight. */
+/** Long runs always have `IDLE_KINDS` if their profile has them, with the weight `IDLE_WEIGHT`. */
 const IDLE_KINDS: readonly FaultKind[] = ["long-outage", "idle-period"];
 const IDLE_WEIGHT = 4;
 const PICKED_KINDS = { min: 2, max: 7 };
 
 export interface FaultScheduleOptions extends FaultInjectorOptions {
   readonly seed: number;
-  /** The numbers of the faults that may occur; null for all. */
+  /** The numbers of the faults that are allowed to occur; null for all. */
   readonly only: ReadonlySet<number> | null;
   /** The kinds of faults that occur; null if the seed picks them. */
   readonly kinds: readonly FaultKind[] | null;
   /** True if the run is meant to last for virtual hours. */
   readonly isLong: boolean;
-  /** Returns true while no fault may start. */
+  /** Returns true while new faults have to wait. */
   isPostponed(): boolean;
   onFault(number: number, kind: FaultKind, detail: string): void;
 }
@@ -84,12 +84,15 @@ export class FaultSchedule {
     return this.#injector.isIdle;
   }
 
-  /** Injects a wrong disk, or the last fault of the profile. Returns false if there is none, or it is not possible. */
+  /**
+   * Injects the one fault that follows the recovery: a wrong disk, or `FaultProfile.last`. Returns false if the run has
+   * no such fault, or if the cluster depends on its leader.
+   */
   injectLast(): boolean {
     const wrongDisks = this.kinds.filter(isWrongDiskFault);
     const last = wrongDisks.length > 0 ? this.#intervals.pick(wrongDisks) : this.#profile.last;
     const { cluster } = this.#options;
-    // The last fault isolates the leader, so the other nodes must be a majority that can elect a new leader.
+    // This fault can isolate or stop the leader, so the other nodes must be a majority that can elect a new leader.
     if (last === undefined || !cluster.endState.canContinueWithout(cluster.leader)) return false;
     this.#inject(LAST_FAULT, last);
     return true;

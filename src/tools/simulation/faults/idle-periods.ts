@@ -8,7 +8,7 @@ import type { Scheduler } from "../engine/scheduler.ts";
 /** A period checks its budget after this share of the time that it has lasted. */
 const CHECK_SHARE = 0.05;
 const MIN_CHECK_MS = 500;
-/** A period may use this share of the events that remain in the budget. */
+/** A period uses at most this share of the events that remain in the budget. */
 const BUDGET_SHARE = 0.6;
 const MIN_EVENTS = 500;
 

@@ -19,7 +19,7 @@ const UNTIL_RECOVERY_SHARE = 0.7;
 const DURATION_MS = { min: 1_000, max: 20_000 };
 /** From a solid-state disk to an overloaded network volume. */
 const FLUSH_MS = [1, 10, 30, 100, 100, 200, 300, 400, 400, 1_000];
-/** A flush takes at least this share of the longest one. */
+/** A flush takes at least this share of the time that was picked from `FLUSH_MS`. */
 const MIN_FLUSH_SHARE = 0.8;
 const ROUND_TRIP_MS = { min: 20, max: 350 };
 const MAX_BLOCK_MS = [100, 400, 1_500];

@@ -4,12 +4,14 @@
  * A selection of faults:
  *
  * - `calm`: single followers and clients fail. The leader always reaches a majority, and must not be replaced.
- * - `faulty`: processes, hosts, links and clients fail; members and leaders change.
- * - `partitioned`: mostly network partitions around elections, long enough for a new leader while the old one still runs.
- * - `diverging`: state machines apply commands wrongly, one replica at a time, and the nodes have to detect and repair it.
- *   Clients may read wrong values until then, so their answers are not checked.
- * - `adversarial`: everything except what is special to the other profiles, and more often.
- * - `bootstrapped`: the cluster starts with a bootstrap, during which nodes and links fail, and which is repeated by mistake.
+ * - `faulty`: processes, hosts, connections and clients fail; members and leaders change.
+ * - `partitioned`: mostly network partitions around elections, long enough for a new leader while the old one still
+ *   runs.
+ * - `diverging`: state machines apply commands wrongly, one replica at a time, and the nodes have to detect and repair
+ *   it. Clients might read wrong values until then, so their answers are not checked.
+ * - `adversarial`: most kinds of faults, and more often than in the other profiles.
+ * - `bootstrapped`: the cluster starts with a bootstrap, during which nodes and connections fail, and which is repeated
+ *   by mistake.
  * - `replicas`: nodes that use `discover` are deployed, scaled and lost. Their clients only increment a counter.
  */
 export type Profile = "calm" | "faulty" | "partitioned" | "diverging" | "adversarial" | "bootstrapped" | "replicas";
@@ -105,13 +107,13 @@ export type FaultKind = keyof typeof FAULTS;
 /** Formats a duration in the description of a fault. */
 export const formatMs = (ms: number): string => `${ms.toFixed(0)} ms`;
 
-/** The profiles of nodes with fixed peers. */
+/** The profiles whose nodes are configured with their peers, and do not use `discover`. */
 export type FixedProfile = Exclude<Profile, "replicas">;
 
 export interface FaultProfile {
   /** The average time between two faults. */
   readonly intervalMs: number;
-  /** The longest time for which a node stays down, or a link stays cut or slow. */
+  /** The longest time for which a node stays down, or a network route stays cut or slow. */
   readonly maxDurationMs: number;
   /** `skewed`: most faults are short. `between`: all durations are equally likely. */
   readonly durations: "skewed" | "between";

@@ -7,7 +7,7 @@ import { type Fleet, idOf, isReady, type Pod } from "./fleet.ts";
 
 /** The time in which replicas learn of a change of the members, or of the end of a process. */
 const MESSAGE_MS = 200;
-/** The time in which replicas notice that a link is silent, or works again. */
+/** The time in which replicas notice that a connection is silent, or works again. */
 export const SILENCE_MS = 10_000;
 
 export const hasQuorum = (configuration: Configuration, pods: readonly Pod[]): boolean =>
@@ -24,7 +24,7 @@ export class AvailabilityChecker {
   /** While a release runs that is going to crash, the replicas of the old release. Null at other times. */
   healthy: readonly Pod[] | null = null;
   /**
-   * Until this time, `loss-tolerated` is not checked, because a replica may be ready without having noticed a fault.
+   * Until this time, `loss-tolerated` is not checked, because a replica might be ready without having noticed a fault.
    */
   excusedUntilMs = 0;
   readonly #fleet: Pick<Fleet, "pods">;

@@ -31,12 +31,12 @@ const OUTAGE_MS = 12_000;
 const TRANSFER_MS = 200;
 const DISTURBED_CHANCE = 0.4;
 /**
- * The guide promises that a new replica counts as proven after this time. `FIRST_STABLE_MS` applies instead at the
- * first start of the cluster.
+ * The guide promises that a new replica counts as proven, and is preferred as a voter, after it has been healthy for
+ * this time. `FIRST_STABLE_MS` applies instead at the first start of the cluster.
  */
 const STABLE_MS = 10_000;
 const FIRST_STABLE_MS = 3_000;
-/** A crashing release lives for at most this share of these times, because clocks may run fast. */
+/** A crashing release lives for at most this share of `STABLE_MS` or `FIRST_STABLE_MS`, because clocks can run fast. */
 const SHORTLY_BEFORE = 0.9;
 
 const hasKeptVote = ({ events }: Pod): boolean => events.some(({ type }) => type === "vote-kept");
@@ -63,7 +63,7 @@ export class Platform {
   readonly #availability: AvailabilityChecker;
   readonly #prng: Prng;
   readonly #report: ReportViolation;
-  /** True while `#disturb` makes links, disks or processes fail during a step. */
+  /** True while `#disturb` makes connections, disks or processes fail during a step. */
   #isDisturbed = false;
 
   constructor({ scheduler, network, fleet, programs, availability, prng, report }: PlatformOptions) {
@@ -163,7 +163,7 @@ export class Platform {
     this.#startSome(lost.length);
     await this.#sleep(2 * OUTAGE_MS);
     // Every replica has to name the remedy in its log. The exception is a replica that has missed a change of the
-    // members: it may believe that it reaches a majority, and refers to the other replicas.
+    // members: it might believe that it reaches a majority, and refers to the other replicas.
     const changeOf = ({ raft }: Pod): number => (raft == null ? 0 : getConfigurationEntry(raft).index);
     const lastChange = Math.max(...fleet.pods.map(changeOf));
     const advice = fleet.pods.flatMap((pod) => {
@@ -265,7 +265,8 @@ export class Platform {
 
   /**
    * A blue/green deployment whose old programs exit at once. Simulated nodes have no thread that could hand over the
-   * vote at the exit, so they may stay voters. The operator restarts only the nodes that have reported `vote-kept`.
+   * vote at the exit, so they are allowed to stay voters. The operator restarts only the nodes that have reported
+   * `vote-kept`.
    */
   async #exitAll(prng: Prng): Promise<void> {
     const old = this.#fleet.pods;
@@ -451,7 +452,7 @@ export class Platform {
     return this.#until("convergence", () => (pods.every(isReady) ? null : "a new replica is not ready"));
   }
 
-  /** Reports a violation if there is still a problem long after the last fault. */
+  /** Reports a violation if there is still a problem after `MAX_SETTLE_MS`, or twice that during `#disturb`. */
   async #until(invariant: Invariant, findProblem: () => string | null): Promise<void> {
     const endMs = this.#scheduler.nowMs + MAX_SETTLE_MS * (this.#isDisturbed ? 2 : 1);
     for (let problem = findProblem(); problem !== null; problem = findProblem()) {

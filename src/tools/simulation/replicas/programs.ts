@@ -11,7 +11,7 @@ const MAX_PAUSE_MS = 1_000;
 export class Programs {
   /** The highest value that a call has returned. */
   acknowledged = 0;
-  /** Calls that have started before this time may fail, because a fault was active. */
+  /** Calls that have started before this time are allowed to fail, because a fault was active. */
   excusedUntilMs = Number.POSITIVE_INFINITY;
   readonly #report: ReportViolation;
   readonly #count: Count;
@@ -33,19 +33,22 @@ export class Programs {
     this.#running.set(pod, { stop, done: this.#run(pod, node, stop.signal) });
   }
 
-  /** A program that gets a stop signal during `join` makes no calls: its replica may never find the cluster. */
+  /** A program that gets a stop signal during `join` makes no calls: its replica might never find the cluster. */
   cancel(pod: Pod): void {
     this.#cancelled.add(pod);
   }
 
-  /** Resolves when the last call has ended, as a server finishes its requests before it closes its node. */
+  /**
+   * Stops the program. Resolves when its current call has ended, as a server finishes its requests before it closes its
+   * node.
+   */
   async drain(pod: Pod): Promise<void> {
     const running = this.#running.get(pod);
     running?.stop.abort();
     await running?.done;
   }
 
-  /** Forgets the results so far, because a cluster after `--force-new-cluster` may have lost writes. */
+  /** Forgets the results so far, because a cluster after `--force-new-cluster` might have lost writes. */
   forget(): void {
     this.acknowledged = 0;
     this.#results.clear();

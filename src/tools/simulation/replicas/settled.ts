@@ -26,7 +26,7 @@ export function whyNotSettled({ pods, leader }: Pick<Fleet, "pods" | "leader">):
   const voting = pods.filter((pod) => voters.some(({ id }) => id === idOf(pod)));
   const counts = `${voting.length} of ${pods.length} replicas are among ${voters.length} voters`;
   if (![1, 2, 3, 5].includes(voters.length)) return counts;
-  // An absent member may stay a voter only as the third voter of a cluster with two replicas.
+  // An absent member is allowed to stay a voter only as the third voter of a cluster with two replicas.
   const wanted = pods.length >= 5 ? 5 : Math.min(pods.length, 3);
   if (voting.length !== wanted || voters.length > Math.max(wanted, 3)) return counts;
   const isSpread = countHosts(voting) === Math.min(voting.length, countHosts(pods));

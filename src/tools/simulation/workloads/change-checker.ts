@@ -23,7 +23,10 @@ interface Subscriber<Change extends NumberedChange> {
   readonly subscription: Subscription<Change>;
   /** The newest revision at the time of the subscription. */
   readonly revisionBefore: number;
-  /** The next revision that the subscriber may receive. Null until the first change has arrived. */
+  /**
+   * The lowest revision that the subscriber is allowed to receive next. For a subscriber to new changes, it is null
+   * until the first change has arrived.
+   */
   nextRevision: number | null;
   /** The first revision that a subscriber to new changes has received. */
   firstReceived: number | null;
@@ -34,8 +37,8 @@ interface Subscriber<Change extends NumberedChange> {
 export interface ChangeCheckerOptions<Change extends NumberedChange> {
   isSame(made: Change, received: Change, subscription: Subscription<Change>): boolean;
   /**
-   * Returns true if a subscriber may continue at this revision after older changes were discarded. By default, every
-   * revision is allowed.
+   * Returns true if a subscriber is allowed to continue at this revision after older changes were discarded. By
+   * default, every revision is allowed.
    */
   canContinueAt?(revision: number): boolean;
 }
@@ -155,8 +158,8 @@ export class ChangeChecker<Change extends NumberedChange> {
   }
 
   /**
-   * Checks the first change of a subscriber to new changes. It must be newer than the subscription, and no expected
-   * change may be skipped.
+   * Checks the first change of a subscriber to new changes. That change must be newer than the subscription, and must
+   * not be newer than `firstExpected`.
    */
   #checkFirst(subscriber: Subscriber<Change>): void {
     const { firstReceived, firstExpected, revisionBefore } = subscriber;

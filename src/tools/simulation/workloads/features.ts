@@ -49,7 +49,7 @@ const KEY_VALUE = "key-value";
 /** The only feature whose state machine has an old version, for rolling upgrades. */
 const UPGRADED = "machines";
 /**
- * Features that run alone. Either they stop nodes, or the state of further features would not fit into the simulated
+ * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
  * messages or the quota.
  */
 export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "changed-code", "quota"];
@@ -203,8 +203,8 @@ async function waitForRelease(
     }
     return log.timers.findPending();
   };
-  // Only the time between the checks counts. A check itself can take long: for actors, it closes the hosts, which wait
-  // for their running methods.
+  // Only the time between the checks counts. A check itself can take long: for actors, it closes the processes that
+  // host them, which wait for their running methods.
   for (let waitedMs = 0; ; waitedMs += RELEASE_CHECK_INTERVAL_MS) {
     const found = await findUnreleased();
     if (found === null) return;

@@ -1,4 +1,4 @@
-/** A workload that changes the state and ignores all results, for runs in which they may be wrong. */
+/** A workload that changes the state and ignores all results, for runs in which the results might be wrong. */
 
 import { KeyValueMachine } from "../../../features/key-value/machine.ts";
 import { ConclaveError } from "../../../platform/errors.ts";

@@ -35,7 +35,7 @@ interface Seat {
 
 const CLIENTS = 3;
 const WORKERS_PER_CLIENT = 2;
-/** The longest time between two operations of a worker. */
+/** The longest time between two operations of a worker, except in idle periods. It is multiplied by `timeScale`. */
 const MAX_IDLE_MS = 150;
 const TIMEOUT_MS = 3_000;
 /** Shorter than the time limit of a step of the recovery, so that a slow call fails with its own error first. */
@@ -45,7 +45,7 @@ const LAST_CLIENT = "last";
 const ON_NODE_SHARE = 0.8;
 /** The share of clients whose clock ignores `maxClockLag`. */
 const UNLIMITED_CLOCKS = 0.25;
-/** The share of client faults that concern a client at risk. */
+/** The share of client faults that hit one of `Workload.clientsAtRisk`. */
 const CLIENTS_AT_RISK = 0.8;
 
 export class Workers {
@@ -79,7 +79,7 @@ export class Workers {
     for (const seat of this.#seats) if (!seat.isOnNode) this.#startClient(seat);
   }
 
-  /** Starts workers on the client of a node, for each group that lacks one. */
+  /** Starts workers on the client of a node, for each group that has an empty seat for such a client. */
   nodeStarted(client: SimulatedClient): void {
     const free = this.#seats.filter((seat) => seat.isOnNode && seat.client === null);
     for (const seat of new Map(free.map((one) => [one.group, one])).values()) this.#startWorkers(seat, client);
@@ -109,7 +109,7 @@ export class Workers {
     return this.#options.workload.getExcusedMs?.() ?? 0;
   }
 
-  /** Starts one more client for the last operations of the workload. */
+  /** Starts one more client for `Workload.finish`. */
   finish(): void {
     const { cluster, workload, report } = this.#options;
     if (workload.finish === undefined) return;
@@ -158,7 +158,7 @@ export class Workers {
     }
   }
 
-  /** Returns a random client with a host of its own, preferably one that is at risk; null if all are down. */
+  /** Returns a random client with a host of its own, preferably one of `clientsAtRisk`; null if all are down. */
   pickClient(prng: Prng): string | null {
     const { cluster, workload } = this.#options;
     const { clients } = cluster.clients;

@@ -41,7 +41,7 @@ export interface AdversaryOptions {
   readonly report: ReportViolation;
   /** The limited access token that the adversary was given. */
   readonly token: string;
-  /** A further grant that the adversary appends to its token. It may ask for more than the token allows. */
+  /** An additional grant that the adversary appends to its token. It can ask for more than the token allows. */
   readonly grant: Grant;
 }
 
@@ -50,7 +50,7 @@ const QUOTED_BYTES = 100;
 
 /** The methods return null if a message gets no answer, or an error. */
 export class Adversary {
-  /** The last message of each type from the leader. */
+  /** The most recent message of each type from the leader. */
   readonly received = new Map<string, unknown>();
   /** Changes each message before it is sent. */
   mutate = (bytes: Uint8Array): Uint8Array => bytes;
@@ -103,7 +103,9 @@ export class Adversary {
     return answer?.type === "session" ? answer.session : null;
   }
 
-  /** @param principal a forged identity. The adversary appends it to the batch, which only the leader may do. */
+  /**
+   * @param principal a forged identity. The adversary appends it to the batch, which only the leader is allowed to do.
+   */
   async submit(commands: readonly Uint8Array[], principal?: Principal): Promise<readonly Outcome[] | null> {
     this.session ??= await this.openSession();
     if (this.session === null) return null;

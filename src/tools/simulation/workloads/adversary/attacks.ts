@@ -42,7 +42,7 @@ export interface Knowledge {
   readonly term: number;
   readonly sinceMs: number;
   readonly victimCall: Pick<CallMessage, "lane" | "number">;
-  /** Returns the host of an actor, and the token of its slot. */
+  /** Returns the process that runs an actor, and the fencing token of the actor's slot. */
   find(name: string): { readonly owner: string | null; readonly token: number } | undefined;
 }
 
@@ -168,7 +168,7 @@ export function createPush(prng: Prng, id: string): Uint8Array {
 
 const WITHOUT_OTHER_KEYS = { group: undefined, ordered: undefined, descendants: undefined, otherKeys: undefined };
 
-/** Returns a command that adds a flow in any queues and groups. Its `otherKeys` may be incomplete, or forged. */
+/** Returns a command that adds a flow in any queues and groups. Its `otherKeys` are sometimes incomplete, or forged. */
 export function createFlow(prng: Prng): Uint8Array {
   const createJob = () => ({
     ...{ id: `${prng.below(1_000)}`, data: "null", delayMs: 0, removeOnFail: { count: 0 } },
@@ -209,7 +209,7 @@ export function createOwnCommands(prng: Prng, key: string): Uint8Array[][] {
     });
 }
 
-/** Returns a command of any machine, which may use a lease. */
+/** Returns a command of any machine, which sometimes uses a lease. */
 export function createCommand(prng: Prng, lease: string): Uint8Array[] {
   const call = mutateCall(prng, prng.chance(0.3) ? createStoreCommand(prng) : createCall(prng, "command"));
   if (prng.chance(0.5)) return [call];
@@ -274,7 +274,7 @@ function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
   const given = machine.timerCommands?.includes(name) ? { ...ARGS[machine.name], [field]: key } : createArgs();
   const args = given !== undefined && field in given ? { ...given, [field]: key } : given;
   if (!prng.chance(MUTATION_CHANCE)) return encodeCall(machine, { type, name, args });
-  // The target names a key that the token allows, while the arguments may name a different key.
+  // The target names a key that the token allows, while the arguments might name a different key.
   return withTarget({ type, machine: machine.name, name, keys: [ADVERSARY] }, args);
 }
 
@@ -311,7 +311,10 @@ export function createNodeMessage(prng: Prng): NodeMessage {
   } as NodeMessage;
 }
 
-/** Returns a request to the leader's topics. It may subscribe to the calls of a host, or answer another user's call. */
+/**
+ * Returns a request to the leader's topics. Some requests subscribe to the calls that a process with actors receives,
+ * or answer another user's call.
+ */
 export function createTopicRequest(prng: Prng, { term, find }: Knowledge): TopicRequest {
   const type = prng.pick(keysOf(TOPIC_REQUESTS));
   const host = find(prng.pick(VICTIMS))?.owner ?? "";
@@ -361,8 +364,8 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
 }
 
 /**
- * Returns a call with a few extreme fields, or a request for its stream. With many extreme fields, the host would
- * reject every call.
+ * Returns a call with a few extreme fields, or a request for its stream. With many extreme fields, the process that
+ * runs the actor would reject every call.
  */
 function varyCall(prng: Prng, call: CallMessage): Uint8Array {
   if (prng.chance(0.2)) return encodeValue(extremesOf(requestSchema, "stream")(prng));

@@ -15,9 +15,9 @@ export const SECRET = "SECRET!";
 /** The subjects of the tokens. Each subject is also the name that its token allows, and the name of its actor. */
 export const ADVERSARY = "user/1";
 export const VICTIMS = ["user/10", "user/2"];
-/** A key that the adversary may only read. */
+/** A key that the adversary is only allowed to read. */
 export const NEWS = "news";
-/** A queue and a topic to which the adversary may only write, without a group. */
+/** A queue and a topic to which the adversary is only allowed to write. It must not add jobs with a group. */
 export const INBOX = "inbox";
 
 /**
@@ -33,8 +33,8 @@ interface Named {
 }
 
 /**
- * A user's machine with access rules. `clear` and `all` take the caller's key, but touch the data of all users. They
- * declare no `access`, so a limited secret must not be able to call them.
+ * A user-defined machine with access rules. `clear` and `all` take the caller's key, but touch the data of all users.
+ * They declare no `access`, so a limited secret must not be able to call them.
  */
 export const vault = defineMachine({
   name: "vault",

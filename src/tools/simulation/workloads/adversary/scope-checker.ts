@@ -13,11 +13,12 @@ import { ADVERSARY, INBOX, isOwn, MACHINES, SPACES, VICTIMS } from "./names.ts";
 const PAGE = { name: "", after: "", limit: 1_000 };
 
 export class ScopeChecker {
-  /** The last saved call of a victim, which the adversary may know. */
+  /** The most recently saved call of a victim. The adversary gets it as `Knowledge`, to impersonate the victim. */
   victimCall = { lane: "", number: 1 };
   readonly #context: FeatureContext;
   /**
-   * The commands that the adversary has sent. They are recognized by their bytes, because it may forge its identity.
+   * The commands that the adversary has sent. They are recognized by their bytes, because the adversary can forge its
+   * identity.
    */
   readonly #sent = new Set<string>();
 

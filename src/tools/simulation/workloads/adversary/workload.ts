@@ -47,22 +47,25 @@ import { ADVERSARY, allowFor, createUser, INBOX, idOf, NEWS, USER_TYPE, type Use
 import { ScopeChecker } from "./scope-checker.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 
-/** The share of one account has to hold the locks, actors and two queues of a victim. */
+/**
+ * Large enough that the share of one account, which is one user of tokens, holds the locks, actors and two queues of a
+ * victim.
+ */
 const QUOTA_BYTES = 864 * 1024;
-/** An account gets at most 5 % of the quota, and a key with its charge takes more than 256 bytes. */
+/** An account gets at most 5 % of the quota, and a key, with its overhead, takes more than 256 bytes. */
 const MAX_OWN_KEYS = Math.ceil((0.05 * QUOTA_BYTES) / 256);
 const FLOOD_PREFIX = `${ADVERSARY}/flood/`;
-/** The results of more commands would exceed the share of its session. */
+/** The results of a larger batch would exceed the adversary's share of the memory for sessions. */
 const FLOOD_BATCH = 20;
 /** Enough floods to take all leases that the quota allows, if the adversary were not limited to its share. */
 const MAX_LAST_FLOODS = 15;
 const FLOOD_TTL_MS = 1_000;
-/** Longer than any run. */
+/** Long enough that the lease never expires during a check. */
 const HELD_TTL_MS = 24 * 60 * 60 * 1_000;
 const MAX_MESSAGES = 16;
 /** The number of queries in one attack. There are several, because a query costs few events. */
 const QUERIES = 8;
-/** In `finish`, the adversary sends every command for each of these names, and adds `LAST_JOBS` jobs to the inbox. */
+/** In `finish`, the adversary sends every command for each of `LAST_NAMES`, and adds `LAST_JOBS` jobs to the inbox. */
 const LAST_NAMES = [`${ADVERSARY}/x`, `${ADVERSARY}/y`];
 const LAST_JOBS = 8;
 const WAIT_MS = 1_000;

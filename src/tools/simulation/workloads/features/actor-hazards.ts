@@ -1,6 +1,6 @@
 /**
- * Actors that behave badly. Their methods crash their host, still run after their slot has moved, or never return. A
- * user also sends the same call twice.
+ * Actors that behave badly. Their methods crash their host (the process that runs them), still run after their slot has
+ * moved, or never return. A user with a limited token also sends the same call twice.
  */
 
 import type { LeaseHandle } from "../../../../client/lease.ts";
@@ -45,11 +45,11 @@ const MAX_CRASHES = 4;
 
 export class Hazards {
   readonly #context: FeatureContext;
-  /** How often hosts have taken each call, by its id. */
+  /** How often hosts have taken each scheduled call, by its id. */
   readonly #takes = new Map<string, number>();
-  /** The ids of the calls that are set aside. */
+  /** The ids of the calls that the cluster has set aside, because their hosts have crashed repeatedly. */
   #setAside = new Set<string>();
-  /** The host that has last taken the call `crash`, and all hosts that this call has crashed. */
+  /** The host that has most recently taken the call `crash`, and all hosts that this call has crashed. */
   #poisonedHost = "";
   readonly #crashedHosts = new Set<string>();
   /** The highest fencing token with which each slow actor has run, by its id. */
@@ -120,7 +120,7 @@ export class Hazards {
     if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
     if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
     const durationMs = prng.between(0, MAX_DURATION_MS);
-    // Starts slow methods that may outlast a move of their slots. Slots move when `crash` has ended a host, and when
+    // Starts slow methods that might outlast a move of their slots. Slots move when `crash` has ended a host, and when
     // that host has joined again.
     for (const id of SLOW_IDS) {
       get(id)
@@ -132,8 +132,8 @@ export class Hazards {
   }
 
   /**
-   * A user sends a call again after it was answered. The call itself saved nothing, so it may run again. The nested
-   * call that its method made was saved, and must not run again.
+   * A user sends a call again after it was answered. The call itself saved nothing, so it is allowed to run again. The
+   * nested call that its method made was saved, and must not run again.
    */
   async #repeatVisit(worker: Worker): Promise<void> {
     const client = connectWith(worker, { id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });

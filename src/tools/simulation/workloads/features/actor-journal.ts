@@ -67,7 +67,9 @@ export function readJournal(bytes: Uint8Array): JournalState | null {
   }
 }
 
-/** A stub of the type, through which its methods call other journals. The real definition can't refer to itself. */
+/**
+ * A stub of the actor type, through which its methods call other journals. The real definition can't refer to itself.
+ */
 const OTHER = defineActor({
   name: TYPE,
   state: createState,

@@ -27,13 +27,13 @@ export class ActorLog implements GrantLog {
   readonly #context: FeatureContext;
   /** By the name of the actor. */
   readonly #owners = new Map<string, SlotOwner>();
-  /** The tokens of each actor, in the order of its owners. */
+  /** The fencing tokens of each actor, in the order of its owners. */
   readonly #tokens = new Map<string, number[]>();
-  /** The calls of each actor since it was destroyed. */
+  /** The saved calls of each actor. Destroying the actor clears them. */
   readonly #journals = new Map<string, string[]>();
   /** The position at which each call has taken effect. */
   readonly #positions = new Map<string, number>();
-  /** The id of the last save of each actor, to recognize a save that is sent again. */
+  /** The id of the most recent save of each actor, to recognize a save that is sent again. */
   readonly #saveIds = new Map<string, number>();
   /** True once an actor was saved in a form that version 1 can't read. */
   #isConverted = false;

@@ -4,7 +4,7 @@ import type { FeatureContext } from "./feature.ts";
 
 export class OrderChecker {
   readonly #context: FeatureContext;
-  /** For each caller and actor, the last call that has taken effect. */
+  /** For each caller and actor, the most recent call that has taken effect. */
   readonly #lastCalls = new WeakMap<object, Map<string, number>>();
   readonly #callers = new Map<string, object>();
 

@@ -16,10 +16,10 @@ interface WalletState {
   /** The number of transfers that this wallet has sent to each wallet, and has received from each wallet. */
   readonly sent: Map<string, number>;
   readonly received: Map<string, number>;
-  /** For each sender, the number of the last transfer that was received at its first attempt. */
+  /** For each sender, the number of the most recent transfer that was received at its first attempt. */
   readonly last: Map<string, number>;
   isInOrder: boolean;
-  /** The call of the last `transfer`. */
+  /** The name of the most recent call of `transfer`. */
   lastCall: string;
   /**
    * `transfer` puts the same object into both places, and other methods change only `pair[0]`. `pair[1]` must stay 0,
@@ -52,7 +52,9 @@ const createState = (): WalletState => ({
   pair: [{ count: 0 }, { count: 0 }],
 });
 
-/** A stub of the type, through which its methods call other wallets. The real definition can't refer to itself. */
+/**
+ * A stub of the actor type, through which its methods call other wallets. The real definition can't refer to itself.
+ */
 const OTHER = defineActor({
   name: TYPE,
   state: createState,
@@ -92,7 +94,7 @@ export class Wallets {
   readonly #rejected = new Set<string>();
   #created = 0;
   #hasResolvedCycle: boolean;
-  /** True once a transfer that was set aside has been retried. Later transfers may have overtaken it. */
+  /** True once a transfer that was set aside has been retried. Later transfers might have overtaken it. */
   #hasRetried = false;
 
   constructor(context: FeatureContext) {
@@ -106,7 +108,7 @@ export class Wallets {
     });
   }
 
-  /** Returns the type for the process of a worker. */
+  /** Returns the actor type for the process of a worker. */
   define(worker: Worker) {
     const { prng, sleep } = worker;
     return defineActor({
@@ -158,7 +160,7 @@ export class Wallets {
           return null;
         },
         note: ({ state, signal }: Context, call: string): string => {
-          // A former owner, whose signal has fired, may still run an earlier attempt of the call.
+          // A former owner, whose signal has fired, might still run an earlier attempt of the call.
           if (this.#isRejected(call) && !signal.aborted && hasAllowedClock(this.#context, worker)) {
             this.#report(`the call ${call} of a wallet was rejected for a cycle, and runs`);
           }
@@ -225,7 +227,7 @@ export class Wallets {
     if (wrong !== undefined) this.#report(`the call ${wrong} of a wallet was rejected, and has taken effect`);
   }
 
-  /** A rejection counts only if the calling method has run once. If it runs again, its second call may succeed. */
+  /** A rejection counts only if the calling method has run once. If it runs again, its second call might succeed. */
   #isRejected(call: string): boolean {
     return this.#rejected.has(call) && this.#starts.get(call) === 1;
   }

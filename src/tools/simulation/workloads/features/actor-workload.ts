@@ -1,4 +1,7 @@
-/** Clients that run virtual actors, and call those of each other: one call after the other, or many at once. */
+/**
+ * Clients that run virtual actors (hosts), and clients that call these actors: one call after the other, or many at
+ * once.
+ */
 
 import { unknownOutcome } from "../../../../client/errors.ts";
 import { Actors } from "../../../../features/actors/client.ts";
@@ -49,7 +52,7 @@ const MAX_CALLS = 12;
  */
 const HOST_LEAVE_SHARE = 0.03;
 const CALLER_LEAVE_SHARE = 0.3;
-/** The share of runs in which some processes have a second version of the type. */
+/** The share of runs in which some processes have a second version of the actor type. */
 const VERSIONS_CHANCE = 0.2;
 /** The share of the runs with two versions in which version 2 has a `downgrade`. */
 const DOWNGRADE_CHANCE = 0.5;
@@ -63,16 +66,16 @@ const MAX_VERY_LATE_MS = 600_000;
 const LOST_BROADCAST_SHARE = 0.5;
 /** The share of runs that list the actors at their end, which takes a query for each slot. */
 const LIST_CHANCE = 0.3;
-/** A client follows each of the first actors with this probability. */
+/** A client follows each of the first `MAX_FOLLOWED` actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
 /**
  * In runs with secrets, the share of callers with a limited secret. There are few subjects, so some callers share one.
  */
 const LIMITED_SHARE = 0.6;
-/** The share of runs with wallets, and of their operations that use them. */
+/** The share of runs with `Wallets`. Also the share of the operations in such a run that use them. */
 const WALLETS_SHARE = 0.4;
-/** The share of runs with hazards, and of their operations that use them. */
+/** The share of runs with `Hazards`. Also the share of the operations in such a run that use them. */
 const HAZARDS_SHARE = 0.25;
 const ALL_NAMES = [...NAMES, ...WALLET_NAMES, ...HAZARD_NAMES];
 const SUBJECTS = ["ann", "bob"];
@@ -98,7 +101,7 @@ interface Follower {
   readonly worker: Worker;
   readonly id: string;
   readonly heard: ReadonlySet<string>;
-  /** The number of calls in the last state that the follower has read. */
+  /** The number of calls in the longest state that the follower has read. */
   length: number;
 }
 
@@ -129,11 +132,11 @@ class ActorWorkload implements FeatureWorkload {
   readonly #failed = new Set<string>();
   /** Calls that were not saved when their token was revoked. */
   readonly #revoked = new Set<string>();
-  /** Calls that an actor makes. */
+  /** Calls that one actor makes to another actor. */
   readonly #forwarded = new Set<string>();
-  /** Calls that have to take effect later. */
+  /** Scheduled calls, which have to take effect before the run ends. */
   readonly #scheduled = new Set<string>();
-  /** The time that `findUnreleased` has taken to close hosts, and the start of the present closing. */
+  /** The time that `findUnreleased` has taken to close hosts, and the time at which the current closing has started. */
   #closedMs = 0;
   #closingSinceMs: number | null = null;
 
@@ -181,7 +184,7 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   /**
-   * Closing the hosts may be slow, because a host waits for its methods. A method that calls an actor which has no host
+   * Closing the hosts can be slow, because a host waits for its methods. A method that calls an actor which has no host
    * left runs until its timeout.
    */
   getExcusedMs(): number {
@@ -190,7 +193,8 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
-    // Faults may have crashed three hosts of a harmless call, which is then set aside. Retry it, as an operator would.
+    // Faults might have crashed three hosts of a harmless call, which is then set aside. Retry it, as an operator
+    // would.
     for await (const { id, actor } of worker.client.actors.listSetAside()) {
       if (NAMES.includes(actor)) await worker.client.actors.retry(id);
       else if (HAZARD_NAMES.includes(actor)) await worker.client.actors.remove(id);
@@ -273,8 +277,8 @@ class ActorWorkload implements FeatureWorkload {
           this.#grants.write(worker, grant);
         }
         this.#runs.set(call, (this.#runs.get(call) ?? 0) + 1);
-        // A saved call may run again on a former owner, which can't know of the save. It may also run again in an actor
-        // that a former owner calls.
+        // A saved call is allowed to run again on a former owner, which can't know of the save. It is also allowed to
+        // run again in an actor that a former owner calls.
         const mayBeSaved = !this.#log.isHolder(grant.name, token) || this.#forwarded.has(call);
         if (!mayBeSaved && this.#log.findCall(call) !== null) this.#report(`the call ${call} is saved, and runs again`);
       },
@@ -284,7 +288,7 @@ class ActorWorkload implements FeatureWorkload {
     });
   }
 
-  /** Makes calls of one actor without waiting between them. */
+  /** Sends several calls to one actor without waiting between them. */
   async #addInOrder(worker: Worker, member: Member, count: number): Promise<void> {
     const id = worker.prng.pick(this.#ids);
     await Promise.all(Array.from({ length: count }, () => this.#call(worker, member, id)));
@@ -313,8 +317,8 @@ class ActorWorkload implements FeatureWorkload {
       this.#context.count("actorCalls");
       return true;
     } catch (error) {
-      // A failed call must have no effect, unless `forward` has run before: the nested call of that earlier run may
-      // take effect. With `MACHINE_MISSING`, the failed attempt may not have run the method, so every run counts as
+      // A failed call must have no effect, unless `forward` has run before: the nested call of that earlier run might
+      // take effect. With `MACHINE_MISSING`, the failed attempt might not have run the method, so every run counts as
       // earlier.
       const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
       if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
@@ -381,7 +385,7 @@ class ActorWorkload implements FeatureWorkload {
     await Promise.allSettled([hanging, aborting]);
   }
 
-  /** Revokes a token while its calls wait. None of these calls may be saved afterwards. */
+  /** Revokes a token while its calls wait. The calls that are still unsaved must never be saved. */
   async #revoke(worker: Worker, { journal }: Member, count: number): Promise<void> {
     const { prng, client } = worker;
     const id = `revoked caller ${++this.#created}`;

@@ -37,7 +37,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
     report("status-exact", `${name} gets the members ${JSON.stringify(members)}`);
   };
 
-  /** Reads what the machines hold, as the prompt does. */
+  /** Reads what the machines hold, as the interactive prompt of the command line does. */
   const listMachines = async ({ client }: Worker): Promise<void> => {
     for (const machine of await client.machines()) {
       if (!["locks", "queues", "schedules"].includes(machine.name)) continue;

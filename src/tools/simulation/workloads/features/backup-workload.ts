@@ -80,13 +80,13 @@ async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
   await new Replica(machine).restore(index, readBackup(disk, PATH));
   const values = CELLS.map((definition) => {
     const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));
-    return result.type === "done" ? Number(result.value) : 0; // The machine may not have been active yet.
+    return result.type === "done" ? Number(result.value) : 0; // The machine might not have been active yet.
   });
   const [entry] = decodePage(store.query(encodeQuery({ op: "get", key: KEY }))).entries;
   return [...values, Number(entry?.value ?? 0)];
 }
 
-/** A fault may hit the node that writes the snapshot for a backup. */
+/** A fault can hit the node that writes the snapshot for a backup. */
 function ignoreDiskError(error: unknown): void {
   if (!(hasCode(error, "DISK_FAILED") && error.message.includes("EIO"))) throw error;
 }
@@ -129,8 +129,8 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const options = { disk: new MemoryDisk([FOLDER]), timeoutMs: TIMEOUT_MS };
     const save = async () => readContent(options.disk, (await saveBackup(worker.client, PATH, options)).index);
     await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
-      // Simulated nodes have a smaller message limit than a real configuration allows, so a chunk of a snapshot may not
-      // fit.
+      // Simulated nodes have a smaller message limit than a real configuration allows, so a chunk of a snapshot might
+      // not fit.
       if (!hasCode(error, "ANSWER_TOO_LARGE")) throw error;
     });
   };

@@ -1,4 +1,7 @@
-/** Clients of a user's state machine: checks its results, its changes, its timers, its upgrade and its rollback. */
+/**
+ * Clients of the bank, a user-defined state machine. Checks its results, its changes, its timers, its upgrade and its
+ * rollback.
+ */
 
 import type { Emission } from "../../../../client.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
@@ -39,7 +42,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   });
   const changesByAccount = new Map<string, number>();
   const knownClients = new WeakSet<Worker["client"]>();
-  /** The last pledge of each client. */
+  /** The most recent pledge of each client. */
   const pledges = new WeakMap<Worker["client"], string>();
   let newestToken = 0;
   /** True once the cluster has activated a version of the state machine. */

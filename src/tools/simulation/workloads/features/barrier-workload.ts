@@ -35,7 +35,7 @@ export const createBarrierWorkload: CreateFeatureWorkload = ({ report }) => {
 
   return {
     work: (worker) => pass(worker, { signal: abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS)) }),
-    // The call of a process that was killed counts until its lease ends.
+    // The call of a process that was killed counts as waiting until its lease ends.
     findUnreleased: async ({ client }) =>
       (await client.machine(barriers).inspect({ name: BARRIER })).waiting > 0 ? "a party waits at the barrier" : null,
     finish: async (worker) => void (await Promise.all(Array.from({ length: PARTIES }, () => pass(worker, {})))),

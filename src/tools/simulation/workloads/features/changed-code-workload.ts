@@ -10,8 +10,8 @@ import { EDITED_MACHINE } from "../../checkers/outcome-checker.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 /**
- * The probabilities of the two changes at a start. `last` changes the outcomes of the last commands before the start.
- * `some` changes the outcomes of all marked commands.
+ * The probabilities of the two changes at a start. `last` changes the outcomes of the newest few commands that were
+ * applied before the start. `some` changes the outcomes of all marked commands.
  */
 const EDITED_CHANCES = { last: 0.4, some: 0.3 };
 const MAX_LAST_ENTRIES = 8;

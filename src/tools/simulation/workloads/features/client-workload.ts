@@ -11,7 +11,7 @@ import { connectWith, hasSecrets } from "./tokens.ts";
 
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
-/** If `close` took less than this, it has not given up waiting for its releases, so the lock must be free. */
+/** If `close` took less than this time, it has not given up waiting for its releases, so the lock must be free. */
 const MAX_CLOSE_MS = 200;
 
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {

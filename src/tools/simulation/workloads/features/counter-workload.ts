@@ -10,7 +10,7 @@ const MAX_AMOUNT = 5;
 export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
   /** The highest value that a call has returned. */
   let returned = 0;
-  /** The sum of the additions that have succeeded, and the sum of those that may have taken effect. */
+  /** The sum of the additions that have succeeded, and the sum of all additions that might have taken effect. */
   let [acknowledged, possible] = [0, 0];
   let created = 0;
 

@@ -35,7 +35,7 @@ interface ObservedJob {
   readonly started: Set<number>;
   /** The times of the runs that were reported as skipped. */
   readonly missed: Set<number>;
-  /** The last run that has started while it held the lock of the job. */
+  /** The most recent run that has started while it held the lock of the job. */
   newest: ScheduledRun | null;
 }
 
@@ -48,7 +48,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
   const jobsOfClients = new WeakMap<Worker["client"], Map<JobName, ScheduledJob>>();
   /** The number of calls that have not ended, for each process. */
   const pending = new Map<Worker["process"], number>();
-  /** The elapsed time of the log just before the last run of the job `interval`. */
+  /** The elapsed time of the log just before the most recent run of the job `interval`. */
   let tickMs = Number.NEGATIVE_INFINITY;
 
   const getObserved = (name: JobName): ObservedJob => {
@@ -84,8 +84,8 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
   };
 
   /**
-   * Checks a problem that a job reports to `onError`. `foreign` is always false here, because all processes have the
-   * same times. A run that is reported as `missed` must not happen.
+   * Checks a problem that a job reports to `onError`. The problem `foreign` must never be reported, because all
+   * processes have the same schedule. A run that is reported as `missed` must not happen.
    */
   const checkReport = (name: JobName, { details, message }: ConclaveError): void => {
     const { problem, scheduledAt: timeMs } = details;

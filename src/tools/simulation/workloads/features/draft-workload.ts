@@ -35,7 +35,7 @@ function collect(collection: { forEach(visit: (value: unknown) => void): void })
 
 /**
  * Replacements for the methods of `Set` that Node 20 lacks. Drafts always have these methods, but the plain sets to
- * which they are compared may not.
+ * which they are compared lack them on Node 20.
  */
 const SET_OPERATIONS = {
   union: (a, b) => [...new Set([...a, ...b])],

@@ -45,7 +45,7 @@ export type CreateFeatureWorkload = (context: FeatureContext) => FeatureWorkload
 
 const ROUNDING = 1e-9;
 
-/** Returns true for the errors with which a call may end while faults occur, or if its signal is aborted. */
+/** Returns true for the errors with which a call is allowed to end while faults occur, or if its signal is aborted. */
 export const isExpected = (error: unknown): boolean =>
   isUnavailable(error) || hasCode(error, "ABORTED", "CLOSED", "LOST");
 
@@ -69,8 +69,8 @@ export function abortAfter({ process }: Worker, ms: number): AbortSignal {
 }
 
 /**
- * Returns true if the client's clock is within the allowed drift. A client with a slower clock may notice too late that
- * it has lost a lock, a lease or a job.
+ * Returns true if the client's clock is within the allowed drift. A client with a slower clock might notice too late
+ * that it has lost a lock, a lease or a job.
  */
 export const hasAllowedClock = ({ fastestClock }: WorkloadContext, { process }: Worker): boolean =>
   1 - process.clockRate / fastestClock <= MAX_CLOCK_DRIFT + ROUNDING;

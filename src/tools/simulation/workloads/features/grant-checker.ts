@@ -63,7 +63,7 @@ export class GrantChecker {
     this.#grantsOf(worker).delete(grant);
   }
 
-  /** Writes to a store outside of the cluster. The write may arrive after the grant has ended. */
+  /** Writes to a store outside of the cluster. The write can arrive after the grant has ended. */
   write({ prng }: Worker, { name, token }: ObservedGrant): void {
     this.#context.schedule(prng.skewed(0, MAX_WRITE_DELAY_MS), () => this.#checkWrite(name, token));
   }
@@ -99,7 +99,7 @@ export class GrantChecker {
 
   /**
    * Checks that a client whose signal has not fired is the holder according to the log. Skips a client whose clock is
-   * too slow: it may notice the loss too late, and only the fencing token protects the store then.
+   * too slow: it might notice the loss too late, and only the fencing token protects the store then.
    */
   #checkHolder(worker: Worker, { name, token }: ObservedGrant): void {
     if (!hasAllowedClock(this.#context, worker) || this.#log.isHolder(name, token)) return;

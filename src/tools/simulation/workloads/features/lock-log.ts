@@ -47,7 +47,7 @@ export class LockLog implements GrantLog {
     return this.#positions.get(token) ?? 0;
   }
 
-  /** Returns the states that an observer has seen since the start of the run. */
+  /** Returns all states that an observer could have seen from the start of the run. */
   getStates(lock: string): readonly (ElectedLeader | null)[] {
     return this.#locks.get(lock)?.states ?? [null];
   }

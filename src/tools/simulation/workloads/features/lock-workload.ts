@@ -76,7 +76,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
   };
 
   /**
-   * Checks that two requests get a lock in their order. The check is skipped if they took so long that the client may
+   * Checks that two requests get a lock in their order. The check is skipped if they took so long that the client might
    * have repeated the first request.
    */
   const checkOrder = async ({ client, name: clientName }: Worker, name: string): Promise<void> => {
@@ -94,7 +94,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     );
   };
 
-  /** Checks that a lock for a fixed time, as the redlock adapter takes it, lasts for that time. */
+  /** Takes a lock for a fixed time, as the redlock adapter does, and checks that the lock lasts for that time. */
   const holdForTime = async ({ client, name: clientName, process }: Worker, ttlMs: number): Promise<void> => {
     const lock = { name: lockKey(TIMED), owner: process.environment.random.id(), ttlMs };
     const getPassedMs = context.log.startStopwatch();
@@ -104,15 +104,15 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     context.report("mutual-exclusion", `${clientName} loses a lock for ${ttlMs} ms after ${getPassedMs()} ms`);
   };
 
-  /** Checks that an observer sees the states of the election in order. It may miss some. */
+  /** Checks that an observer sees the states of the election in order. It is allowed to miss some. */
   const observe = async ({ client, name, process }: Worker): Promise<void> => {
     const lock = `${ELECTION}:election`;
     const observer: (typeof observers)[number] = { process, last: undefined };
     observers.push(observer);
-    let seen = log.getStates(lock).length; // The current state is the oldest that it may see.
+    let seen = log.getStates(lock).length; // The current state is the oldest that it is allowed to see.
     for await (const observed of client.watchElection(ELECTION)) {
       const states = log.getStates(lock);
-      // The observer may see the same state twice, if it has missed the states in between.
+      // The observer can see the same state twice, if it has missed the states in between.
       const index = states.findIndex((state, i) => i >= seen - 1 && isSameState(state, observed));
       if (index === -1) {
         const text = `${name} observes ${JSON.stringify(observed)} after state ${seen} of ${states.length}`;

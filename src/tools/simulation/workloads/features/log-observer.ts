@@ -33,7 +33,7 @@ export interface MachineReader {
   getChanges<Change>(fromRevision: number): Emission<Change>[];
   /**
    * Returns true if a client that waits for a change of the topic would be woken. That happens after a change, and also
-   * if changes since `fromRevision` were discarded.
+   * if changes from `fromRevision` on were discarded.
    */
   hasChanged(topic: string, fromRevision: number): boolean;
   /** Returns the state of all machines. */
@@ -63,7 +63,7 @@ export class LogObserver {
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
   #around: AroundCommand | null = null;
-  /** The ids that are attached to leases. They are kept apart from the timers, because a timer may have the same id. */
+  /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
   readonly #attached = new Set<string>();
 
   constructor(context: WorkloadContext) {
@@ -72,8 +72,8 @@ export class LogObserver {
   }
 
   /**
-   * The elapsed time of the newest command. The elapsed time of a call lies between this value at its start and at its
-   * end.
+   * The elapsed time of the newest command. The elapsed time that a call sees lies between the values of this property
+   * at the start and at the end of the call.
    */
   get elapsedMs(): number {
     return this.#last.elapsedMs;
@@ -204,7 +204,7 @@ export class LogObserver {
     const { type, machine } = targetOf(command);
     if (type !== "command" || !this.#listeners.has(machine)) return;
     const decoded = decodeCallResult(result);
-    // Skips a command that did not run, because its arguments may be invalid.
+    // Skips a command that did not run, because its arguments might be invalid.
     if (decoded.type === "inactive" || (decoded.type === "rejected" && decoded.code === "BAD_CALL")) return;
     const call = decodeCall(command, findDefinition(machine));
     if (call.type !== "command") return;

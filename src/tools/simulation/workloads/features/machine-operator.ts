@@ -1,6 +1,6 @@
 /**
- * An operator with two tasks. The first pins the bank to version 1, and rolls the programs back. The second removes a
- * machine, and adds it again.
+ * A simulated operator with two tasks. One task pins the bank to version 1, and rolls the programs back. The other task
+ * removes the machine `tickets`, and adds it again.
  */
 
 import { defineMachine } from "../../../../machine/typed/definition.ts";

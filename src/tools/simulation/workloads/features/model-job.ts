@@ -13,9 +13,9 @@ export interface ModelJob extends OfJob {
   /** Larger for jobs that were added or retried later. */
   order: number;
   dueMs: number;
-  /** The number of times that a worker has taken the job since it was added or retried. */
+  /** The number of times that a worker has taken the job after it was added or retried. */
   starts: number;
-  /** The taker and the token of its last attempt. */
+  /** The id of the worker that has taken its most recent attempt, and the fencing token of that attempt. */
   taker: string;
   token: number;
   /** How the job has ended, as its parent sees it. Null while the parent still waits for it. */

@@ -1,4 +1,6 @@
-/** Programs that start a separate cluster of one node and a directory. Checks that its data survives a restart. */
+/**
+ * Programs that start a separate cluster of one node and a directory service. Checks that its data survives a restart.
+ */
 
 import { bootstrap, join } from "../../../../join/index.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
@@ -15,7 +17,10 @@ const CLAIM_TIMEOUT_MS = 500;
 
 export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
   let port = FIRST_PORT;
-  /** The processes that run such a cluster now. Only one may do so, because more would take most events of the run. */
+  /**
+   * The processes that run such a cluster now. At most one of them is alive, because more would take most events of the
+   * run.
+   */
   const busy = new Set<Worker["process"]>();
 
   const getOptions = ({ process }: Worker) => ({

@@ -9,7 +9,7 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 
-/** Short enough that some claims expire before a new leader is elected. */
+/** The times to live of a caller's claim on a job. Short enough that some claims expire during an election. */
 const TTLS_MS = [200, 400, 800];
 /**
  * How long the cluster keeps the mark that a job is done. Longer than most faults, but short enough that every mark is
@@ -38,7 +38,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
   const report = (detail: string): void => context.report("once-exact", detail);
   /** The claims of each name, oldest first. A claim is over once its key is deleted or overwritten. */
   const claims = new Map<string, { readonly token: number; readonly id: string; isOver: boolean }[]>();
-  /** The tokens of the runs that the cluster has recorded, and their names. */
+  /** The fencing tokens of the runs that the cluster has marked as done, and the names of their jobs. */
   const recordedTokens = new Set<number>();
   const recordedNames = new Set<string>();
   const log: GrantLog = {
@@ -48,7 +48,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     onEnd: () => {},
   };
   const grants = new GrantChecker(context, log);
-  /** The runs whose callers got true, by name. */
+  /** The runs for which `runOnce` has returned true, by name. */
   const counted = new Map<string, Run[]>();
   let firstName = 0;
 

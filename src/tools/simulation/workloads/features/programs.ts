@@ -23,8 +23,8 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
 /**
  * Returns all state machines of a node.
  *
- * @param others further machines of users, or another definition of the bank. If there are any, commands are checked
- * for determinism.
+ * @param others additional user-defined machines, or another definition of the bank. If there are any, commands are
+ * checked for determinism.
  * @param checkOutcomes false if faults change the state, and only the comparison of states should detect that
  */
 export const createProgram = (

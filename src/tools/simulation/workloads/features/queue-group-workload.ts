@@ -27,7 +27,7 @@ const MAX_CONCURRENCY = 4;
 const MAX_DELAY_MS = 200;
 const MAX_WORK_MS = 800;
 const MAX_RUN_MS = 150;
-/** Operators pick one of the jobs that were added last. */
+/** Operators pick among this number of most recently added jobs. */
 const RECENT_JOBS = 40;
 const RETRIES = 4;
 
@@ -124,7 +124,7 @@ class GroupWorkload implements FeatureWorkload {
       await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
     }
     const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
-    // A queue with idle workers may stay, because the lease of a killed worker may not have ended yet.
+    // A queue with idle workers is allowed to stay, because the lease of a killed worker might not have ended yet.
     const left = items.find(({ idleWorkers, groups }) => idleWorkers === 0 || groups > 0);
     if (left !== undefined) this.#context.report("resources-released", `an empty queue stays: ${JSON.stringify(left)}`);
   }
@@ -262,7 +262,7 @@ class GroupWorkload implements FeatureWorkload {
   }
 }
 
-/** A job that is no longer kept has no children. */
+/** Compares a flow with the model. A job that is no longer kept is allowed to have no children. */
 function isSameTree({ id, queue, optional, children }: FlowNode, job: ModelJob): boolean {
   if (id !== job.id || queue !== job.queue || optional !== job.isOptional) return false;
   if (children.length === 0 && job.state === "removed") return true;

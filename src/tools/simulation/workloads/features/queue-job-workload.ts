@@ -70,7 +70,9 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     if (completed > limit) report(`${completed} jobs are kept instead of ${limit}`);
   };
 
-  /** Pushes twice with `replace` while a job is active. Checks that one job is left, with the data of the last push. */
+  /**
+   * Pushes twice with `replace` while a job is active. Checks that one job is left, with the data of the final push.
+   */
   const debounce: Operation = async (worker, queue) => {
     const options = { delayMs: worker.prng.pick([0, 50]), deduplication: { id: "d", replace: true } };
     await queue.push(1, { ...options, removeOnComplete: true });

@@ -104,7 +104,7 @@ export class QueueLog implements GrantLog {
     this.onEnd(name);
   }
 
-  /** Records the end of a job. The same end may be recorded twice, because a client may repeat its request. */
+  /** Records the end of a job. The same end can be recorded twice, because a client can repeat its request. */
   #complete(id: string, by: number | "failed"): void {
     const before = this.#completed.get(id);
     if (before !== undefined && before !== by) this.#report(`completes job ${id} twice: ${before}, then ${by}`);

@@ -39,7 +39,9 @@ const rootsOf = (args: Args): NewJob[] =>
     ...(job.similar ?? []).map(([id, data, delayMs]) => ({ ...job, id, data, delayMs })),
   ]) ?? [args];
 
-/** Returns the descendants whose failure has made a job fail, or the job itself. Some of them may have been removed. */
+/**
+ * Returns the descendants whose failure has made a job fail, or the job itself. Some of them might have been removed.
+ */
 function causesOf(job: ModelJob): ModelJob[] {
   const failed = job.state === "failed" ? failedChildrenOf(job) : [];
   return failed.length === 0 ? [job] : failed.flatMap(causesOf);
@@ -51,7 +53,7 @@ export class QueueModel {
   /** By the name of the queue. */
   readonly queues: ReadonlyMap<string, StartChecker>;
   readonly #context: FeatureContext;
-  /** The jobs that the present command has changed. */
+  /** The jobs that the current command has changed. */
   readonly #changed = new Set<ModelJob>();
   /** For each call of `drain`, identified by its `lastSerial`, the value of `#order` when the call started. */
   readonly #drains = new Map<number, number>();
@@ -241,8 +243,8 @@ export class QueueModel {
   }
 
   /**
-   * One `drain` command may miss jobs that change their state while it runs. The client repeats the command until it
-   * removes nothing.
+   * One `drain` command is allowed to miss jobs that change their state while it runs. The client repeats the command
+   * until it removes nothing.
    */
   #drain({ name }: StartChecker, { state, group }: DrainRequest, answer: Drained, machine: MachineReader): void {
     const lastOrder = this.#drains.get(answer.lastSerial) ?? this.#order;

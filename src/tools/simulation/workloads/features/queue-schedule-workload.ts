@@ -14,7 +14,7 @@ const MAX_WAIT_MS = 1_000;
 const PRIORITIES = [0, 1, 5];
 const JOBS = 3;
 /**
- * The order of jobs is checked only within this time. Later, a job may have expired on its way to the client, and be
+ * The order of jobs is checked only within this time. Later, a job might have expired on its way to the client, and be
  * taken again.
  */
 const MAX_ORDERED_MS = 5_000;
@@ -25,7 +25,7 @@ const getTimeMs = ({ id }: Job<unknown>): number => Number(/\d+$/.exec(id)?.[0])
 export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report }) => {
   /** The times of the shared schedule whose jobs are done. */
   const acknowledged = new Set<number>();
-  /** The queues that may have a schedule. */
+  /** The queues that might have a schedule. */
   const scheduled = new Set([SHARED]);
   let created = 0;
 

@@ -27,7 +27,7 @@ interface ObservedJob {
   isDone: boolean;
   /** The token of the newest attempt. The worker's function returns this token as the result of the job. */
   token: number;
-  /** Returns true if the delay of the job, or the back-off after its last failure, may have passed. */
+  /** Returns true if the delay of the job, or the back-off after its most recent failure, might have passed. */
   mayBeDue(): boolean;
 }
 
@@ -39,7 +39,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
   /** The numbers of the attempts that have started, by token. */
   const started = new Map<number, number>();
-  /** The jobs that regained an attempt while their last attempt ran, because an earlier attempt had never started. */
+  /** The jobs that regained an attempt while their final attempt ran, because an earlier attempt had never started. */
   const regained = new Set<string>();
   log.on("queues", (event, machine) => {
     if (event.type !== "command" || event.name !== "nack" || event.result.type !== "done") return;
@@ -57,7 +57,10 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     context.report("mutual-exclusion", `${worker.name} runs job ${id} with token ${token}, but ${other}`);
   };
 
-  /** @param isBackoffChecked false if the worker returns its jobs when it is closed, because these have no back-off */
+  /**
+   * @param isBackoffChecked false if the worker returns its jobs when it is closed, because returned jobs have no
+   * back-off
+   */
   const run = async (
     worker: Worker,
     taken: Job<string>,
@@ -120,7 +123,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       if (result !== job.token) report(id, `has the result of token ${result}, but was last run with ${job.token}`);
     } catch (error) {
       if (!hasCode(error, "JOB_FAILED", "JOB_NOT_FOUND")) throw error;
-      // Only the check in `finish` has no signal. Before it, the job may have failed without being retried yet.
+      // Only the check in `finish` has no signal. Before it, the job might have failed without being retried yet.
       if (signal === undefined && job.isPushed && !job.mayBeDiscarded) report(id, `was lost: ${error.message}`);
     }
   };

@@ -8,7 +8,7 @@ import { getJobName, QueueLog } from "./queue-log.ts";
 import { checkSilentTakers } from "./silent-takers.ts";
 
 const QUEUE = "q";
-/** A queue that never gets a job, so its waiting takers are removed only when their leases end. */
+/** A queue that never gets a job, so the clients that wait in `take` are removed only when their leases end. */
 const EMPTY_QUEUE = "empty";
 /** The times in which a job has to be acknowledged. */
 const VISIBILITY_TIMEOUT_MS = [200, 400, 800];
@@ -45,7 +45,7 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     const grant = { name: getJobName(job.id), token: job.fencingToken, signal: job.signal };
     grants.granted(worker, grant);
     await use(worker, job, grant);
-    // A client that ignores its signal may acknowledge a job that another client has taken since.
+    // A client that ignores its signal might acknowledge a job that another client has taken in the meantime.
     if (job.signal.aborted) await sleep(prng.between(0, MAX_LATE_MS));
     const choice = prng.next();
     if (choice < ACKNOWLEDGED_SHARE) await job.ack();

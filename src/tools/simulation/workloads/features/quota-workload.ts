@@ -1,4 +1,7 @@
-/** A cluster with a small quota, in which a cache and one other name flood. Everything else has to go on. */
+/**
+ * A cluster with a small memory quota. Clients flood a cache, and also one queue, machine, rate limiter or the
+ * key-value store. All other calls still have to succeed.
+ */
 
 import { keyvStore } from "../../../../adapters/keyv.ts";
 import type { Client } from "../../../../client.ts";
@@ -7,7 +10,7 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
-/** Beside a flooded queue, 9 % are left for another queue, and for the sessions that open later. */
+/** Large enough that the 9 % which a flooded queue leaves hold another queue, and the sessions that open later. */
 const QUOTAS_BYTES = [156, 157, 158, 159, 160].map((kib) => kib * 1024);
 const FLOOD_BATCH = 5;
 /** Small in a snapshot, unlike a text of the same size in memory. */
@@ -15,7 +18,7 @@ const VALUE = new Uint8Array(8);
 const CACHED = "x".repeat(250);
 const CACHED_BATCH = 13;
 const WAIT_MS = 500;
-/** No bucket drains during a run. */
+/** The window is so long that a key which has reached its limit stays at the limit for the whole run. */
 const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
 const LIMITED_BATCH = 20;
 
@@ -30,7 +33,7 @@ const shelves = defineMachine({
   },
 });
 
-/** Data that a name can add and remove. */
+/** Something that has its own limit in the quota: the key-value store, a machine, or one queue. */
 interface Name {
   add(client: Client, id: string): Promise<unknown>;
   /** Returns whether the item existed. */
@@ -52,7 +55,10 @@ const NAMES: readonly Name[] = [
 
 export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count }) => {
   const flooder = prng.pick(NAMES.slice(0, -1));
-  /** In place of `flooder`. With both, the sessions of crashed clients could fill the rest of this small quota. */
+  /**
+   * True if a rate limiter is flooded in place of `flooder`. If both were flooded, the sessions of crashed clients
+   * could fill the rest of this small quota.
+   */
   const isLimiterFlooded = prng.chance(0.25);
   const quotas = new Map<string, number>();
   const added: string[] = [];
@@ -90,7 +96,7 @@ export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count
     await Promise.all(Array.from({ length: LIMITED_BATCH }, () => limiter.take(++created)));
   };
 
-  /** None of these may be rejected for the quota. */
+  /** Operations that must never fail with `QUOTA_EXCEEDED`. */
   const others: readonly ((worker: Worker) => Promise<unknown>)[] = [
     async ({ client, prng }) => {
       const [name, id] = [prng.pick(NAMES.filter((name) => name !== flooder)), `other ${prng.below(2)}`];

@@ -1,5 +1,6 @@
 /**
- * Checks reads of keys whose values are unique, and may expire. Each read has to return a value that may be the latest.
+ * Checks reads of keys whose values are unique, and can expire. Each read has to return a value that could be the
+ * latest.
  */
 
 import { hasCode } from "../../../../platform/errors.ts";
@@ -13,7 +14,7 @@ interface Write {
   readonly start: number;
   /** The `#order` by which the write has taken effect. Infinite while that is not known. */
   end: number;
-  /** Returns true if its time to live may have passed, or its lease may have ended. */
+  /** Returns true if its time to live might have passed, or its lease might have ended. */
   mayHaveExpired(): boolean;
   /** The elapsed time of the log after which the value has certainly expired. Infinite while that is not known. */
   dueMs: number;
@@ -36,7 +37,7 @@ export class RegisterChecker {
   /**
    * Makes a call that sets keys to a value.
    *
-   * @param expiry the time to live, or a function that returns true once the lease may have ended
+   * @param expiry the time to live, or a function that returns true once the lease might have ended
    */
   async write(
     keys: readonly string[],

@@ -163,8 +163,8 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
-        // Checks that the bytes of an account still count for it. A restore ends all sessions, so the name of the
-        // account can be in a new backup only for that reason.
+        // Checks that stored bytes still count for the account (the user of a token) that wrote them. A restore ends
+        // all sessions, so the name of the account can be in a new backup only for that reason.
         const hasCharge = left < DISASTERS || textOf(await backUp(client)).includes(ACCOUNT);
         if (!hasCharge) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
       }
@@ -190,7 +190,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
 
 export const createRestoreWorkload: CreateFeatureWorkload = (context) => {
   let port = FIRST_PORT;
-  /** The process that runs a cluster now. More would take most events of the run. */
+  /** The process that runs a cluster now. There is only one, because more would take most events of the run. */
   let busy: Worker["process"] | null = null;
   return {
     work: async (worker) => {

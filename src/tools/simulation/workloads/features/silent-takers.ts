@@ -1,4 +1,7 @@
-/** Takers that never answer, like those of a process that was killed or frozen while its lease lasts. */
+/**
+ * Takers are workers that wait for a job. Silent takers never react when they are notified, as if their process was
+ * killed or frozen while its lease lasts.
+ */
 
 import { queues } from "../../../../features/queue/machine.ts";
 import type { Worker } from "../../workload.ts";

@@ -13,7 +13,8 @@ import type { ModelJob } from "./model-job.ts";
 /** The longest `durationMs` of a rate limit that this can check. */
 export const MAX_DURATION_MS = 600;
 /**
- * The cluster may count a start for a twentieth of `durationMs` too long, and once more after a change of the limit.
+ * The cluster is allowed to count a start against a rate limit for 1/20 of `durationMs` too long, and for another 1/20
+ * after a change of the limit.
  */
 const SLACK_MS = MAX_DURATION_MS / 10;
 
@@ -22,7 +23,10 @@ type Scope = string | null;
 
 interface Start {
   readonly atMs: number;
-  /** True if at some time no rate limit covered this start. A limit that is set later need not count it. */
+  /**
+   * True if at some time this start was outside the window of its rate limit, or had no limit. A limit that is set
+   * later need not count it.
+   */
   isForgotten: boolean;
 }
 
@@ -36,11 +40,11 @@ export class StartChecker {
   readonly #context: FeatureContext;
   readonly #limits = new Map<Scope, QueueLimits>();
   readonly #starts = new Map<Scope, Start[]>();
-  /** For each group with a job that may start, the groups that have started a job while it waited. */
+  /** For each group with a job that is allowed to start, the groups that have started a job while it waited. */
   readonly #passedBy = new Map<string, Set<string>>();
-  /** The takers that wait, with the revisions of their answers. */
+  /** Idle workers, each with the revision at which it was told to wait. */
   readonly #idle = new Map<string, number>();
-  /** The time at which the timer of the queue has fired last. */
+  /** The time at which the timer of the queue has fired most recently. */
   #wakeMs = 0;
 
   constructor(context: FeatureContext, name: string) {
@@ -94,7 +98,7 @@ export class StartChecker {
     }
   }
 
-  /** Called when a job stops waiting. Its group may then lose its place in the order of turns. */
+  /** Called when a job stops waiting. Its group is then allowed to lose its place in the order of turns. */
   restartTurn(job: ModelJob): void {
     this.#passedBy.delete(groupOf(job));
   }
@@ -153,7 +157,7 @@ export class StartChecker {
     return [...this.jobs].find((one) => one.options.ordered && groupOf(one) === groupOf(job) && one.order < job.order);
   }
 
-  /** Returns the jobs that only a limit may hold back. */
+  /** Returns the jobs that could start now, if no limit or pause held them back. */
   #readyJobs(): ModelJob[] {
     return [...this.jobs].filter((job) => job.state === "waiting" && this.#findEarlier(job) === undefined);
   }

@@ -1,6 +1,6 @@
 /**
  * Checks the time that commands see, and the timers that they set: none fires early, and each fires soon after it is
- * due, however often the leader has changed or the nodes have restarted since it was set.
+ * due, however often the leader has changed or the nodes have restarted after the timer was set.
  */
 
 import type { ApplyContext } from "../../../../machine/index.ts";
@@ -9,11 +9,11 @@ import type { WorkloadContext } from "../../workload.ts";
 
 /** Longer timers need not fire before the run ends. */
 const MAX_AWAITED_DELAY_MS = 5_000;
-/** Exceeds the interval between ticks. */
+/** Longer than the minimum interval between ticks, which are the log entries that make due timers fire. */
 const MIN_ROUND_MS = 10;
 /**
- * A due timer has to fire within this number of rounds. A tick may already be on its way when the timer falls due, and
- * the next tick may have to wait for the end of a leadership transfer.
+ * A due timer has to fire within this number of rounds. A tick might already be on its way when the timer falls due,
+ * and the next tick might have to wait for the end of a leadership transfer.
  */
 const MAX_ROUNDS = 4;
 
@@ -56,8 +56,8 @@ export class TimerChecker {
   }
 
   /**
-   * Expects a call of `clear(id)` when the lease has not been renewed for `ttlMs`. Call it for an id that the last
-   * command has attached to the lease.
+   * Expects a call of `clear(id)` when the lease has not been renewed for `ttlMs`. Call it for an id that the most
+   * recent command has attached to the lease.
    */
   expectLeaseEnd(id: string, lease: string, ttlMs: number): void {
     if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs: ttlMs, isMonotonic: true, lease });

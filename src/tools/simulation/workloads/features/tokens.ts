@@ -10,7 +10,7 @@ import type { Worker } from "../../workload.ts";
 const SECRET_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
 const TIMEOUT_MS = 3_000;
 
-/** A grant must have an id here. The default id is random, so the run could not be repeated. */
+/** The options of a token. They must have an `id`, because a random default would make the run unrepeatable. */
 export type SimulatedGrant = Omit<AccessTokenOptions, "expiresInMs"> & { readonly id: string };
 
 export const hasSecrets = ({ process }: Worker): boolean => process.environment.security !== undefined;

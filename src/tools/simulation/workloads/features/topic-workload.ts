@@ -6,7 +6,7 @@ import type { CreateFeatureWorkload } from "./feature.ts";
 
 const TOPIC = "news";
 const MAX_LISTEN_MS = 600;
-/** The time in which a client reports a gap that it has noticed before a message. */
+/** If a client has missed messages, it calls `onGap` within this time after the next message. */
 const GAP_DELAY_MS = 10;
 
 interface Message {
@@ -21,7 +21,9 @@ interface Message {
 interface Subscriber {
   readonly worker: Worker;
   readonly received: Set<number>;
-  /** The number of the first message after the subscriber's last gap, and the term of its leader at that time. */
+  /**
+   * The number of the first message after the subscriber's most recent gap, and the term of its leader at that time.
+   */
   since: { readonly number: number; readonly term: number | undefined };
 }
 
@@ -74,7 +76,7 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     return { subscriber, close };
   };
 
-  /** Describes a missing message that the leader of the subscriber has acknowledged since the last gap. */
+  /** Describes a message that was acknowledged after the subscriber's most recent gap, but that it has not received. */
   const findMissed = ({ worker, received, since }: Subscriber, candidates: readonly Message[]): string | null => {
     const isMissed = ({ number, term }: Message): boolean =>
       number >= since.number && term !== null && term >= (since.term ?? term + 1) && !received.has(number);

@@ -5,13 +5,13 @@ import type { Prng } from "../../engine/prng.ts";
 
 /**
  * Other commands rarely use these keys. Transactions force the check for linearizability to treat their keys together,
- * which gets slower with each further operation.
+ * which gets slower with each additional operation.
  */
 export const TRANSACTION_KEYS = ["x", "y"] as const;
 
 const MAX_COMPARISONS = 2;
 const MAX_OPERATIONS = 4;
-/** How far a compared revision lies behind the newest one, at most. */
+/** The maximum distance by which a compared revision lies behind the newest revision. */
 const MAX_REVISION_LAG = 12;
 
 /**
@@ -44,7 +44,7 @@ function createComparison(prng: Prng, value: string, newestRevision: number): Co
   }
 }
 
-/** A transaction writes each key at most once, but may read it any number of times. */
+/** A transaction writes each key at most once, but can read it any number of times. */
 function createOperations(prng: Prng, value: string): TransactionOperation[] {
   const written = new Set<string>();
   return Array.from({ length: 1 + prng.below(MAX_OPERATIONS) }, (): TransactionOperation => {

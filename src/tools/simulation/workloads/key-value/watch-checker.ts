@@ -1,6 +1,6 @@
 /**
- * Checks the watches of the key-value store. Derives the changes from the commands in the log and their results, and does
- * not trust the changes that the store remembers.
+ * Checks the watches of the key-value store. Derives the changes from the commands in the log and their results, and
+ * does not trust the changes that the store remembers.
  */
 
 import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../features/key-value/answers.ts";

@@ -23,7 +23,7 @@ import { WatchChecker } from "./watch-checker.ts";
 
 /** Few keys, so that clients read what others have written. */
 const KEYS = ["a", "b"];
-/** The share of other operations that use a key of the transactions. */
+/** The share of operations on single keys that use one of `TRANSACTION_KEYS`. */
 const TRANSACTION_KEY_SHARE = 0.1;
 /** Large values that are never read. With them, snapshots are transferred in several chunks. */
 const LARGE_KEYS = 6;
@@ -50,7 +50,7 @@ const FOLLOWER_READ_SHARE = 0.3;
 /** The share of transactions that depend on a previous read. */
 const CONDITIONAL_TRANSACTION_SHARE = 0.3;
 const MAX_STALE_READ_TIMEOUT_MS = 600;
-/** Calls may end after their timeout by this time, in addition to the inaccuracy of the client's clock. */
+/** Calls are allowed to exceed their timeout by this time, in addition to the inaccuracy of the client's clock. */
 const TIMEOUT_TOLERANCE_MS = 1;
 /** Enough for histories with many unknown outcomes. */
 const MAX_CHECK_STEPS = 100_000_000;
@@ -63,8 +63,8 @@ interface StaleRead {
 type TimedOptions = CallOptions & { readonly timeoutMs: number };
 
 /**
- * A workload for the key-value store: commands for single keys, transactions, reads and watches, on few keys and with short and
- * long timeouts.
+ * A workload for the key-value store: commands for single keys, transactions, reads and watches, on few keys and with
+ * short and long timeouts.
  *
  * @example
  * ```ts
