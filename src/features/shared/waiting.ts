@@ -18,7 +18,7 @@ interface WaitOptions {
  * @throws ConclaveError `TIMEOUT`, `INVALID_ARGUMENT`; errors of the function
  */
 export function withTimeout<T>(
-  clock: Pick<Clock, "setTimer" | "test">,
+  clock: Clock,
   { timeoutMs = Number.POSITIVE_INFINITY, signal }: WaitOptions,
   what: string,
   wait: (signal: AbortSignal | undefined) => Promise<T>,

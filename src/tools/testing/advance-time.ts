@@ -20,7 +20,7 @@ import { standardClock } from "../../platform/runtime/clock.ts";
 import type { TestClock } from "./test-clock.ts";
 
 /** No time is skipped for this long after a fault, so that elections end, calls time out and clients reconnect. */
-const RECOVERY_MS = 60_000;
+const RECOVERY_MS = 30_000;
 /**
  * If clients have access tokens, this much time at the end of an advance passes in steps, so that the leases of a token
  * that has expired in a skip can end.

@@ -203,7 +203,7 @@ for (const fault of ["kill", "partition"] as const) {
       await using cluster = await testCluster();
       const { id, client } = await cluster.leader();
       const lock = await client.lock("door");
-      await client.lock("gate", { ttlMs: 70 * SECOND });
+      await client.lock("gate", { ttlMs: 45 * SECOND });
       await client.queue("videos").push("long");
       await client.queue("videos").take();
       await cluster.client.queue("videos").push("later", { delayMs: HOUR });
