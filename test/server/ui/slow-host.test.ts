@@ -1,4 +1,4 @@
-// Needs its own process: it replaces `fetch` and `setInterval`.
+// @own-process: it replaces `fetch` and `setInterval`.
 
 /** On a busy host, the browser and the server of the page are slow. That must not count against the nodes. */
 
