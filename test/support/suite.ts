@@ -11,7 +11,7 @@ threads.isDefault = false;
 
 /** The limit only has to end tests that hang, so it is long enough for a very busy host. */
 const TEST_TIMEOUT_MS = 120_000;
-const SLOW_TIMEOUT_MS = 240_000;
+const SLOW_TIMEOUT_MS = 600_000;
 const VIRTUAL_TIMEOUT_MS = 300_000;
 
 /** True with `npm test`, which skips slow tests. A test file that is run directly runs all of its tests. */

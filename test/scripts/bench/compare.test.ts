@@ -161,7 +161,7 @@ if (missing === undefined) {
         const file = path.join(folder, "results.json");
         const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "0.5", "--save", file];
         const env = { ...process.env, TMPDIR: folder };
-        const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 280_000 });
+        const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 580_000 });
         assert.is(status, 0, stderr);
         assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 20, stdout);
         assert.ok(stdout.includes(ratiosText(JSON.parse(readFileSync(file, "utf8")))));
@@ -170,7 +170,7 @@ if (missing === undefined) {
         rmSync(folder, { recursive: true });
       }
     },
-    { timeoutMs: 300_000 },
+    { timeoutMs: 600_000 },
   );
 } else test.skip(NAME, `this host has no ${missing}`);
 

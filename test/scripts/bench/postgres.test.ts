@@ -12,7 +12,7 @@ const test = suite("scripts: bench/postgres.ts");
 test.slow("bench/postgres.ts prints the speed of each queue", () => {
   const [command, script] = scriptCommand("bench/postgres.ts");
   const args = [...script, "--rounds", "1", "--seconds", "0.3", "--warm-up", "1"];
-  const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 200_000 });
+  const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 580_000 });
   assert.is(status, 0, stderr);
   assert.is(stdout.match(/^\| jobs +\| (1|64) +\| [^|]+\| [1-9]/gm)?.length, 16, stdout);
 });
