@@ -39,7 +39,7 @@ export interface Deadline {
 
 type Order = Tree<Deadline, undefined>;
 
-/** The maximum number of deadlines of each kind that one tick fires. */
+/** The maximum number of deadlines of each `DeadlineKind` that one `tick` entry of the log fires. */
 export const MAX_FIRED_PER_KIND = 500;
 const NO_DATA = new Uint8Array(0);
 

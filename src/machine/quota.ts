@@ -7,7 +7,8 @@
  * within a machine. Of 100 MiB, all queues get 90 MiB, and a single queue 81 MiB. No room has to be set aside for names
  * that do not exist yet.
  *
- * Commands that a full cluster needs, such as taking a job, can exceed that limit by a reserve. Optional data, such as
+ * Commands that have to work when memory is full, such as taking a job, can exceed that limit by a reserve.
+ * Optional data, such as
  * a history, gets 10 % of the free room. All fractions of the quota are in this file, and `guides/reference/limits.md`
  * explains them.
  */
@@ -103,7 +104,7 @@ export class OverQuota extends Error {
 const LARGE_SHARE = 0.9;
 /** The maximum share for auxiliary data: a history, a rate limiter, or the sessions and leases of clients. */
 const SMALL_SHARE = 0.1;
-/** The share of the quota by which each machine can exceed its limit, with commands that a full cluster needs. */
+/** The share of the quota by which each machine can exceed its limit, for vital commands such as taking a job. */
 const RESERVE_SHARE = 0.04;
 /** Replaces the reserve for a command without which the machine could never shrink again. */
 const OVERDRAFT_SHARE = 0.5;

@@ -44,7 +44,7 @@ export class QuotaKeeper {
   #proposed: number | null = null;
   /** The warning that is in effect, and the used share of the quota below which it ends. */
   #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
-  /** What had used up its share of the quota, for the first command that was rejected after the previous `run`. */
+  /** The data that had no room, for the first command that the quota has rejected since the previous `run`. */
   #rejected: QuotaOwner | undefined;
 
   constructor(context: NodeContext) {

@@ -27,7 +27,10 @@ interface Segment {
   end: number;
 }
 
-/** Call `beginSegment` for each segment, and then for each of its frames `beginFrame`, the records, and `endFrame`. */
+/**
+ * For each segment, call `beginSegment`. For each of its frames, call `beginFrame`, then `reset`, `entry` or `state` for
+ * each record, and then `endFrame`.
+ */
 export class WalIndex implements RecordHandler {
   /** Ascending by index and by offset. */
   #positions: EntryPosition[] = [];

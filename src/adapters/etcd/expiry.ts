@@ -100,7 +100,7 @@ export class ExpiryLeases {
     return { ...fields, value: encodeWithDue(value, typeof dueMs === "number" ? dueMs : undefined) };
   }
 
-  /** Waits for the request. @throws ConclaveError `TIMEOUT` if a time to live has ended before it arrived */
+  /** @throws ConclaveError `TIMEOUT` if the lease of a key expired or was revoked before the request reached etcd */
   async use<T>(request: Promise<T>): Promise<T> {
     try {
       return await request;

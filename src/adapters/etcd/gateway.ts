@@ -58,7 +58,7 @@ const Grpc = {
   unauthenticated: 16,
 } as const;
 
-/** Errors with which etcd rejects a request. After any other error, the request might still take effect. */
+/** The gRPC codes that prove that a request had no effect. `toError` recognizes two more rejections by their text. */
 const REJECTED: readonly number[] = [
   Grpc.invalidArgument,
   Grpc.permissionDenied,

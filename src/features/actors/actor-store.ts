@@ -130,7 +130,7 @@ export class ActorStore {
     return this.#savedBytes ?? this.#encodeState(this.#options.definition.state());
   }
 
-  /** Whether so much is unsaved that the next call has to wait for the save. */
+  /** Whether the unsaved changes are so large that the next call has to wait for the save. */
   get isFull(): boolean {
     return this.#unsavedBytes > MAX_UNSAVED_BYTES;
   }

@@ -37,8 +37,8 @@ const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `
 export class RecentAnswers {
   readonly #clock: Clock;
   /**
-   * The most recent answer of each lane (see `saved-calls.ts`), oldest first. That is enough, because a caller reuses a
-   * lane only after it has the answer.
+   * The most recent answer of each lane (see `saved-calls.ts`), oldest first. Older answers are never requested again,
+   * because a caller reuses a lane only after it has the answer.
    */
   readonly #answers = new Map<string, RecentAnswer>();
   #bytes = 0;

@@ -110,7 +110,7 @@ function ackAll(
     finish(queue, job, { state: "completed", token, result, resultError }, context);
     return true;
   });
-  // Completing jobs must work in a full cluster, because it is what frees memory. Skipping the quota is safe for the
+  // Completing jobs must work when the quota is used up, because it frees memory. Skipping the quota is safe for the
   // history, which trims itself. It is not safe for a large result that a parent has to store.
   if (isBounded) context.skipQuota();
   return answers;
@@ -247,7 +247,7 @@ function failAttempt(queue: QueueState, active: ActiveJob, failure: Failure, con
   // no taker can compute, and the job would then be retried forever.
   const isUnstarted = !isLimited(job) && isScheduleWaiting(queue, job, context);
   if (!hasAttempt && !isUnstarted) {
-    context.skipQuota(); // Finishing a job must work in a full cluster, see `ackAll`.
+    context.skipQuota(); // Finishing a job must work when the quota is used up, see `ackAll`.
     finish(queue, job, { state: "failed", token: job.taken.token }, context);
     return "failed";
   }

@@ -198,7 +198,7 @@ function addAgain(state: State, of: OfJob, context: Context): void {
 
 /** Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs. */
 function removeJob(state: State, name: string, job: OpenJob | FinishedJob, context: Context): number {
-  context.skipQuota(); // Removing must work in a full cluster. Only the history can grow here, and it trims itself.
+  context.skipQuota(); // Removing must work when the quota is used up. Only the history grows, and trims itself.
   if (isFinished(job)) state.history.delete(name, job, context);
   else {
     const queue = openQueue(state, name, context);

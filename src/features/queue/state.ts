@@ -59,8 +59,8 @@ export interface GroupRow extends Row {
   /** The group with the lowest turn starts the next job. Null while `ready` is 0. */
   readonly turn: number | null;
   /**
-   * The cluster's `elapsedMs` at which entries of `starts` expire, so that the row must be updated. Infinity if there
-   * is no need.
+   * The cluster's `elapsedMs` at which entries of `starts` expire, so that the row must be updated. Infinity if
+   * no update is needed.
    */
   readonly wakeMs: number;
 }

@@ -171,7 +171,7 @@ class ActiveRegistration implements Registration {
         await leases.acquire(options, (lease, signal) => this.#write(lease, { signal }));
       } catch (error) {
         if (hasCode(error, "CLOSED")) await this.#end(error);
-        // Keeps trying after any error. A full cluster, for example, might have room later.
+        // Keeps trying after any error. For example, the quota might have room again later.
         else await backoff.wait(error, this.signal);
       }
     }

@@ -2,7 +2,7 @@
  * Writes a plain state as pieces of bytes, and reads it again. The first value is the root, with its Maps and Sets left
  * empty. The content of each Map and Set follows, in the order in which they were found: first its size, and then its
  * entries. Maps and Sets inside these entries are again left empty, and follow later. Each piece starts with its
- * number, and contains the text of each object key only once: see `WriteOptions.keyNumbers`.
+ * sequence number, and contains the text of each object key only once: see `WriteOptions.keyNumbers`.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";

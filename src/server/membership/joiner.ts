@@ -25,7 +25,7 @@ export class Joiner {
   readonly #backoff: Backoff;
   /** True during a request, and during the pause after it. */
   #isBusy = false;
-  /** The events that were already emitted, as JSON, so that each is emitted only once. */
+  /** The events that were already emitted, as JSON, so that retries do not repeat them. */
   readonly #reported = new Set<string>();
 
   constructor(context: NodeContext, membership: Pick<Membership, "hasToJoin" | "joinRequest">, addresses: Addresses) {

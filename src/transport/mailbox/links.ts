@@ -154,7 +154,8 @@ export class Links {
   }
 
   /**
-   * Sends a frame to the process at a URL. Returns the link or endpoint that carries it, or null if it can't be sent.
+   * Sends a frame to the process at a URL. Returns the link that carries the frame, or the endpoint in which the frame
+   * waits for a link. Returns null if the frame can't be sent.
    */
   send(url: string, frame: Uint8Array): object | null {
     return this.#isClosed ? null : (this.#endpoints.get(url) ?? this.#endpoint(url)).send(frame);

@@ -34,7 +34,7 @@ export interface Route {
   readonly latencyMs: number;
   /** The active faults that slow the route down. The slowest fault determines the speed. */
   readonly slowdowns: Set<LinkSpeed>;
-  /** The active faults that interrupt it. */
+  /** The active faults that cut the route. */
   readonly cuts: Set<object>;
   /** The active faults that end the connections that are opened in this direction. */
   readonly proxies: Set<BrokenProxy>;

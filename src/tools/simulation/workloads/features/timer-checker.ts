@@ -12,8 +12,8 @@ const MAX_AWAITED_DELAY_MS = 5_000;
 /** Longer than the minimum interval between ticks, which are the log entries that make due timers fire. */
 const MIN_ROUND_MS = 10;
 /**
- * A due timer has to fire within this number of rounds. A tick might already be on its way when the timer falls due,
- * and the next tick might have to wait for the end of a leadership transfer.
+ * A due timer has to fire within this number of rounds (see `#round`). A tick might already be on its way when the
+ * timer falls due, and the next tick might have to wait for the end of a leadership transfer.
  */
 const MAX_ROUNDS = 4;
 
