@@ -338,7 +338,8 @@ test.slow("the other replicas get their answers while the program of the holder 
     await pool.query("INSERT INTO ${schema}.outbox (queue, data) VALUES ('mails', '1')");
     await new Promise((resolve) => node.client.queue("mails").work(resolve));
     process.exit();`;
-  execFileSync(process.execPath, ["--input-type=module", "-e", program]);
+  const flags = "Deno" in globalThis ? ["eval"] : ["--input-type=module", "-e"];
+  execFileSync(process.execPath, [...flags, program]);
   assert.equal(await sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
 });
 
