@@ -8,9 +8,8 @@
  * that do not exist yet.
  *
  * Commands that have to work when memory is full, such as taking a job, can exceed that limit by a reserve.
- * Optional data, such as
- * a history, gets 10 % of the free room. All fractions of the quota are in this file, and `guides/reference/limits.md`
- * explains them.
+ * Optional data, such as a history, gets 10 % of the free room. All fractions of the quota are in this file, and
+ * `guides/reference/limits.md` explains them.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
