@@ -17,6 +17,7 @@ import type { Replica } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import type { TestClock } from "./test-clock.ts";
 
 /** No time is skipped for this long after a fault, so that elections end, calls time out and clients reconnect. */
@@ -36,6 +37,10 @@ const MAX_BUSY_MS = 10_000;
 const NEVER_IDLE =
   `advanceTime has stopped, because the cluster has been busy for over ${MAX_BUSY_MS / 1_000} s of real time without ` +
   "a break. End loops that call the cluster without a pause before you advance the time, or raise `maxWaitMs`.";
+
+const SLOW_HANDLER =
+  "The time advances while the function still runs, so work that waits for it is late, and a schedule can miss runs. " +
+  "To wait longer, pass `maxWaitMs` to advanceTime.";
 
 /** The parts of a test cluster that an advance uses. */
 export interface AdvancedCluster {
@@ -106,7 +111,10 @@ export class TimeAdvance {
       if (!clock.isBusy) {
         for (const handler of clock.handlers) {
           if (!waits.has(handler)) waits.set(handler, realMs);
-          if (realMs - (waits.get(handler) ?? realMs) >= this.#maxWaitMs) clock.handlers.delete(handler);
+          if (realMs - (waits.get(handler) ?? realMs) < this.#maxWaitMs) continue;
+          clock.handlers.delete(handler);
+          const text = `advanceTime has stopped waiting for a job or a method of an actor after ${this.#maxWaitMs} ms.`;
+          warn("slow-handler", text, SLOW_HANDLER);
         }
         if (clock.handlers.size === 0) return;
         await sleep(standardClock, 1);

@@ -126,7 +126,8 @@ export interface TestCluster {
    * ```
    *
    * @param options `maxWaitMs` is the maximum real time for which `advanceTime` waits for each running handler of a
-   * job, and each running method of an actor. Default: 1,000 ms. A slower handler goes on while the time advances.
+   * job, and each running method of an actor. Default: 1,000 ms. A slower handler causes a warning, and goes on while
+   * the time advances.
    * @throws ConclaveError `INVALID_ARGUMENT`, also while another `advanceTime` runs; `CLOSED`; `TIMEOUT` if the cluster
    * never gets idle, because a loop calls it without a pause
    */

@@ -8,7 +8,7 @@ import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
 import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
-import { virtualSuite } from "../../support/suite.ts";
+import { afterTest, virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("testing: advanceTime");
@@ -291,7 +291,11 @@ test.virtual.slow(
   },
 );
 
-test("an advance waits for a handler up to maxWaitMs, and a slower handler keeps its job", async () => {
+test("an advance waits for a handler up to maxWaitMs, and then warns; a slower handler keeps its job", async () => {
+  const warnings: string[] = [];
+  const { emitWarning } = process;
+  process.emitWarning = (text) => void warnings.push(String(text));
+  afterTest(() => void Object.assign(process, { emitWarning }));
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue<number>("videos");
   const ended: number[][] = [];
@@ -304,8 +308,10 @@ test("an advance waits for a handler up to maxWaitMs, and a slower handler keeps
   await queue.push(3_000, { delayMs: HOUR });
   await cluster.advanceTime(HOUR, { maxWaitMs: 4_000 });
   await queue.push(5_000, { delayMs: HOUR });
-  await cluster.advanceTime(DAY);
+  assert.equal(warnings, []);
+  await cluster.advanceTime(DAY, { maxWaitMs: 2_000 });
   assert.is(ended.length, 2);
+  assert.equal(warnings, ["advanceTime has stopped waiting for a job or a method of an actor after 2000 ms."]);
   await worker.close();
   assert.equal(
     ended,
