@@ -130,7 +130,7 @@ export class Pusher {
   ): Promise<void> {
     const { outbox } = this.#client;
     if (outbox === undefined) {
-      const remedy = "Pass `storage: postgres(url)` to join or connect, or add the job after your commit.";
+      const remedy = "Pass `storage: postgres(url)` to join or connect. With other clients, leave the option out.";
       throw new ConclaveError("NOT_SUPPORTED", `The option \`transaction\` needs the storage in PostgreSQL. ${remedy}`);
     }
     if ((timeoutMs ?? signal) !== undefined) {
