@@ -23,6 +23,8 @@ export class LeaderWait {
    * The reason in the most recent `no-leader` event; null if there was no such event since this node last had a leader.
    */
   #reported: string | null = null;
+  /** The reason at the previous check, whether or not it was reported. */
+  #previous: string | null = null;
 
   constructor(
     context: NodeContext,
@@ -51,10 +53,18 @@ export class LeaderWait {
     return this.#reported !== null;
   }
 
+  /**
+   * Reports the first reason at once, and a different reason when two checks in a row have found it. Otherwise a node
+   * whose missing peer has just started would blame disks and links for an election that is still running.
+   */
   #report(): void {
     const reason = this.explain();
-    if (reason !== null && reason !== this.#reported) this.#context.onEvent({ type: "no-leader", reason });
-    this.#reported = reason;
+    const isDue = this.#reported === null || (reason !== this.#reported && reason === this.#previous);
+    this.#previous = reason;
+    if (reason !== null && isDue) {
+      this.#reported = reason;
+      this.#context.onEvent({ type: "no-leader", reason });
+    }
     this.maintain();
   }
 

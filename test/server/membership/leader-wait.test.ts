@@ -43,6 +43,20 @@ test(
 );
 
 test(
+  "the election after a late first start is not reported as a failure",
+  withHosts(async (hosts) => {
+    const { reasons, options } = listen();
+    const { client } = await hosts.start("a", options);
+    await hosts.start("b", { peers });
+    await reasons.first(1);
+    await sleep(5_900); // Until just before the node checks again.
+    await hosts.start("c", { peers });
+    await client.put("k", "v", { timeoutMs: 60_000 });
+    assert.equal(reasons.all.slice(1), []);
+  }),
+);
+
+test(
   "an election is not reported, and the loss of a majority is, each time",
   withHosts(async (hosts) => {
     const { reasons, options } = listen();
