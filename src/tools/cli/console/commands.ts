@@ -28,17 +28,17 @@ export const LISTINGS: readonly ListingCommand[] = [
 /** The only commands that the buttons of the live page can run. */
 export const BUTTON_COMMANDS: readonly ConsoleCommand[] = [...QUEUE_COMMANDS, ...ACTOR_COMMANDS];
 
-export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [
-  ...KEY_VALUE_COMMANDS,
-  ...QUEUE_LISTINGS,
-  ...JOB_LISTINGS,
-  ...QUEUE_COMMANDS,
-  ...LOCK_LISTINGS,
-  ...ACTOR_LISTINGS,
-  ...ACTOR_COMMANDS,
-  ...MACHINE_COMMANDS,
-  ...CLUSTER_COMMANDS,
-];
+/** The commands of a client, by their heading in the help. */
+const SECTIONS: Readonly<Record<string, readonly ConsoleCommand[]>> = {
+  Keys: KEY_VALUE_COMMANDS,
+  Queues: [...QUEUE_LISTINGS, ...JOB_LISTINGS, ...QUEUE_COMMANDS],
+  Locks: LOCK_LISTINGS,
+  Actors: [...ACTOR_LISTINGS, ...ACTOR_COMMANDS],
+  "State machines": MACHINE_COMMANDS,
+  Cluster: CLUSTER_COMMANDS,
+};
+
+export const CLIENT_COMMANDS: readonly ConsoleCommand[] = Object.values(SECTIONS).flat();
 
 const HOW_TO_RESTORE =
   "A backup is not restored into a running cluster. Stop all nodes, move their data directories aside, and start them " +
@@ -69,20 +69,23 @@ export async function runCommand(
 
 const HELP_COLUMN = 28;
 
-/** A line for each command, or two if its usage is long. */
+/** Lists the commands under headings. Commands that only this prompt has, such as those of the demo, come last. */
 export function helpText(commands: readonly ConsoleCommand[]): string {
-  const all = [
-    ...commands,
+  const own = [
+    ...commands.filter((command) => !CLIENT_COMMANDS.includes(command)),
     { usage: "help", help: "show this list" },
     { usage: "quit", help: "leave, as Ctrl-D does" },
   ];
-  return all
-    .map(({ usage, help }) => {
-      const start = `  ${usage}`;
-      const isLong = start.length > HELP_COLUMN - 2;
-      return `${isLong ? `${start}\n${" ".repeat(HELP_COLUMN)}` : start.padEnd(HELP_COLUMN)}${colours.dim(help)}`;
-    })
-    .join("\n");
+  return Object.entries({ ...SECTIONS, "This prompt": own })
+    .map(([heading, section]) => [colours.bold(heading), ...section.map(describeCommand)].join("\n"))
+    .join("\n\n");
+}
+
+/** Returns one line, or two if the usage is long. */
+function describeCommand({ usage, help }: Pick<ConsoleCommand, "usage" | "help">): string {
+  const start = `  ${usage}`;
+  const isLong = start.length > HELP_COLUMN - 2;
+  return `${isLong ? `${start}\n${" ".repeat(HELP_COLUMN)}` : start.padEnd(HELP_COLUMN)}${colours.dim(help)}`;
 }
 
 /** An error on one line, with its code. */

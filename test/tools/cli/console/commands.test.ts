@@ -513,11 +513,12 @@ test("bench stops at Ctrl-C", async () => {
   assert.ok(puts < 100_000);
 });
 
-test("help lists every command with its usage", async () => {
+test("help lists every command with its usage, under a heading", async () => {
   const run = start("help");
   assert.is(await run.result, undefined);
   const [text = ""] = run.printed;
   for (const { usage, help } of CLIENT_COMMANDS) assert.ok(text.includes(`  ${usage}`) && text.includes(help), usage);
+  assert.match(text, /^Keys\n {2}put .*\n\nQueues\n {2}queues .*\n\nThis prompt\n {2}help /s);
   assert.ok(text.split("\n").every((line) => line.length <= 120));
   assert.is(stripVTControlCharacters(helpText(CLIENT_COMMANDS)), text);
 });
