@@ -207,6 +207,9 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   ],
 };
 
+/** The warning of a program whose node takes seconds to start, as it does on a busy host. */
+const SLOW_START = /^.*Calls wait for the node\. .* is being started by this process\.\s+(?:\(Use `node .*\n)?/;
+
 /** The tests in test/deployments run the programs that begin with their file name. */
 const NAMED_FILE = /^\/\/ \S+\.(js|test\.mjs)\n/;
 
@@ -275,7 +278,7 @@ if (SKIP_REASON === null) {
             await check?.(`http://127.0.0.1:${port}`, running);
             await running.kill("SIGTERM");
             const { code: exitCode } = await running.exited;
-            assert.equal([code.includes("SIGTERM") ? exitCode : 0, running.errors], [0, ""]);
+            assert.equal([code.includes("SIGTERM") ? exitCode : 0, running.errors.replace(SLOW_START, "")], [0, ""]);
           } finally {
             await running.kill("SIGKILL");
             await etcd?.close();
