@@ -10,7 +10,7 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { Option } from "commander";
@@ -114,7 +114,10 @@ function saveSeed(result: MutantResult): void {
   const seeds = Object.entries({ ...readSeeds(), [result.mutant.name]: seed })
     .filter(([name]) => MUTANTS.some((mutant) => mutant.name === name))
     .sort(([a], [b]) => (a < b ? -1 : 1));
-  writeFileSync(SEEDS_FILE, `${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`);
+  // The process of another part must never read a file that is half written.
+  const temporary = `${SEEDS_FILE}.${process.pid}`;
+  writeFileSync(temporary, `${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`);
+  renameSync(temporary, SEEDS_FILE);
 }
 
 async function testMutant(given: Mutant, settings: Settings): Promise<MutantResult> {
