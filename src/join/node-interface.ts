@@ -8,6 +8,11 @@ import type { Loopback } from "../platform/runtime/loopback.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
 
+/** The type of `import.meta`. Deno does not know its `url` when it checks this package for JSR. */
+export interface ModuleMeta {
+  readonly url?: string;
+}
+
 /**
  * Describes how one kind of deployment (one host, PostgreSQL, a cluster) starts its node. `Own` has the options that
  * only this kind reads.

@@ -5,7 +5,7 @@
 
 import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, ModuleMeta, Shape } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Loopback } from "../../platform/runtime/loopback.ts";
@@ -43,7 +43,7 @@ export interface HolderOptions {
 
 /** @param tables the tables of the program's thread, which the node uses if it has no thread of its own */
 export const shapeOf = (tables: Tables): Shape<HolderOptions> => ({
-  threadFile: { name: "conclave-postgres-thread", beside: import.meta.url },
+  threadFile: { name: "conclave-postgres-thread", beside: (import.meta as ModuleMeta).url },
   obstacle: tables.driver.isCopyable ? undefined : "its pool has a function of the program, or another driver",
   start: (given, loopback, onTurn) => startHolder(tables, given, loopback, onTurn),
 });

@@ -17,7 +17,7 @@ import { tracing } from "../../platform/runtime/tracing.ts";
 import { listSecurityFiles } from "../../platform/security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
 import { harmless } from "../../transport/mailbox/index.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../node-interface.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, ModuleMeta, Shape } from "../node-interface.ts";
 import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
 
@@ -25,7 +25,7 @@ type ThreadFile = Shape["threadFile"];
 type ThreadOfShape = Omit<Shape, "start">;
 
 /** The thread's entry file for nodes with `peers`, `config` or `discover`. */
-export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: import.meta.url };
+export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: (import.meta as ModuleMeta).url };
 
 /**
  * The options that bind the node to the program's thread. The node uses them synchronously, and they can't be copied.
