@@ -51,7 +51,9 @@ test.slow(
       assert.ok(first >= 1 && [0, 1].includes(first - second), `the backup is inconsistent: ${first} and ${second}`);
       const found = await Promise.all(entries.map(async ({ key }) => ({ key, value: (await client.get(key))?.value })));
       assert.equal(found, entries);
-      assert.ok((await client.put("key-0", "new")).revision > lost.revision);
+      // The old client's session is gone, so its first write could end with `UNKNOWN_OUTCOME` if it had to be sent twice.
+      const newClient = await cluster.client();
+      assert.ok((await newClient.put("key-0", "new")).revision > lost.revision);
     }),
   { timeoutMs: 90_000 },
 );
