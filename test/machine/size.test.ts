@@ -2,6 +2,7 @@
 // @deno-in-full
 // @own-process: it measures the heap.
 
+import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
@@ -24,6 +25,8 @@ import { suite } from "../support/suite.ts";
 const test = suite("size of the state");
 
 const STATE_BYTES = 6 * 1024 * 1024;
+/** The size of a state that is filled before the measurement, so that compiled code does not count. */
+const WARM_UP_BYTES = 1024 * 1024;
 const BATCH = 20;
 const NO_HISTORY = { maxCount: 0, maxBytes: 0 };
 
@@ -81,9 +84,12 @@ const hasV8 = !("Bun" in globalThis);
 if (hasV8) setFlagsFromString("--expose-gc");
 const collectGarbage: () => void = hasV8 ? runInNewContext("gc") : () => {};
 
-function getMemory(): number {
-  collectGarbage();
-  collectGarbage(); // Waits until the buffers of the first one are freed.
+async function getMemory(): Promise<number> {
+  // Buffers, and on Deno other native objects, are freed only in a later turn than the collection that finds them.
+  for (let i = 0; i < 3; i++) {
+    await setImmediate();
+    collectGarbage();
+  }
   const { heapUsed, arrayBuffers } = process.memoryUsage();
   return heapUsed + arrayBuffers;
 }
@@ -96,25 +102,36 @@ function newReplica(): { readonly replica: Replica; getBytes(): number } {
   return { replica, getBytes: () => replica.stateBytes + machines.cacheBytes };
 }
 
+/** Applies commands until the estimated size of the state is `bytes`. */
+async function fill(
+  { replica, getBytes }: ReturnType<typeof newReplica>,
+  commandOf: (i: number) => Uint8Array,
+  bytes: number,
+): Promise<void> {
+  const apply = (payload: Parameters<typeof encodePayload>[0]): unknown =>
+    replica.apply(replica.appliedIndex + 1, encodePayload(payload));
+  apply({ type: "open-session" });
+  for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
+  for (let at = 1; getBytes() < bytes; at += BATCH) {
+    assert.ok(at <= BATCH || getBytes() > at, "the commands add to the state");
+    const commands = Array.from({ length: BATCH }, (_, i) => commandOf(at + i));
+    apply({ type: "commands", session: 1, floor: at, first: at, commands });
+    await setImmediate(); // As in a node, so that the runtime can free what it keeps until the end of a turn.
+  }
+}
+
 if (!hasV8) test.skip("values take about as much memory as estimated", "the estimates are those of V8");
 
 for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
   test.slow(`${name} take about as much memory as estimated, also after a snapshot`, async () => {
     const [first, second] = [newReplica(), newReplica()];
+    await fill(newReplica(), commandOf, WARM_UP_BYTES);
+    const start = await getMemory();
+    await fill(first, commandOf, STATE_BYTES);
     const { replica } = first;
-    const apply = (payload: Parameters<typeof encodePayload>[0]): unknown =>
-      replica.apply(replica.appliedIndex + 1, encodePayload(payload));
-    apply({ type: "open-session" });
-    for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
-    const start = getMemory();
-    for (let at = 1; first.getBytes() < STATE_BYTES; at += BATCH) {
-      assert.ok(at <= BATCH || first.getBytes() > at, "the commands add to the state");
-      const commands = Array.from({ length: BATCH }, (_, i) => commandOf(at + i));
-      apply({ type: "commands", session: 1, floor: at, first: at, commands });
-    }
-    const filled = getMemory();
+    const filled = await getMemory();
     await second.replica.restore(replica.appliedIndex, fromDisk(replica.snapshot().pieces));
-    const ratios = [filled - start, getMemory() - filled].map((bytes) => bytes / first.getBytes());
+    const ratios = [filled - start, (await getMemory()) - filled].map((bytes) => bytes / first.getBytes());
     assert.is(second.getBytes(), first.getBytes());
     test.note([`${name}: memory / estimate ${ratios.map((ratio) => ratio.toFixed(2)).join(", after a snapshot ")}`]);
     assert.ok(Math.max(...ratios) > 0.5 && Math.max(...ratios) < 1.5);
@@ -122,12 +139,12 @@ for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
 }
 
 if (hasV8) {
-  test("decoded objects with a large integer key, and their copies, take no memory for the smaller integers", () => {
+  test("decoded objects with a large integer key, and their copies, take no memory for the smaller integers", async () => {
     const sent = Array.from({ length: 2_000 }).fill({ 1000: 0 });
-    const start = getMemory();
+    const start = await getMemory();
     const decoded = decodeUntrusted(encodeValue(sent));
     const copy = plainCopy(decoded);
-    assert.ok(getMemory() - start < 2_000 * sent.length);
+    assert.ok((await getMemory()) - start < 2_000 * sent.length);
     assert.equal([decoded, copy], [sent, sent]);
   });
 }
