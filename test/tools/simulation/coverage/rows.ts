@@ -73,6 +73,8 @@ export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
     /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get))$/,
   "called only by `conclave backup`": /^(backup.ts (testRestore|isEmpty)|storage\/backup-file.ts readBackupHead)$/,
   "warnings of the process": /^(features\/\S+ (#warn|warnOf\w+)|join\/warnings.ts report)$/,
+  "called only by the adapters of cron packages": /^features\/schedule\/client.ts (followTestClock|get timeMs)$/,
+  "checks of the options for secrets and TLS": /^join\/environment.ts $/,
   "real servers": /^join\/embedded-node.ts onServerClose$/,
   "real disks": /^platform\/config\/config.ts (readConfig|describeReadError)$/,
 };
