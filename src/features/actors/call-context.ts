@@ -58,7 +58,7 @@ const MAX_ARGS_BYTES = 32 * 1024;
  * the state.
  */
 const MAX_SENT_BYTES = 256 * 1024;
-/** An upper bound for the bytes that a one-way call takes in a save, apart from its names and arguments. */
+/** An upper bound for the bytes that a one-way call adds to a save, apart from its names and arguments. */
 const SENT_OVERHEAD_BYTES = 32;
 /** The largest encoded message to subscribers. */
 const MAX_MESSAGE_BYTES = 1_000_000;

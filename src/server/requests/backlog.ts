@@ -47,7 +47,7 @@ const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
 /**
  * While fewer requests than this wait, each connection can add its first request, whatever `maxWaitMs` says. Such a
  * small number of requests is not delayed by load, but by a slow disk or a blocked program, and rejecting them could
- * lock out a client for ever.
+ * keep a client from ever being served.
  */
 const SHORT_BACKLOG_SIZE = 100;
 const MIN_RETRY_MS = 20;

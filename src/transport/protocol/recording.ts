@@ -1,4 +1,4 @@
-/** What a node has recorded about its recent states, events and messages, for the live page (`src/server/ui`). */
+/** A recording has the recent states, events and messages of one node, for the live page (`src/server/ui`). */
 
 import type { Hosting } from "./hosting.ts";
 import type { MemberView, NodeStatus } from "./node.ts";
