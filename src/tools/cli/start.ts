@@ -8,7 +8,7 @@ import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { type LogEntry, logEntry, ownIdentity, type Repl, startRepl } from "./console/index.ts";
 import { failureCommands } from "./demo/commands.ts";
-import { formatDemoLog } from "./demo/events.ts";
+import { DemoLog } from "./demo/events.ts";
 import { logsCommand } from "./demo/logs.ts";
 import type { LocalServer } from "./page/local-server.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
@@ -38,8 +38,9 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     else process.stdout.write(`${text}\n`);
   };
   let isStopping = false;
+  const log = new DemoLog(values);
   const onLog = (entry: LogEntry): void => {
-    const line = formatDemoLog(values, entry, isStopping);
+    const line = log.format(entry, isStopping);
     if (line !== null) show(line);
   };
   const supervisor = new Supervisor(onLog);

@@ -10,7 +10,6 @@ const ROUTINE: readonly ProcessEvent["type"][] = [
   "configuration-changed",
   "quota-changed",
   "protocol-activated",
-  "quorum-regained",
 ];
 
 /** These events are hidden while the whole cluster stops, because each node then loses all other nodes. */
@@ -25,14 +24,28 @@ const isNoise = (event: ProcessEvent): boolean =>
   (event.type === "quorum-lost" && event.isStarting) ||
   (event.type === "stalled" && event.lagMs < MIN_STALL_MS);
 
-/** Returns the log line of an event, or null if the demo does not show the event. */
-export function formatDemoLog(options: LogOptions, entry: LogEntry, isStopping: boolean): string | null {
-  const { event } = entry;
-  if (isStopping && EXPECTED_AT_STOP.includes(event.type)) return null;
-  const isDefault = options.logFormat === "pretty" && options.logLevel === "info";
-  if (!isDefault || entry.process === "cluster") return formatLog(options, entry);
-  if (isStopping) return formatLog({ ...options, logLevel: "error" }, entry);
-  if (isNoise(event)) return null;
-  // Shows `leader-announced` although its level is debug, because it is the final step of an election.
-  return formatLog(event.type === "leader-announced" ? { ...options, logLevel: "debug" } : options, entry);
+/** Formats the events of all processes of one demo. */
+export class DemoLog {
+  readonly #options: LogOptions;
+  /** The nodes whose loss of the majority the demo has shown. Only for those is it news that they have regained it. */
+  readonly #nodesWithoutMajority = new Set<string>();
+
+  constructor(options: LogOptions) {
+    this.#options = options;
+  }
+
+  /** Returns the log line of an event, or null if the demo does not show the event. */
+  format(entry: LogEntry, isStopping: boolean): string | null {
+    const options = this.#options;
+    const { event, process } = entry;
+    if (isStopping && EXPECTED_AT_STOP.includes(event.type)) return null;
+    const isDefault = options.logFormat === "pretty" && options.logLevel === "info";
+    if (!isDefault || process === "cluster") return formatLog(options, entry);
+    if (isStopping) return formatLog({ ...options, logLevel: "error" }, entry);
+    if (isNoise(event)) return null;
+    if (event.type === "quorum-lost") this.#nodesWithoutMajority.add(process);
+    if (event.type === "quorum-regained" && !this.#nodesWithoutMajority.delete(process)) return null;
+    // Shows `leader-announced` although its level is debug, because it is the final step of an election.
+    return formatLog(event.type === "leader-announced" ? { ...options, logLevel: "debug" } : options, entry);
+  }
 }
