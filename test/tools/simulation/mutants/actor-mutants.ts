@@ -79,6 +79,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     rule: "A host does not run the method for a first attempt that a later one has overtaken.",
     profile: "calm",
     features: ["actors"],
+    faultKinds: ["directory-crash"], // The actor has to stay on its host between the two attempts.
     caughtBy: ["actors-exact"],
     edits: [{ file: "features/actors/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
   },
