@@ -33,7 +33,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "transport/": ["valibot"],
   "machine/digest.ts": ["node:crypto"],
   "server/ui/build-page.ts": ["node:*"],
-  "server/ui/browser/template.ts": ["lit-html"],
+  "server/ui/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
   "features/schedule/cron.ts": ["croner"],
   "features/queue/threads/pool.ts": ["#environment"],
   "features/queue/threads/conclave-job.ts": ["node:worker_threads"],

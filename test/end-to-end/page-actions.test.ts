@@ -127,8 +127,9 @@ inBrowser(
       const secret = secretFor({ right: "write", allow: { queues: { manage: [""] } } });
       await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
         const page = await browser.newPage();
+        const button = (name: string) => page.locator("#tables").getByRole("button", { name, exact: true });
         const press = async (name: string, answer: string): Promise<void> => {
-          await page.locator("#tables").getByRole("button", { name, exact: true }).first().click();
+          await button(name).first().click();
           await page.getByRole("dialog").getByRole("button", { name }).click();
           await page.getByText(answer).waitFor();
         };
@@ -137,7 +138,10 @@ inBrowser(
         await page.getByLabel("Id or name of a job").fill("2");
         await page.keyboard.press("Enter");
         await page.getByRole("link", { name: "<i>1</i>" }).waitFor({ state: "detached" });
+        const pause = await button("Pause").elementHandle();
         await press("Retry", "retried job 2");
+        await button("Empty").waitFor(); // It appears where "Pause" was, because a job waits now.
+        assert.is(await pause?.textContent(), "Pause", "a button does not turn into another one");
         await press("Pause", "paused --mails/a@b");
         await page.goBack();
         await page.getByRole("link", { name: "<i>1</i>" }).click();

@@ -4,7 +4,7 @@ import type { Button, Cell, CommandWords, Listing, Table } from "../../../transp
 import { addressOf, parseAddress } from "./controls.ts";
 import { element, setText } from "./dom.ts";
 import type { Server } from "./server.ts";
-import { html, nothing, render, type TemplateResult } from "./template.ts";
+import { html, keyed, nothing, render, type TemplateResult } from "./template.ts";
 
 const POLL_MS = 1_000;
 const MAX_POLL_MS = 10_000;
@@ -78,7 +78,10 @@ export function connectListing(
 function drawTable(described: Table, press: (button: Button) => void): TemplateResult {
   const { title, columns, rows, buttons, note, next } = described;
   const drawButtons = (all: readonly Button[] = []): TemplateResult[] =>
-    all.map((one) => html`<button type="button" @click="${() => press(one)}">${one.label}</button>`);
+    all.map((one) => {
+      const button = html`<button type="button" @click="${() => press(one)}">${one.label}</button>`;
+      return keyed(JSON.stringify(one.command), button);
+    });
   const body = rows.map(({ cells: [first, ...others], buttons }) => {
     return html`<tr>
       <th scope="row">${first && drawCell(first)}</th>

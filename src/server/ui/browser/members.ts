@@ -11,7 +11,7 @@ import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
 import { isUp, type Moment, roleText } from "./moment.ts";
 import type { Sentence } from "./sentences.ts";
-import { html, render, type TemplateResult } from "./template.ts";
+import { html, keyed, render, type TemplateResult } from "./template.ts";
 import { clock, duration, shellWord, verb } from "./text.ts";
 
 export interface MembersOptions {
@@ -85,8 +85,10 @@ function drawProcesses({ holder, processes, processCount }: Hosting): TemplateRe
     </table>`;
 }
 
-const drawButton = (type: keyof typeof LABELS, id: string, isDisabled = false): TemplateResult =>
-  html`<button type="button" data-action="${type}" data-id="${id}" aria-label="${LABELS[type]}: ${id}"
+function drawButton(type: keyof typeof LABELS, id: string, isDisabled = false): TemplateResult {
+  const button = html`<button type="button" data-action="${type}" data-id="${id}" aria-label="${LABELS[type]}: ${id}"
     ?disabled="${isDisabled}">${LABELS[type]}</button> `;
+  return keyed(`${type} ${id}`, button);
+}
 
 const textIn = (input: string, empty: string): string => element<HTMLInputElement>(input).value.trim() || empty;

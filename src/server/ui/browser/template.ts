@@ -5,6 +5,7 @@
  */
 
 import { html as litHtml, svg as litSvg, type TemplateResult } from "lit-html";
+import { keyed as litKeyed } from "lit-html/directives/keyed.js";
 
 export { nothing, render, type TemplateResult } from "lit-html";
 
@@ -25,3 +26,13 @@ const createTag =
 
 export const html = createTag(litHtml);
 export const svg = createTag(litSvg);
+
+/**
+ * Gives a template new elements whenever its key changes. Otherwise lit-html reuses the elements at the same position,
+ * so the button that a user is about to press could turn into another button.
+ */
+export function keyed(key: string, template: TemplateResult): TemplateResult {
+  const directive = litKeyed(key, template);
+  templates.add(directive);
+  return html`${directive}`;
+}
