@@ -3,6 +3,7 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { ConclaveError, invalidArgument, messageOf } from "../errors.ts";
+import { standardClock } from "../runtime/clock.ts";
 import { warn } from "../runtime/warning.ts";
 import type { ServerCertificate, TlsFiles } from "./encryption.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
@@ -17,7 +18,7 @@ export class CertificateFiles {
   readonly #files: TlsFiles;
   #certificate: ServerCertificate | null;
   #authorities: readonly string[];
-  #checkedMs = performance.now();
+  #checkedMs = standardClock.nowMs();
   /** The number of checks that have failed since the files were last read successfully. */
   #failures = 0;
 
@@ -46,11 +47,11 @@ export class CertificateFiles {
   }
 
   async #readChanges(): Promise<void> {
-    if (performance.now() - this.#checkedMs < CHECK_MS) return;
+    if (standardClock.nowMs() - this.#checkedMs < CHECK_MS) return;
     this.#checkedMs = Number.POSITIVE_INFINITY; // One check at a time, even if the disk stalls.
     const { cert, key, ca } = this.#files;
     const read = await loadSecretFiles([cert, key, ca]);
-    this.#checkedMs = performance.now();
+    this.#checkedMs = standardClock.nowMs();
     try {
       this.#certificate = readCertificate(this.#files, read);
       this.#authorities = [...new Set([...readAuthorities(this.#files, read), ...this.#authorities])];
