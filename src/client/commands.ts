@@ -11,14 +11,8 @@ import { isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TraceContexts } from "../platform/runtime/tracing.ts";
 import { fitsInBatch } from "../transport/protocol/batch-limits.ts";
-import {
-  type CommandBatch,
-  decodeOutcomes,
-  encodeBatch,
-  isTraceparent,
-  type Outcome,
-  sessionSecretOf,
-} from "../transport/protocol/entry.ts";
+import { type CommandBatch, encodeBatch, isTraceparent, sessionSecretOf } from "../transport/protocol/entry.ts";
+import { decodeOutcomes, type Outcome } from "../transport/protocol/outcome.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";

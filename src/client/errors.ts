@@ -1,7 +1,7 @@
 /** The errors that calls of a client fail with. */
 
 import { ConclaveError, type ErrorCode, invalidArgument, messageOf, QUOTA_REMEDY } from "../platform/errors.ts";
-import { describeOwner, type QuotaOwner } from "../transport/protocol/entry.ts";
+import { describeOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
 
 export const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });

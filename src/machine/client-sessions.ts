@@ -3,7 +3,8 @@
 import { emptyTree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
 import { Shares } from "../platform/security/shares.ts";
-import { type CommandBatch, type Outcome, processOf } from "../transport/protocol/entry.ts";
+import { type CommandBatch, processOf } from "../transport/protocol/entry.ts";
+import type { Outcome } from "../transport/protocol/outcome.ts";
 import {
   bytesOf,
   dropBefore,

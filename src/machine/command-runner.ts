@@ -6,8 +6,8 @@
 import { messageOf } from "../platform/errors.ts";
 import { tracing } from "../platform/runtime/tracing.ts";
 import { type Principal, UNRESTRICTED } from "../platform/security/rights.ts";
-import type { Outcome } from "../transport/protocol/entry.ts";
 import { decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
+import type { Outcome } from "../transport/protocol/outcome.ts";
 import { describeCall } from "../transport/protocol/target.ts";
 import type { Deadline, Deadlines } from "./deadlines.ts";
 import type { OnMachineFailure } from "./failure-reports.ts";

@@ -12,7 +12,8 @@
 
 import type { ByteReader } from "../platform/codec/bytes.ts";
 import { ConclaveError, shorten } from "../platform/errors.ts";
-import type { Applied, OutcomeHash, OutcomeRecord } from "../transport/protocol/entry.ts";
+import type { OutcomeHash, OutcomeRecord } from "../transport/protocol/entry.ts";
+import type { Applied } from "../transport/protocol/outcome.ts";
 import { packPieces } from "./pieces.ts";
 import { hashValue } from "./typed/change-hash.ts";
 

@@ -13,7 +13,7 @@
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { ACCOUNTS, type QuotaOwner } from "../transport/protocol/entry.ts";
+import { ACCOUNTS, type QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { Charges } from "./charges.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 

@@ -10,17 +10,10 @@ import { ConclaveError, hasCode, invalidArgument, messageOf } from "../platform/
 import type { Limits } from "../platform/limits.ts";
 import { shareChecks } from "../platform/runtime/built-in-guard.ts";
 import { type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
-import {
-  type Applied,
-  type CommandBatch,
-  decodePayload,
-  type Outcome,
-  type Payload,
-  processOf,
-  timesOf,
-} from "../transport/protocol/entry.ts";
+import { type CommandBatch, decodePayload, type Payload, processOf, timesOf } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
 import { type Activation, type MachineSwitch, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
+import type { Applied, Outcome } from "../transport/protocol/outcome.ts";
 import type { Target } from "../transport/protocol/target.ts";
 import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";

@@ -2,7 +2,7 @@
 
 import type { Tree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
-import type { Outcome } from "../transport/protocol/entry.ts";
+import type { Outcome } from "../transport/protocol/outcome.ts";
 import { clientBytesOf, maxCountOf } from "./quota.ts";
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
 

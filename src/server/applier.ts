@@ -1,7 +1,7 @@
 /** Applies committed entries to the replicated state, in slices, so that heartbeats are not delayed. */
 
 import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX } from "../raft/index.ts";
-import type { Applied } from "../transport/protocol/entry.ts";
+import type { Applied } from "../transport/protocol/outcome.ts";
 import type { NodeContext } from "./context.ts";
 
 const MAX_SLICE_BYTES = 256 * 1024;

@@ -8,7 +8,8 @@
 import { WARNING_SHARE } from "../machine/index.ts";
 import { MIN_QUOTA_BYTES } from "../platform/limits.ts";
 import { getConfiguration } from "../raft/index.ts";
-import type { Applied, Payload, QuotaOwner } from "../transport/protocol/entry.ts";
+import type { Payload } from "../transport/protocol/entry.ts";
+import type { Applied, QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { NodeContext } from "./context.ts";
 
 const MiB = 1024 * 1024;

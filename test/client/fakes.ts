@@ -18,7 +18,6 @@ import {
   decodeList,
   decodePayload,
   encodeList,
-  encodeOutcomes,
   encodePayload,
 } from "../../src/transport/protocol/entry.ts";
 import { type LeaderView, NO_LEADER } from "../../src/transport/protocol/leader.ts";
@@ -31,6 +30,7 @@ import {
   type NodeMessage,
   nodeProtocol,
 } from "../../src/transport/protocol/node.ts";
+import { encodeOutcomes } from "../../src/transport/protocol/outcome.ts";
 import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/transport/protocol/topics.ts";
 import { Events } from "../support/network.ts";
 import { choosePorts } from "../support/virtual-time.ts";

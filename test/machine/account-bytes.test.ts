@@ -16,9 +16,10 @@ import { Machines } from "../../src/machine/machines.ts";
 import { readHead } from "../../src/machine/replica-snapshot.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
-import { ACCOUNTS, type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import { decodeCallResult, encodeCall } from "../../src/transport/protocol/machine-calls.ts";
+import { ACCOUNTS, type Applied } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 

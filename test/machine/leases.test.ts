@@ -7,8 +7,9 @@ import { type ApplyContext, Replica, type StateMachine } from "../../src/machine
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
 import { MAX_LEASES } from "../../src/platform/limits.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
-import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
+import type { Applied } from "../../src/transport/protocol/outcome.ts";
 import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";

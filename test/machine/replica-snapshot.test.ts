@@ -13,7 +13,8 @@ import { Machines, Replica, type StateMachine } from "../../src/machine/index.ts
 import { hasCode } from "../../src/platform/errors.ts";
 import { overrideMachine } from "../../src/tools/simulation/checkers/observed-machine.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
-import { type Applied, encodePayload, type Outcome } from "../../src/transport/protocol/entry.ts";
+import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import type { Applied, Outcome } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { payload } from "./entry-payloads.ts";

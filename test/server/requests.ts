@@ -2,7 +2,8 @@
 
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { encodeCommand } from "../../src/features/key-value/payloads.ts";
-import { decodeOutcomes, encodePayload, type Outcome } from "../../src/transport/protocol/entry.ts";
+import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { decodeOutcomes, type Outcome } from "../../src/transport/protocol/outcome.ts";
 
 /** The options of most requests. */
 export const ASK = { timeoutMs: 5_000 };

@@ -2,7 +2,8 @@
 
 import { bench, do_not_optimize, group } from "mitata";
 import { Replica } from "../../machine/replica.ts";
-import { decodePayload, encodeOutcomes, encodePayload } from "../../transport/protocol/entry.ts";
+import { decodePayload, encodePayload } from "../../transport/protocol/entry.ts";
+import { encodeOutcomes } from "../../transport/protocol/outcome.ts";
 import { KeyValueMachine } from "./machine.ts";
 import { decodeCommand, encodeCommand } from "./payloads.ts";
 

@@ -4,14 +4,9 @@ import { busy, ConclaveError } from "../../platform/errors.ts";
 import { ShortLivedMap } from "../../platform/runtime/collections.ts";
 import type { Entry, ProposalOutcome } from "../../raft/index.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
-import {
-  type Applied,
-  encodeOutcomes,
-  encodePayload,
-  type Payload,
-  stampTimes,
-} from "../../transport/protocol/entry.ts";
+import { encodePayload, type Payload, stampTimes } from "../../transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import { type Applied, encodeOutcomes } from "../../transport/protocol/outcome.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader, sessionExpired } from "./admission.ts";
 import type { BacklogItem, Origin } from "./backlog.ts";

@@ -1,7 +1,4 @@
-/**
- * The encoding of the payloads of log entries, and of the outcomes of their commands. The Raft core treats payloads as
- * opaque bytes.
- */
+/** The encoding of the payloads of log entries. The Raft core treats payloads as opaque bytes. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Principal, UNRESTRICTED } from "../../platform/security/rights.ts";
@@ -412,102 +409,6 @@ export function decodeClientBatch(bytes: Uint8Array): CommandBatch | null {
   return payload;
 }
 
-/** The part of the state that has used up its share of the quota. */
-export interface QuotaOwner {
-  /** "" for the machine without a name; `ACCOUNTS` if `name` is the account of a limited secret. */
-  readonly machine: string;
-  /** A name in the machine, such as that of a queue; "" for the whole machine. */
-  readonly name: string;
-}
-
-/** The `machine` of a `QuotaOwner` that is an account. No real machine can have this name. */
-export const ACCOUNTS = "(accounts)";
-
-/** Returns, for example, `"mail" in machine "queues"`. */
-export function describeOwner({ machine, name }: QuotaOwner): string {
-  if (machine === ACCOUNTS) return `the limited secrets of ${JSON.stringify(name)}`;
-  const whole = machine === "" ? "the store" : `machine "${machine}"`;
-  return name === "" ? whole : `${JSON.stringify(name)} in ${whole}`;
-}
-
-/** The outcome of one command of a batch. */
-export type Outcome =
-  | { readonly type: "applied"; readonly result: Uint8Array }
-  /** The command was not applied, because an earlier command is missing. The client has to send both again. */
-  | { readonly type: "gap" }
-  /** The command was applied before, or its client has given up on it, and its result is no longer kept. */
-  | { readonly type: "forgotten" }
-  /** The command has changed nothing, because the quota has no room for it. */
-  | ({ readonly type: "over-quota" } & QuotaOwner)
-  /** The state machine threw. */
-  | { readonly type: "failed" };
-
-/** The result of applying a payload. */
-export type Applied =
-  /** `awaitsRecord`: see `Outcomes.awaitsRecord`. */
-  | { readonly type: "outcomes"; readonly outcomes: readonly Outcome[]; readonly awaitsRecord?: true }
-  | {
-      readonly type: "outcomes-compared";
-      readonly differing: (OutcomeHash & { readonly commands: readonly string[] }) | null;
-    }
-  | { readonly type: "session-opened"; readonly session: number }
-  | { readonly type: "session-unknown" }
-  | { readonly type: "sessions-expired"; readonly count: number }
-  | { readonly type: "ticked" }
-  | { readonly type: "leases-renewed" }
-  | { readonly type: "protocol-activated"; readonly version: number }
-  /** `hasEffect` is false if the machine was in another state than the entry expects, or a function has thrown. */
-  | {
-      readonly type: "machine-switched";
-      readonly entry: MachineSwitch;
-      readonly hasEffect: boolean;
-    }
-  | { readonly type: "quota-set"; readonly hasChanged: boolean }
-  /**
-   * `isComplete` is false while the secret's leases still have attachments, such as locks and keys, that later entries
-   * will end.
-   */
-  | { readonly type: "secret-revoked"; readonly isComplete: boolean }
-  | { readonly type: "state-adopted"; readonly node: string }
-  | { readonly type: "backup-recorded" }
-  | { readonly type: "comparing" };
-
-const OutcomeKind = { applied: 0, gap: 1, forgotten: 2, failed: 3, "over-quota": 4 } as const;
-const OUTCOME_TYPES = ["applied", "gap", "forgotten", "failed", "over-quota"] as const;
-
-export function writeOutcome(writer: ByteWriter, outcome: Outcome): void {
-  writer.u8(OutcomeKind[outcome.type]);
-  if (outcome.type === "applied") writer.bytes(outcome.result);
-  else if (outcome.type === "over-quota") writer.text(outcome.machine).text(outcome.name);
-}
-
-/** The result is a slice, not a copy. @throws RangeError if the bytes are not a valid outcome */
-export function readOutcome(reader: ByteReader): Outcome {
-  const kind = reader.u8();
-  const type = OUTCOME_TYPES[kind];
-  if (type === undefined) throw new RangeError(`unknown kind of outcome: ${kind}`);
-  if (type === "over-quota") return { type, machine: reader.text(), name: reader.text() };
-  return type === "applied" ? { type, result: reader.bytes() } : { type };
-}
-
-const outcomeBytes = (outcome: Outcome): number => (outcome.type === "applied" ? 5 + outcome.result.byteLength : 1);
-
-export function encodeOutcomes(outcomes: readonly Outcome[]): Uint8Array {
-  const bytes = outcomes.reduce((sum, outcome) => sum + outcomeBytes(outcome), 4);
-  const writer = new ByteWriter(bytes).u32(outcomes.length);
-  for (const outcome of outcomes) writeOutcome(writer, outcome);
-  return writer.finish();
-}
-
-/** @throws RangeError if the bytes are not valid outcomes */
-export function decodeOutcomes(bytes: Uint8Array): Outcome[] {
-  const reader = new ByteReader(bytes);
-  const outcomes: Outcome[] = [];
-  for (let left = countOf(reader, 1); left > 0; left--) outcomes.push(readOutcome(reader));
-  reader.end();
-  return outcomes;
-}
-
 /** Encodes queries, or their answers. */
 export function encodeList(items: readonly Uint8Array[]): Uint8Array {
   const writer = new ByteWriter(items.reduce((sum, item) => sum + 4 + item.byteLength, 4)).u32(items.length);
@@ -539,7 +440,7 @@ function commandCountOf(reader: ByteReader): number {
 }
 
 /** Reads a count. Rejects one that exceeds the remaining bytes, before memory is allocated for the items. */
-function countOf(reader: ByteReader, minItemBytes: number): number {
+export function countOf(reader: ByteReader, minItemBytes: number): number {
   const count = reader.u32();
   if (count * minItemBytes > reader.remaining) throw new RangeError("the bytes end too early");
   return count;

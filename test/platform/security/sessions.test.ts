@@ -2,8 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import { decodeOutcomes, encodeBatch } from "../../../src/transport/protocol/entry.ts";
+import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
+import { decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import { codeOf } from "../../support/network.ts";
 import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";

@@ -6,8 +6,9 @@ import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/ra
 import { Admission } from "../../../src/server/requests/admission.ts";
 import { Proposals } from "../../../src/server/requests/proposals.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
-import { type Applied, decodeOutcomes, encodePayload } from "../../../src/transport/protocol/entry.ts";
+import { encodePayload } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import { type Applied, decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import { suite } from "../../support/suite.ts";
 import { connect, createContext, createPeer, follow } from "../context.ts";
 

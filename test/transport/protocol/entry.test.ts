@@ -6,16 +6,14 @@ import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import {
   decodeClientBatch,
   decodeList,
-  decodeOutcomes,
   decodePayload,
   encodeList,
-  encodeOutcomes,
   encodePayload,
-  type Outcome,
   type Payload,
   stampTimes,
   timesOf,
 } from "../../../src/transport/protocol/entry.ts";
+import { decodeOutcomes, encodeOutcomes, type Outcome } from "../../../src/transport/protocol/outcome.ts";
 import {
   assertHandlesRandomBytes,
   assertInvalid,

@@ -11,8 +11,8 @@ import { describeRestored, describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from
 import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/mailbox/index.ts";
-import { describeOwner } from "../../../transport/protocol/entry.ts";
 import { NO_VERSION } from "../../../transport/protocol/machine-entries.ts";
+import { describeOwner } from "../../../transport/protocol/outcome.ts";
 import { byteSize, colourOf, colours } from "./text.ts";
 
 /** Events of a process itself, and of the processes that it starts. */

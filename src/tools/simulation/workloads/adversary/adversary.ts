@@ -14,14 +14,13 @@ import { ActorSystem, type Protocol } from "../../../../transport/mailbox/index.
 import {
   commandsIn,
   decodeList,
-  decodeOutcomes,
   encodeBatch,
   encodeList,
-  type Outcome,
   withPrincipal,
 } from "../../../../transport/protocol/entry.ts";
 import { callsAmong } from "../../../../transport/protocol/leases.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../../../transport/protocol/node.ts";
+import { decodeOutcomes, type Outcome } from "../../../../transport/protocol/outcome.ts";
 import {
   subscriberProtocol,
   TOPICS_ACTOR,
