@@ -5,7 +5,7 @@
 
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
 import { args, COUNT, integer, NAME } from "../shared/arguments.ts";
-import { invalid, joinNames, nameOf } from "../shared/checks.ts";
+import { invalid, joinNames } from "../shared/checks.ts";
 import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
 
 /** Notifies a client, on its own topic, that the barrier has opened. */
@@ -36,7 +36,7 @@ type Context = CommandContext<BarrierChange>;
 /** A client that waits at a barrier. */
 interface Party {
   readonly name: string;
-  /** A random id that the client creates for each attempt, and keeps secret. */
+  /** A random id that the client creates for each attempt. */
   readonly owner: string;
 }
 
@@ -59,13 +59,7 @@ export const barriers = defineMachine({
   version: 1,
   state: (): State => ({ barriers: new Map(), departed: newRecentTokens() }),
   key: "name",
-  access: {
-    enter: "write",
-    withdraw: "write",
-    inspect: { verb: ["read", "write"] },
-    changes: (topic) => ({ verb: "write", name: nameOf(topic) }),
-  },
-  partOf: ({ barriers }, name) => barriers.get(name),
+  shareOf: ({ barriers }, name) => ({ name, parts: [barriers.get(name)] }),
   timerCommands: ["leave"],
   changes: defineChanges<BarrierChange>({ maxCount: 65_536 }),
   args: {

@@ -347,7 +347,7 @@ export const lockKey = (name: string): string => keyOf("lock", name);
 
 /**
  * Returns the key under which the backend stores a lock. The key includes the kind, so that a lock and a semaphore with
- * the same name are unrelated. The name comes first, because access rights match the start of the key.
+ * the same name are unrelated. The name comes first, so that locks can be listed by the start of their names.
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if the name is invalid. The backend can't detect an empty name, because it
  * sees only the whole key

@@ -10,10 +10,8 @@ import { stateCopy } from "../../machine/typed/draft.ts";
 import { type Table, type TableOptions, Tables } from "../../machine/typed/tables.ts";
 import { encodeValue, readValue, writeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_SUFFIX_LENGTH } from "../../platform/limits.ts";
-import type { AccessRule } from "../../platform/security/rights.ts";
-import { MAX_TTL_MS } from "../../transport/protocol/leases.ts";
 import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS } from "../shared/arguments.ts";
-import { full, invalid, isName, joinNames, MAX_NAME_LENGTH, NAME_RULE, nameOf } from "../shared/checks.ts";
+import { full, invalid, isName, joinNames, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 
 export type LockChange =
@@ -42,7 +40,7 @@ export interface OwnerDescription {
   readonly token: number | null;
   readonly value: unknown;
   readonly process: string | null;
-  /** The verified subject of the client's secret, such as a user's name. */
+  /** The verified subject of the client's secret. */
   readonly caller: string | null;
   /** The time at which the owner got the lock or began to wait, in milliseconds since 1970. */
   readonly startedAt: number;
@@ -101,7 +99,7 @@ const MAX_WAITING = 10_000;
  * thousands of clients are waiting.
  */
 const FULL_RETRY_MS = 2_000;
-/** The maximum number of a lock's holders that `inspect` and `list` return. */
+/** The maximum number of a lock's holders that `inspect` returns. */
 const MAX_HOLDERS_SHOWN = 10;
 /** The maximum number of a lock's holders, and of its waiting owners, that the query `owners` returns. */
 export const MAX_OWNERS_SHOWN = 1_000;
@@ -123,14 +121,6 @@ const OWNER = { name: KEY, owner: NAME };
 const DURATION = integer(1, Number.MAX_SAFE_INTEGER);
 const VALUE = matching<unknown>(isStorable, `plain data of at most ${MAX_VALUE_BYTES} bytes`);
 
-/**
- * Returns an access rule that ignores the kind in a key, so one right covers the lock, semaphore and election of a
- * name.
- */
-const ofLock =
-  (...verb: readonly string[]): AccessRule =>
-  (key) => ({ verb, name: nameOf(key).replace(/:(lock|semaphore|election)$/, "") });
-
 /** The state machine of `client.lock`, `client.semaphore` and `client.elect`. */
 export const locks = defineMachine({
   name: "locks",
@@ -139,17 +129,6 @@ export const locks = defineMachine({
   hasTables: true,
   key: "name",
   timerCommands: ["leave"],
-  access: {
-    acquire: ofLock("write"),
-    acquireFor: ofLock("write"),
-    extend: ofLock("write"),
-    release: ofLock("write"),
-    update: ofLock("write"),
-    inspect: ofLock("read", "write"),
-    changes: ofLock("read", "write"),
-    list: { verb: ["read", "write"], touches: "prefix" },
-    owners: { verb: "manage", touches: "prefix" },
-  },
   changes: defineChanges<LockChange>({ maxCount: 65_536 }),
   args: {
     acquire: args({ ...OWNER, permits: integer(1, MAX_PERMITS), value: VALUE, wait: BOOLEAN, process: PROCESS }),
@@ -158,7 +137,6 @@ export const locks = defineMachine({
     release: args(OWNER),
     update: args({ ...OWNER, value: VALUE }),
     inspect: args({ name: KEY }),
-    list: args({ name: PREFIX, ...PAGE }),
     owners: args({ name: PREFIX, ...PAGE, count: integer(1, MAX_OWNERS_SHOWN) }),
   },
   commands: {
@@ -209,17 +187,13 @@ export const locks = defineMachine({
   queries: {
     /** Returns the first holders of a lock, and the number of waiting owners. Watch from `revision` on for changes. */
     inspect(state, { name }: Pick<LockOwner, "name">, { revision }) {
-      return { holders: firstHolders(state, name), waiting: state.waiting.countOf(name), revision };
+      const holders = firstOf(state.holders, name, MAX_HOLDERS_SHOWN).map(
+        ({ token, value }): Holder => ({ token, value }),
+      );
+      return { holders, waiting: state.waiting.countOf(name), revision };
     },
 
-    /** The locks whose names start with `name`, with their first holders. */
-    list: (state, { name: prefix, ...request }: Pick<LockOwner, "name"> & PageRequest) =>
-      pageOf(summariesOf(state), prefix, request, (name, summary) => ({
-        ...summary,
-        holders: firstHolders(state, name),
-      })),
-
-    /** Like `list`, for operators. Returns the first `count` holders and waiting owners, each with its process. */
+    /** The locks whose names start with `name`, each with its first `count` holders and waiting owners. */
     owners: (state, { name: prefix, count, ...request }: Pick<LockOwner, "name"> & PageRequest & { count: number }) =>
       pageOf(summariesOf(state), prefix, request, (name, summary) => {
         // Only the first holder keeps its value, because the values of many owners would not fit into one answer.
@@ -254,13 +228,6 @@ function firstOf<R extends OwnerRow>(owners: Table<R>, name: string, count: numb
   for (const owner of owners.rowsOf(name)) if (first.push(owner) === count) break;
   return first;
 }
-
-/**
- * Returns only tokens and values. Any client with a right to the lock may read this, so it must not reveal who the
- * holders are.
- */
-const firstHolders = ({ holders }: State, name: string): Holder[] =>
-  firstOf(holders, name, MAX_HOLDERS_SHOWN).map(({ token, value }) => ({ token, value }));
 
 /** Returns 0 if the lock has no holder. */
 const permitsOf = ({ holders }: State, name: string): number =>
@@ -331,10 +298,5 @@ function grant({ holders }: State, name: string, row: OwnerRow, context: Context
  * even if a wall clock jumps.
  */
 function releaseLater({ name, owner, ttlMs }: TimedLock, context: Context): void {
-  // Bounds the time for limited secrets, because only the owner can release such a lock. Revoking the secret does not
-  // end the lock.
-  if (context.account !== null && ttlMs > MAX_TTL_MS) {
-    throw invalid(`A limited secret can take a lock for at most ${MAX_TTL_MS} ms. Extend the lock to hold it longer.`);
-  }
   context.setTimer(joinNames(name, owner), ttlMs, "leave", { name, owner }, { monotonic: true });
 }

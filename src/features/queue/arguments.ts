@@ -94,7 +94,6 @@ const JOB_OPTIONS = {
   ),
   removeOnComplete: v.optional(KEEP),
   removeOnFail: v.optional(KEEP),
-  owner: v.optional(NAME),
 };
 const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
 const SENT_JOB = {
@@ -117,11 +116,7 @@ const NEW_JOB = {
   descendants: v.optional(list(fields(DESCENDANT), MAX_FLOW_SIZE - 1)),
 };
 const SIMILAR = list(matching<SimilarJob>(isSimilarJob, "the id, the data and the delay of a job"), MAX_BULK_SIZE);
-const TARGET = {
-  queue: NAME,
-  ...BOUNDS,
-  otherKeys: v.optional(list(text(2 * MAX_NAME_LENGTH + 1), 2 * MAX_FLOW_SIZE)),
-};
+const TARGET = { queue: NAME, ...BOUNDS };
 const LIMITS = {
   concurrency: v.nullish(COUNT),
   rateLimit: v.nullish(fields({ max: POSITIVE, durationMs: integer(1, MAX_RATE_DURATION_MS) })),
@@ -203,7 +198,6 @@ export const QUEUE_ARGS = {
   children: args({ ...JOB, serial: COUNT, first: COUNT }),
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
-  anyJob: JOB_REQUEST,
   jobs: args({
     ...SELECTION,
     limit: PAGE.limit,

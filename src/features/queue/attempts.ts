@@ -134,13 +134,10 @@ function findReported(
   return [queue, (progress === undefined ? job : { ...job, progress }) as ActiveJob];
 }
 
-const isLimited = ({ options }: OpenJob): boolean => options.account !== undefined;
-
 /** Returns true if a job fails for good when the attempt with this number fails. */
 function isLastAttempt(job: OpenJob, attempt: number, { maxAttempts }: TakeOptions, isStalled: boolean): boolean {
   const own = job.options.attempts;
-  const isLastOfTaker = attempt >= maxAttempts;
-  if (own === undefined || (isLastOfTaker && isLimited(job))) return isLastOfTaker;
+  if (own === undefined) return attempt >= maxAttempts;
   // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
   return attempt >= own + (isStalled ? 1 : 0);
 }
@@ -187,7 +184,6 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     name: options.name,
     data,
     backoff: options.backoff,
-    isLimited: isLimited(job),
     attempt,
     token: taken.token,
     ...stallRiskOf(job, attempt, taken),
@@ -243,9 +239,7 @@ function failAttempt(queue: QueueState, active: ActiveJob, failure: Failure, con
   const job = { ...active, reason, stack };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, isStalled === true);
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  // Attempts always count if a limited secret has created the schedule. Its user might have sent a cron expression that
-  // no taker can compute, and the job would then be retried forever.
-  const isUnstarted = !isLimited(job) && isScheduleWaiting(queue, job, context);
+  const isUnstarted = isScheduleWaiting(queue, job, context);
   if (!hasAttempt && !isUnstarted) {
     context.skipQuota(); // Finishing a job must work when the quota is used up, see `ackAll`.
     finish(queue, job, { state: "failed", token: job.taken.token }, context);

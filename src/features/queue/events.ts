@@ -28,7 +28,7 @@ const MESSAGE = v.variant("type", [
 /** An event as it is sent, with its data still encoded. A message of the topic has one event, or an array of events. */
 export type EventMessage = v.InferOutput<typeof MESSAGE>;
 
-/** Returns the topic on which a queue's events are published. A limited secret needs the right to that topic. */
+/** Returns the topic on which a queue's events are published. */
 export const eventTopic = (queue: string): string => `${queue}:events`;
 
 /** Decodes an event. Returns null for anything else, because clients can publish any message on the topic. */

@@ -1,6 +1,6 @@
 /**
  * Keeps the jobs that have finished. They are stored apart from their queues, so they count neither toward a queue's
- * limits, nor toward the memory share of a queue or a user. Each queue has three lists here:
+ * limits, nor toward the memory share of a queue. Each queue has three lists here:
  *
  * - `completed` and `failed` keep jobs as long as `removeOnComplete` and `removeOnFail` allow.
  * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
@@ -34,11 +34,6 @@ interface Retention {
  */
 interface ListRow extends Retention {
   readonly id: ListKind;
-  /**
-   * The user with a limited secret who has added all jobs of the list. Null if they come from several users, or from an
-   * unlimited secret.
-   */
-  readonly account: string | null;
   /** The cluster's `elapsedMs` at which the list's expiry timer fires. Infinity if no timer is set. */
   readonly dueMs: number;
 }
@@ -114,11 +109,7 @@ export class JobHistory {
     if (own?.count === 0) this.#keepOutcome(queue, job, context);
     else {
       this.#jobs.put(queue, job);
-      this.#trim(
-        queue,
-        retentionAfter(this.#rowOf(queue, job.state), job, own, this.listOf(queue, job.state)),
-        context,
-      );
+      this.#trim(queue, retentionAfter(this.#rowOf(queue, job.state), own), context);
     }
     this.makeRoomFor(job, context);
   }
@@ -214,7 +205,7 @@ export class JobHistory {
   }
 
   #rowOf(queue: string, kind: ListKind): ListRow {
-    return this.#rows.get(queue, kind) ?? { id: kind, ...DEFAULTS[kind], account: null, dueMs: NO_LIMIT };
+    return this.#rows.get(queue, kind) ?? { id: kind, ...DEFAULTS[kind], dueMs: NO_LIMIT };
   }
 
   #index(queue: string, job: FinishedJob, sign: 1 | -1): void {
@@ -238,26 +229,12 @@ export class JobHistory {
   }
 }
 
-/**
- * Returns the row of a list, with the count and age that apply after a job was added. Usually the options of that job
- * decide. A job that was added with a limited secret can only lower the defaults, and only while all jobs in the list
- * are from the same user.
- */
-function retentionAfter(
-  before: ListRow,
-  { state: kind, options }: FinishedJob,
-  own: Partial<Retention> | undefined,
-  jobs: JobList<FinishedJob> | undefined,
-): ListRow {
-  const [account, defaults] = [options.account ?? null, DEFAULTS[kind]];
-  let row = before;
-  if (jobs?.size === 1) row = { ...row, account };
-  else if (row.account !== null && row.account !== account) row = { ...row, ...defaults, account: null };
-  if (row.account !== account) return row;
+/** Returns the row of a list, with the count and age that apply after a job with the retention `own` was added. */
+function retentionAfter(row: ListRow, own: Partial<Retention> | undefined): ListRow {
+  const defaults = DEFAULTS[row.id];
   // A job without such an option gets the defaults, unless earlier jobs have asked for a longer history.
   const wanted = own ?? { count: Math.max(row.count, defaults.count), ageMs: Math.max(row.ageMs, defaults.ageMs) };
-  const count = Math.min(wanted.count ?? NO_LIMIT, account === null ? NO_LIMIT : defaults.count);
-  const ageMs = Math.min(wanted.ageMs ?? NO_LIMIT, account === null ? NO_LIMIT : defaults.ageMs);
+  const { count = NO_LIMIT, ageMs = NO_LIMIT } = wanted;
   return count === row.count && ageMs === row.ageMs ? row : { ...row, count, ageMs };
 }
 

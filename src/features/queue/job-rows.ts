@@ -19,15 +19,14 @@ const EPOCH_MS = 2 ** 30;
 
 /** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal texts. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
-  const { name, group, ordered, attempts, backoff, removeOnComplete, removeOnFail, owner, account, schedule } =
-    settings;
+  const { name, group, ordered, attempts, backoff, removeOnComplete, removeOnFail, schedule } = settings;
   const priority = ordered === true ? undefined : settings.priority;
   const epochMs = createdAt - (createdAt % EPOCH_MS);
   // biome-ignore format: one line for each kind of option
   return JSON.stringify({
     name, group, ordered, priority,
     attempts, backoff, removeOnComplete, removeOnFail,
-    owner, account, schedule, epochMs,
+    schedule, epochMs,
   });
 }
 

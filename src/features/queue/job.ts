@@ -176,7 +176,6 @@ export class TakenJob<T> implements Job<T> {
   readonly #taker: OfTaker;
   readonly #serial: number;
   readonly #backoff: Backoff | undefined;
-  readonly #isLimited: boolean;
   readonly #hasChildren: boolean;
   readonly #visibilityTimeoutMs: number;
   readonly #expiringSignal: ExpiringSignal;
@@ -190,7 +189,7 @@ export class TakenJob<T> implements Job<T> {
     { visibilityTimeoutMs, maxAttempts }: TakeOptions,
     requestedMs: number,
   ) {
-    const { id, serial, name = "", data, backoff, isLimited, attempt, token, schedule, traceparent } = assigned;
+    const { id, serial, name = "", data, backoff, attempt, token, schedule, traceparent } = assigned;
     this.id = id;
     this.name = name;
     this.group = assigned.group ?? null;
@@ -203,7 +202,6 @@ export class TakenJob<T> implements Job<T> {
     this.#taker = taker;
     this.#serial = serial;
     this.#backoff = backoff;
-    this.#isLimited = isLimited;
     this.#hasChildren = assigned.hasChildren === true;
     this.#visibilityTimeoutMs = visibilityTimeoutMs;
     const { clock } = client.environment;
@@ -323,9 +321,7 @@ export class TakenJob<T> implements Job<T> {
    * @param firstMs for a job without the option `backoff`: the delay after the first attempt, which then doubles
    */
   backoffMs(firstMs: number): number {
-    const defaultMs = this.#delayOf({ type: "exponential", delayMs: firstMs });
-    if (this.#backoff === undefined) return defaultMs;
-    return Math.max(this.#delayOf(this.#backoff), this.#isLimited ? defaultMs : 0);
+    return this.#delayOf(this.#backoff ?? { type: "exponential", delayMs: firstMs });
   }
 
   #delayOf({ type, delayMs, jitter = 0 }: Backoff): number {

@@ -8,8 +8,6 @@
  */
 
 import { defineChanges, defineMachine } from "../../machine/typed/definition.ts";
-import type { Access } from "../../platform/security/rights.ts";
-import { nameOf, SEPARATOR } from "../shared/checks.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { takerCommands } from "./attempts.ts";
 import { availableJobs, groupRow, MAX_WRITES, updateGroup, updateStaleGroups } from "./groups.ts";
@@ -17,24 +15,14 @@ import type { ListKind } from "./history.ts";
 import { recentStarts } from "./limits.ts";
 import { manageCommands } from "./manage.ts";
 import { producerCommands } from "./producers.ts";
-import { type JobAnswer, type JobRequest, metricsOf, ownJob, queueQueries } from "./queries.ts";
+import { findJob, type JobAnswer, type JobRequest, metricsOf, queueQueries } from "./queries.ts";
 import { outboxCommands } from "./receipts.ts";
 import type { OfTaker } from "./records.ts";
 import { scheduleCommands } from "./schedules.ts";
 import { openQueue, settling } from "./settle.ts";
 import { type Context, type QueueChange, State } from "./state.ts";
-import { enqueue, isWatched } from "./steps.ts";
+import { enqueue } from "./steps.ts";
 import { take } from "./take.ts";
-
-const ANY_VERB = ["read", "write", "take", "manage"];
-
-/**
- * Returns the right that is needed for a key of `push`, which is a queue, or a queue with a group. Groups need a right
- * of their own, because a user could otherwise invent groups to get more turns, or block the ordered jobs of other
- * users.
- */
-const toPushAccess = (key: string): Access =>
-  key.includes(SEPARATOR) ? { verb: "group", name: key.replace(SEPARATOR, "/") } : { verb: "write" };
 
 /** The state machine of `client.queue`. */
 export const queues = defineMachine({
@@ -43,7 +31,6 @@ export const queues = defineMachine({
   state: () => new State(),
   hasTables: true,
   key: "queue",
-  otherKeys: "otherKeys",
   timerCommands: [
     "wake",
     "jobExpired",
@@ -55,45 +42,6 @@ export const queues = defineMachine({
   ],
   changes: defineChanges<QueueChange>({ maxCount: 65_536 }),
   metrics: metricsOf,
-  access: {
-    push: toPushAccess,
-    pushBulk: toPushAccess,
-    pushFromOutbox: { verb: "manage", touches: "everything" },
-    deleteReceipts: { verb: "manage", touches: "everything" },
-    watchJob: { verb: ANY_VERB },
-    take: "take",
-    extend: "take",
-    leave: "take",
-    progress: "take",
-    ack: "take",
-    ackBulk: "take",
-    nack: "take",
-    moveToDelayed: "take",
-    continueSchedule: "take",
-    retry: "manage",
-    changeDelay: "manage",
-    remove: "manage",
-    drain: "manage",
-    setPaused: "manage",
-    setLimits: "manage",
-    setGroupLimits: "manage",
-    schedule: "manage",
-    unschedule: "manage",
-    status: { verb: ["read", "manage"] },
-    counts: { verb: ["read", "manage"] },
-    summary: { verb: ["read", "manage"] },
-    list: { verb: ["read", "manage"], touches: "prefix" },
-    job: { verb: ANY_VERB },
-    anyJob: "manage",
-    jobs: "manage",
-    groups: "manage",
-    children: { verb: ["take", "manage"] },
-    limits: { verb: ["read", "manage"] },
-    schedules: "manage",
-    // Any right to the queue is enough, because a change has no data. It only says that a job is available or has
-    // changed.
-    changes: (topic) => ({ verb: ANY_VERB, name: nameOf(topic) }),
-  },
   args: QUEUE_ARGS,
   commands: settling({
     ...producerCommands,
@@ -108,8 +56,8 @@ export const queues = defineMachine({
     watchJob(state: State, request: JobRequest, context: Context): JobAnswer {
       context.useReserve();
       const job = state.jobs.get(request.queue, request.id);
-      if (job !== undefined && !isWatched(job)) state.jobs.put(request.queue, { ...job, isWatched: true });
-      return ownJob(state, request, context);
+      if (job !== undefined && !job.isWatched) state.jobs.put(request.queue, { ...job, isWatched: true });
+      return findJob(state, request, context);
     },
 
     /**

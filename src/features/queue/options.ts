@@ -7,19 +7,13 @@ import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./producers.ts";
 import type { Backoff, JobLimits, JobState, KeepJobs, QueueLimits, SentOptions } from "./records.ts";
 
-/**
- * The options of a job. They can also be the defaults of a queue, and the options of a schedule.
- *
- * A client with a limited secret, such as a user's access token, can't use them to get more attempts or shorter delays
- * than the worker allows, or to keep more finished jobs than the default.
- */
+/** The options of a job. They can also be the defaults of a queue, and the options of a schedule. */
 export interface JobOptions {
   /** The kind of the job, for a worker that handles several kinds. The worker reads it as `job.name`. */
   readonly name?: string;
   /**
    * The group of the job, such as its tenant. Workers serve the groups of a queue in turn. All jobs without a group
-   * take their turns like one more group. A number is converted to text, and null means no group. A limited secret
-   * needs the verb `group` to set this option.
+   * take their turns like one more group. A number is converted to text, and null means no group.
    */
   readonly group?: string | number | null;
   /**
@@ -49,8 +43,6 @@ export interface JobOptions {
   readonly removeOnComplete?: boolean | number | KeepJobs;
   /** Like `removeOnComplete`, for failed jobs. Default: 10,000 jobs, for 14 days. */
   readonly removeOnFail?: boolean | number | KeepJobs;
-  /** The user who may read this job, as the `subject` of that user's access token. */
-  readonly owner?: string;
 }
 
 const GROUP = "string or number or null?" as "string or number?";
@@ -65,7 +57,6 @@ const JOB_OPTIONS = {
   backoff: "number or object?",
   removeOnComplete: "boolean or number or object?" as "boolean or number?",
   removeOnFail: "boolean or number or object?" as "boolean or number?",
-  owner: "string?",
 } as const satisfies OptionTypes<JobOptions>;
 
 /** Options of `queue`. Clients can use the same queue with different options. */
@@ -76,8 +67,8 @@ export interface QueueOptions {
    */
   readonly visibilityTimeoutMs?: number;
   /**
-   * The number of attempts for jobs that this client takes, and that were added without the option `attempts`. It also
-   * caps the `attempts` of jobs that were added with a limited secret. Default 5.
+   * The number of attempts for jobs that this client takes, and that were added without the option `attempts`.
+   * Default 5.
    */
   readonly maxAttempts?: number;
   /** `push` fails with `BUSY` if the queue would have more unfinished jobs than this. Default 100,000. */
@@ -338,7 +329,6 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
     backoff: toBackoff(owner, options.backoff ?? defaults.backoff),
     removeOnComplete: toKeepJobs(`removeOnComplete of ${owner}`, options.removeOnComplete ?? defaults.removeOnComplete),
     removeOnFail: toKeepJobs(`removeOnFail of ${owner}`, options.removeOnFail ?? defaults.removeOnFail),
-    owner: options.owner ?? defaults.owner,
   });
 }
 

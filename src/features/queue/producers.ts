@@ -5,15 +5,12 @@ import { full, invalid, joinNames } from "../shared/checks.ts";
 import { newChildren } from "./children.ts";
 import {
   createdAtOf,
-  DEFAULT_MAX_BYTES,
-  DEFAULT_MAX_ITEMS,
   depthOf,
   type JobData,
   MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
   type OfJob,
   type OpenJob,
-  otherKeysOf,
   type ParentLink,
   type SentOptions,
   type SimilarJob,
@@ -22,7 +19,7 @@ import {
 } from "./records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { type AddedJob, addJob, checkBytes, enqueue, isWatched, moveJob } from "./steps.ts";
+import { type AddedJob, addJob, checkBytes, enqueue, moveJob } from "./steps.ts";
 
 /** Keeps a job from being added while a similar job exists. Jobs are similar if they have the same `id` here. */
 export interface DeduplicationOptions {
@@ -75,8 +72,6 @@ export interface Bounds {
 
 export interface PushTarget extends Bounds {
   readonly queue: string;
-  /** The other queues and the groups that the jobs use, for the check of rights. See `otherKeysOf`. */
-  readonly otherKeys?: readonly string[] | undefined;
 }
 
 export interface Pushed {
@@ -87,26 +82,16 @@ export interface Pushed {
 
 export const producerCommands = {
   push: (state: State, request: PushTarget & NewJob, context: Context): Pushed =>
-    pushAll(state, request.queue, request, checkKeys(request, [request]), context)[0] as Pushed,
+    pushAll(state, request.queue, request, [request], context)[0] as Pushed,
 
   pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly BulkEntry[] }, context: Context) =>
-    pushAll(state, request.queue, request, checkKeys(request, request.jobs), context),
+    pushAll(state, request.queue, request, request.jobs, context),
 
   /** Runs when the `ttlMs` of a deduplication has passed. */
   deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
     endDeduplication(openQueue(state, name, context), id, context);
   },
 };
-
-/**
- * Checks that `otherKeys` lists every group and queue that the jobs use, and returns the jobs. The node has checked the
- * caller's rights only for the listed keys, so a client could otherwise bypass that check.
- */
-function checkKeys({ queue, otherKeys }: PushTarget, jobs: readonly NewJob[]): readonly NewJob[] {
-  const needed = otherKeysOf(queue, jobs) ?? [];
-  if (needed.every((key, i) => key === otherKeys?.[i])) return jobs;
-  throw invalid("`otherKeys` must name the groups of the jobs, and the queues of their children.");
-}
 
 /** Adds the jobs that are not duplicates. If this throws, the command is undone, and no job is added. */
 export function pushAll(
@@ -124,18 +109,16 @@ export function pushAll(
     throw new Rejection("TOO_LARGE", undefined, `A command can add ${MAX_FLOW_SIZE} jobs, and this one has ${count}.`);
   }
   const queue = openQueue(state, name, context);
-  const pushed = withinBounds(queue, bounds, context, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
+  const pushed = withinBounds(queue, bounds, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
   state.history.makeRoom(context);
   return pushed;
 }
 
 /** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
-function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, context: Context, add: () => T): T {
+function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, add: () => T): T {
   const [items, bytes] = [queue.size, queue.dataBytes];
   const result = add();
-  const exceeds = (itemLimit: number, byteLimit: number): boolean =>
-    queue.size > Math.max(items, itemLimit) || queue.dataBytes > Math.max(bytes, byteLimit);
-  if (exceeds(maxItems, maxBytes) || (context.account !== null && exceeds(DEFAULT_MAX_ITEMS, DEFAULT_MAX_BYTES))) {
+  if (queue.size > Math.max(items, maxItems) || queue.dataBytes > Math.max(bytes, maxBytes)) {
     throw full(
       `jobs in the queue "${queue.name}"`,
       { items, bytes },
@@ -145,9 +128,6 @@ function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, cont
   return result;
 }
 
-const optionsOf = (queue: QueueState, job: SentOptions, { account, loggedAt }: Context): StoredOptions =>
-  queue.optionsOf(account === null ? job : { ...job, account }, loggedAt);
-
 function toAddedJob(job: SentJob, options: StoredOptions, context: Context, deduplicationId?: string): AddedJob {
   const { id, data, delayMs } = job;
   checkBytes("data", data);
@@ -155,7 +135,7 @@ function toAddedJob(job: SentJob, options: StoredOptions, context: Context, dedu
 }
 
 function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushed[] {
-  const options = optionsOf(queue, entry, context);
+  const options = queue.optionsOf(entry, context.loggedAt);
   const pushed = [pushOne(queue, entry, options, context)];
   for (const [id, data, delayMs] of entry.similar ?? [])
     pushed.push(pushOne(queue, { id, data, delayMs }, options, context));
@@ -164,14 +144,10 @@ function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushe
 
 function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context: Context): Pushed {
   const { id, deduplication, descendants = [] } = job;
-  const { account } = context;
-  // Each user with a limited secret has their own deduplication ids, so that a user can neither block nor replace the
-  // jobs of another user.
-  const key = deduplication && (account === null ? deduplication.id : joinNames(deduplication.id, account));
-  const added = toAddedJob(job, options, context, key);
+  const added = toAddedJob(job, options, context, deduplication?.id);
   if (descendants.length > 0 && deduplication?.replace) throw invalid("A job with children can't replace another.");
   if (queue.job(id) !== undefined) return { id, isDuplicate: true };
-  const other = deduplication && deduplicate(queue, added, key as string, deduplication, context);
+  const other = deduplication && deduplicate(queue, added, deduplication, context);
   if (other !== undefined) return other;
   if (descendants.length > 0) addFlow(queue, added, descendants, context);
   else addJob(queue, added, context);
@@ -197,8 +173,8 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
       const { queue: name, id, isOptional } = child;
       const of = openQueue(queue.state, name, context);
       const link = { queue: queue.name, id: job.id, key, index, isOptional };
-      const added = toAddedJob(child, optionsOf(of, child, context), context);
-      withinBounds(of, child, context, () => add(of, added, at, link));
+      const added = toAddedJob(child, of.optionsOf(child, context.loggedAt), context);
+      withinBounds(of, child, () => add(of, added, at, link));
       return { queue: name, id, name: child.name, isOptional };
     });
     if (queue.job(job.id) !== undefined) {
@@ -220,8 +196,7 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
 function deduplicate(
   queue: QueueState,
   job: AddedJob,
-  key: string,
-  { ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
+  { id: key, ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
   context: Context,
 ): Pushed | undefined {
   const { state, name } = queue;
@@ -260,7 +235,7 @@ function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: C
   const { group, ordered } = old.options;
   const options = queue.optionsOf({ ...added.options, group, ordered }, createdAtOf(old));
   const started = old.attempts !== undefined && NOT_STARTED;
-  const job = { ...old, ...started, data, options, traceparent, isWatched: isWatched(old) || undefined };
+  const job = { ...old, ...started, data, options, traceparent };
   // A job whose delay is over keeps its position. If each change sent it to the end of a long queue, it might never
   // run.
   if (old.dueMs === undefined && old.options.priority === options.priority) moveJob(queue, job, context);

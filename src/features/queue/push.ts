@@ -36,7 +36,6 @@ import {
   type JobData,
   MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
-  otherKeysOf,
   type SimilarJob,
   TOO_DEEP,
 } from "./records.ts";
@@ -82,7 +81,7 @@ export class Pusher {
       await this.#addToOutbox(options.transaction, options, [options], [[job]]);
       return job.id;
     }
-    const request = { ...this.#targetOf([job]), ...job };
+    const request = { ...this.#target, ...job };
     return idOf(await translateRejections(this.#client.machine().push(request, callOptionsOf(options))), options);
   }
 
@@ -102,7 +101,7 @@ export class Pusher {
     for (const batch of batches) {
       const pushing = this.#client
         .machine()
-        .pushBulk({ ...this.#targetOf(batch), jobs: toEntries(batch) }, callOptionsOf(options));
+        .pushBulk({ ...this.#target, jobs: toEntries(batch) }, callOptionsOf(options));
       const pushed = await translateRejections(pushing).catch((error: unknown) => {
         if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
         const message = `${error.message} The first ${ids.length} jobs were added before: see \`details.ids\`.`;
@@ -111,11 +110,6 @@ export class Pusher {
       for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
     }
     return ids;
-  }
-
-  #targetOf(jobs: readonly NewJob[]): PushTarget {
-    const otherKeys = otherKeysOf(this.#target.queue, jobs);
-    return otherKeys === undefined ? this.#target : { ...this.#target, otherKeys };
   }
 
   /**

@@ -26,7 +26,6 @@ import {
   stateOf,
 } from "./records.ts";
 import type { QueueState, State } from "./state.ts";
-import { isWatched } from "./steps.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -65,10 +64,8 @@ export interface JobRequest extends OfSerial {
 }
 
 export interface JobAnswer {
-  /** Null if the job is unknown, or hidden from the caller. A recently removed job is returned without its data. */
+  /** Null if the job is unknown. A recently removed job is returned without its data. */
   readonly job: JobView | null;
-  /** True if the job or its errors might have been hidden from a limited secret. The client then tries `anyJob`. */
-  readonly mayBeHidden: boolean;
   readonly revision: number;
 }
 
@@ -174,16 +171,10 @@ export const queueQueries = {
     return { page, count: jobs.length };
   },
 
-  job: ownJob,
-
-  anyJob(state: State, request: JobRequest, context: QueryContext): JobAnswer {
-    const { account, revision } = context;
-    const { job } = ownJob(state, request, { revision, account: null });
-    return { job: job && hideStack(job, account), mayBeHidden: false, revision };
-  },
+  job: findJob,
 
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
-  jobs(state: State, request: JobsRequest, context: QueryContext) {
+  jobs(state: State, request: JobsRequest) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
     let [bytes, visits] = [0, 0];
     for (const [job, isSelected] of jobsAfter(state, request)) {
@@ -191,7 +182,7 @@ export const queueQueries = {
       if (isSelected && (request.name === undefined || request.name === job.options.name)) {
         const whole = viewOf(state, request.queue, job.id, job);
         const view = request.isBrief === true ? withoutLargeData(whole) : whole;
-        jobs.push({ ...hideStack(view, context.account), cursor });
+        jobs.push({ ...view, cursor });
         bytes += sizeOfView(view);
       }
       const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++visits === MAX_PAGE_VISITS;
@@ -201,27 +192,16 @@ export const queueQueries = {
   },
 };
 
-/**
- * Returns a job as its caller may see it. A limited secret gets only jobs that it has added or owns, and gets no error
- * messages.
- */
-export function ownJob(
-  state: State,
-  request: JobRequest,
-  { account, revision }: { readonly account: string | null; readonly revision: number },
-): JobAnswer {
+export function findJob(state: State, request: JobRequest, { revision }: Pick<QueryContext, "revision">): JobAnswer {
   const { queue, id, serial, isBrief } = request;
   const open = state.jobs.get(queue, id);
   const isOpen = open !== undefined && (serial === undefined || serial === open.serial);
   const found = isOpen ? open : state.history.find(request);
-  const isAllowed = account === null || account === found?.options.account || account === found?.options.owner;
-  if (found === undefined || !isAllowed) return { job: null, mayBeHidden: account !== null, revision };
-  const view = hideStack(viewOf(state, queue, id, found), account);
+  if (found === undefined) return { job: null, revision };
+  const view = viewOf(state, queue, id, found);
   const ofFlow = request.isForFlow && { links: linksOf(state, queue, found), result: undefined, stack: undefined };
   const job = { ...view, ...(isBrief && { data: undefined, progress: undefined }), ...ofFlow };
-  if (account === null || (job.reason ?? job.resultError) === undefined) return { job, mayBeHidden: false, revision };
-  const resultError = job.resultError && "it can't be stored";
-  return { job: { ...job, reason: undefined, resultError }, mayBeHidden: true, revision };
+  return { job, revision };
 }
 
 /**
@@ -237,7 +217,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
     state: (isFinished(job) ? job.state : stateOf(job)) as JobState,
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
-    isWatched: open !== undefined && isWatched(open),
+    isWatched: open?.isWatched === true,
     attemptsMade: open?.taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : createdAt + (open.dueAfterMs ?? 0),
     ...{ createdAt, processedAt, finishedAt, parent },
@@ -252,10 +232,6 @@ function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJo
     state: outcomeOf(state.childOutcomes, queue, children, i)?.state,
   }));
 }
-
-/** Removes the stack for any limited secret, because a stack reveals the code and the hosts of the program. */
-const hideStack = (job: JobView, account: string | null): JobView =>
-  account === null ? job : { ...job, stack: undefined };
 
 const ifBrief = <T extends JobData>(part: T | undefined): T | undefined =>
   byteLengthOf(part ?? "") <= MAX_BRIEF_BYTES ? part : undefined;

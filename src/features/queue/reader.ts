@@ -40,13 +40,11 @@ export interface JobInfo<T> {
   readonly result: unknown;
   /** The reason why the result of a completed job could not be stored or read. Otherwise null. */
   readonly resultError: string | null;
-  /**
-   * The error message of the most recent failed attempt. Null if no attempt has failed, or this client may not read it.
-   */
+  /** The error message of the most recent failed attempt. Null if no attempt has failed. */
   readonly failedReason: string | null;
   /**
    * The stack of the most recent failed attempt's error, with its causes: one string of at most 2,000 characters. The
-   * array is empty if the job's function has never thrown, or if this client has a limited secret.
+   * array is empty if the job's function has never thrown.
    */
   readonly stacktrace: readonly string[];
   /** The number of attempts that have ended. */
@@ -68,10 +66,7 @@ export interface ListedJob<T> extends JobInfo<T> {
 /** A job of a flow with its descendants, as `getFlow` returns it. `getJob` has its data and its result. */
 export interface FlowNode extends Pick<JobInfo<never>, "id" | "name" | "waitingFor" | "failedReason"> {
   readonly queue: string;
-  /**
-   * Null if the state is unknown: the job is no longer kept or this client may not read it, and its parent has not
-   * stored how it ended.
-   */
+  /** Null if the state is unknown: the job is no longer kept, and its parent has not stored how it ended. */
   readonly state: JobState | null;
   readonly optional: boolean;
   /** Empty if the job is no longer kept. */
@@ -120,16 +115,13 @@ export class JobReader<T> {
     }
   }
 
-  /** Reads each job with a request of its own, so that the cluster checks the client's right to each job's queue. */
   async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
     const read = async (queue: string, id: string): Promise<JobView | null> =>
       (await this.#read("job", { queue, id, isBrief: true, isForFlow: true }, options)).job;
-    const readIfAllowed = (queue: string, id: string): Promise<JobView | null> =>
-      read(queue, id).catch((error) => (hasCode(error, "FORBIDDEN") ? null : Promise.reject(error)));
     const toNode = async (queue: string, job: JobView, optional: boolean): Promise<FlowNode> => {
       const { id, name = "", state, waitingFor, reason = null, links = [] } = job;
       const children = links.map(async ({ queue, id, name = "", isOptional, state: known }): Promise<FlowNode> => {
-        const child = await readIfAllowed(queue, id);
+        const child = await read(queue, id);
         if (child !== null && child.parent?.key === job.children?.key) return toNode(queue, child, isOptional);
         const end = known ?? (state === "completed" && !isOptional ? state : null);
         return {
@@ -156,7 +148,7 @@ export class JobReader<T> {
     };
     let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
     while (fromRoot && root?.parent !== undefined) {
-      const parent = await readIfAllowed(root.parent.queue, root.parent.id);
+      const parent = await read(root.parent.queue, root.parent.id);
       if (parent?.children?.key !== root.parent.key) break; // An unrelated job might have reused the parent's id.
       [queue, root] = [root.parent.queue, parent];
     }
@@ -216,23 +208,16 @@ export class JobReader<T> {
     }
   }
 
-  /** Returns as much of a job as the secret of the client may read. */
-  async #read(method: "job" | "watchJob", request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
-    const machine = this.#client.machine();
-    const answer = await translateRejections(machine[method](request, options));
-    if (!answer.mayBeHidden) return answer;
-    return machine.anyJob(request, options).catch((error: unknown) => {
-      if (hasCode(error, "FORBIDDEN")) return answer;
-      throw error;
-    });
+  #read(method: "job" | "watchJob", request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
+    return translateRejections(this.#client.machine()[method](request, options));
   }
 }
 
 const notFound = (id: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
-    `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, is no longer kept (see \`removeOnComplete\` ` +
-      "and `removeOnFail`), or is not one that this secret may read.",
+    `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, or is no longer kept (see \`removeOnComplete\` ` +
+      "and `removeOnFail`).",
   );
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {

@@ -34,13 +34,10 @@ export interface SentOptions {
   readonly backoff?: Backoff | undefined;
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
-  readonly owner?: string | undefined;
 }
 
 /** The options of a job as the cluster stores them. All jobs of a queue with equal options share one such object. */
 export interface StoredOptions extends SentOptions {
-  /** The user who has added the job, if their secret is limited. */
-  readonly account?: string | undefined;
   /** The id of the schedule that has added the job, if one has. */
   readonly schedule?: string | undefined;
   /** The time from which the job's `createdMs` counts, in milliseconds since 1970. */
@@ -272,8 +269,7 @@ export interface OfTaker {
   readonly queue: string;
   /**
    * The id of a *taker*, which is a client's request for jobs. While the request waits, this is a random id. For each
-   * job that the request gets, a number is appended, see `takerOf`. The id is secret, because any client that knows it
-   * can give the job back.
+   * job that the request gets, a number is appended, see `takerOf`.
    */
   readonly taker: string;
 }
@@ -315,11 +311,6 @@ export interface AssignedJob extends StallRisk {
   readonly data: JobData;
   readonly hasChildren?: true;
   readonly backoff: Backoff | undefined;
-  /**
-   * True if a limited secret has added the job. Its options then can't cause more attempts or shorter delays than the
-   * worker's settings.
-   */
-  readonly isLimited: boolean;
   readonly traceparent?: string;
   /** 1 for the first attempt. */
   readonly attempt: number;
@@ -346,30 +337,6 @@ export type PendingSchedule = Repetition & {
 /** Returns the change topic on which clients follow one job. */
 export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
 
-/**
- * Returns the keys, other than `queue`, for which a caller needs rights to add these jobs. These are the other queues
- * of the jobs' flows, and `joinNames(queue, group)` for each job that has a group or is ordered. The client sends the
- * keys with its command, and the node checks each key against a limited secret.
- */
-export function otherKeysOf(
-  queue: string,
-  jobs: readonly (SentOptions & { readonly descendants?: readonly (SentOptions & OfJob)[] | undefined })[],
-): string[] | undefined {
-  let keys: Set<string> | undefined;
-  const add = (name: string, { group, ordered }: SentOptions): void => {
-    const hasGroup = group !== undefined || ordered === true;
-    if (name === queue && !hasGroup) return;
-    keys ??= new Set();
-    if (name !== queue) keys.add(name);
-    if (hasGroup) keys.add(joinNames(name, group ?? ""));
-  };
-  for (const job of jobs) {
-    add(queue, job);
-    for (const child of job.descendants ?? []) add(child.queue, child);
-  }
-  return keys && [...keys];
-}
-
 /** Returns the number of levels of a flow. @param descendants each after its parent, see `Descendant` */
 export function depthOf(descendants: readonly { readonly parent: number }[]): number {
   const depths: number[] = [];
@@ -386,7 +353,7 @@ export const SCHEDULED = "schedule:";
 /** Returns the id of the job that a schedule adds for a time. */
 export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
 
-/** The default bounds of a queue. A limited secret can't raise them. */
+/** The default bounds of a queue. */
 export const DEFAULT_MAX_ITEMS = 100_000;
 export const DEFAULT_MAX_BYTES = 64 * 1024 * 1024;
 /** The largest size of a job's data, and of its result. */

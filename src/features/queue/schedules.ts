@@ -17,11 +17,6 @@ const MAX_SCHEDULES = 1_000;
 const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
-/**
- * Slows down schedules that were created with a limited secret. Between its jobs, each waits this time multiplied by
- * the number of schedules in the queue. Together they add at most about two jobs a second.
- */
-const LIMITED_INTERVAL_MS = 500;
 
 export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "missed" | "data" | "timeMs"> {
   readonly cron?: string | undefined;
@@ -56,9 +51,7 @@ export const scheduleCommands = {
       throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
-    const { account, secretIds = [] } = context;
-    const creator = account === null ? null : { account, secretIds: [...secretIds] };
-    state.schedules.put(name, { id, repetition, missed, data, options, creator, ...time });
+    state.schedules.put(name, { id, repetition, missed, data, options, ...time });
     addJobWhenDue(queue, id, context);
     return null;
   },
@@ -82,8 +75,7 @@ export const scheduleCommands = {
       const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
       const skipped = isSkipped ? queue.job(job) : undefined;
       if (skipped !== undefined) deleteJob(queue, skipped, context);
-      const minDelayMs = schedule.creator === null ? 0 : LIMITED_INTERVAL_MS * state.schedules.countOf(name);
-      addJobWhenDue(queue, id, context, minDelayMs);
+      addJobWhenDue(queue, id, context);
     }
     return queue.job(job) !== undefined;
   },
@@ -110,23 +102,19 @@ function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof R
 const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 
 /** Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. */
-function addJobWhenDue(queue: QueueState, id: string, context: Context, minDelayMs = 0): void {
+function addJobWhenDue(queue: QueueState, id: string, context: Context): void {
   const { state, name } = queue;
   const schedule = state.schedules.get(name, id);
   if (schedule === undefined || schedule.isAdded) return;
-  const { data, options, creator, timeMs } = schedule;
-  if (creator?.secretIds.some((secretId) => context.revokedSecrets?.has(secretId))) {
-    scheduleCommands.unschedule(state, { queue: name, id }, context);
-    return;
-  }
+  const { data, options, timeMs } = schedule;
   const leftMs = timeMs - context.loggedAt;
-  if (leftMs > 0 || minDelayMs > 0) {
-    context.setTimer(timerOf(name, id), Math.max(leftMs, minDelayMs), "scheduleDue", { queue: name, id });
+  if (leftMs > 0) {
+    context.setTimer(timerOf(name, id), leftMs, "scheduleDue", { queue: name, id });
     return;
   }
   state.schedules.put(name, { ...schedule, isAdded: true });
   state.lastRuns.record(joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
-  const stored = queue.optionsOf({ ...options, schedule: id, account: creator?.account }, context.loggedAt);
+  const stored = queue.optionsOf({ ...options, schedule: id }, context.loggedAt);
   if (queue.job(job) === undefined) addJob(queue, { id: job, data, delayMs: 0, options: stored }, context);
 }

@@ -71,8 +71,6 @@ export interface ScheduleRow extends Row {
   readonly missed: MissedRuns;
   readonly data: JobData;
   readonly options: SentOptions;
-  /** The limited secret that has most recently set the schedule. Null if an unlimited secret has set it. */
-  readonly creator: { readonly account: string; readonly secretIds: readonly string[] } | null;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
   /** True if the job for `timeMs` was added, and no client has sent the following time yet. */

@@ -42,15 +42,9 @@ export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA
 
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 
-/**
- * Returns true if the changes of a job are emitted. A job with an `owner` always counts as watched, because its owner
- * might have a read-only token, which can't send the command `watchJob`.
- */
-export const isWatched = (job: OpenJob): boolean => job.isWatched === true || job.options.owner !== undefined;
-
 /** Notifies the clients that watch a job. */
 export function emitChange(queue: QueueState, job: OpenJob, context: Context): void {
-  if (isWatched(job)) context.emit({ type: "changed" }, jobTopic(queue.name, job.id));
+  if (job.isWatched) context.emit({ type: "changed" }, jobTopic(queue.name, job.id));
 }
 
 /** Stores a job that stays in its state. Returns the job. */

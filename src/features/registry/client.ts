@@ -4,7 +4,7 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
-import { decodeOneOfMany, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, convertArgument, hasCode } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
@@ -223,7 +223,7 @@ class ActiveRegistration implements Registration {
     return convertArgument("", () => {
       const value = encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
       // Checks that readers can decode the value. They have stricter limits, and would skip the instance.
-      decodeOneOfMany(value);
+      decodeUntrusted(value);
       return value;
     });
   }
@@ -280,7 +280,7 @@ const withoutAuthor = ({ author: _, ...instance }: ListedInstance): Instance => 
 /** Decodes an instance. Returns undefined for an invalid value, so that one bad key can't break all readers. */
 export function decodeInstance({ key, value, revision }: KeyValueEntry): ListedInstance | undefined {
   try {
-    const { address, meta, author, token } = decodeOneOfMany(value as Uint8Array) as Listing;
+    const { address, meta, author, token } = decodeUntrusted(value as Uint8Array) as Listing;
     if (typeof address !== "string" || !(token === null || token < revision)) return undefined;
     return { id: key.split(SEPARATOR)[1] ?? "", address, meta, fencingToken: Number(token ?? revision), author };
   } catch {

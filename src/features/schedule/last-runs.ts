@@ -2,9 +2,6 @@
  * Records the most recent run of each scheduled job, both for the cron adapters and for the schedules of queues. A run
  * is identified by its scheduled time, and only a time after the recorded run is due. No run is therefore made twice,
  * whatever the clients' clocks show.
- *
- * A record that a user with a limited secret has written counts toward that user's memory share, and is never evicted.
- * A user with too many records gets an error, and can't make the cluster forget the records of other jobs.
  */
 
 import { sizeOf } from "../../machine/size.ts";
@@ -27,19 +24,13 @@ export interface LastRun {
 interface RunRow extends LastRun {
   /** The name of the job. */
   readonly id: string;
-  /** The user who has changed the record most recently; null for an unlimited secret. */
-  readonly account: string | null;
   /** Increases with each change of any job. */
   readonly serial: number;
 }
 
-/**
- * The maximum number of records that were written with unlimited secrets. Beyond that, the record that was changed
- * longest ago is evicted.
- */
+/** The maximum number of records. Beyond that, the record that was changed longest ago is evicted. */
 export const MAX_JOBS = 100_000;
-const CHARGE_GROUP = "last runs";
-/** The memory of a row's entries in its table and in `#uncharged`. */
+/** The memory of a row's entries in its table and in `#bySerial`. */
 const ENTRY_BYTES = 64;
 
 const sizeOfRun = (run: RunRow): number => ENTRY_BYTES + sizeOf(run);
@@ -47,13 +38,12 @@ const sizeOfRun = (run: RunRow): number => ENTRY_BYTES + sizeOf(run);
 export class LastRuns {
   readonly #runs: Table<RunRow>;
   readonly #forgotten: Table<{ readonly id: ""; readonly doneMs: number }>;
-  /** The records that may be evicted because an unlimited secret has written them, by their `serial`. */
-  readonly #uncharged = emptyTree<number, RunRow>();
+  readonly #bySerial = emptyTree<number, RunRow>();
 
   constructor(tables: Tables) {
     const onChange = (_: string, before: RunRow | undefined, after: RunRow | undefined): void => {
-      if (before?.account === null) this.#uncharged.delete(before.serial);
-      if (after?.account === null) this.#uncharged.set(after.serial, after);
+      if (before !== undefined) this.#bySerial.delete(before.serial);
+      if (after !== undefined) this.#bySerial.set(after.serial, after);
     };
     this.#runs = tables.addTable({ sizeOf: sizeOfRun, isUncharged: true, onChange });
     this.#forgotten = tables.addTable({ sizeOf, isUncharged: true });
@@ -81,14 +71,9 @@ export class LastRuns {
   }
 
   record(name: string, { doneMs, owner }: LastRun, context: CommandContext<never>): void {
-    const last = this.#runs.get("", name);
-    if (last !== undefined) context.charge(CHARGE_GROUP, last.account, -sizeOfRun(last));
-    const run = { id: name, doneMs, owner, account: context.account, serial: context.fencingToken() };
-    this.#runs.put("", run);
-    context.charge(CHARGE_GROUP, run.account, sizeOfRun(run));
-    if (run.account !== null) return;
-    for (const maxCount = maxRecentCount(MAX_JOBS, name, context); this.#uncharged.size > maxCount; ) {
-      const oldest = this.#uncharged.get(this.#uncharged.minKey() as number) as RunRow;
+    this.#runs.put("", { id: name, doneMs, owner, serial: context.fencingToken() });
+    for (const maxCount = maxRecentCount(MAX_JOBS, name, context); this.#bySerial.size > maxCount; ) {
+      const oldest = this.#bySerial.get(this.#bySerial.minKey() as number) as RunRow;
       this.#runs.delete("", oldest.id);
       // Caps the time at the present, because a record with a future time would otherwise block all new jobs.
       const forgottenMs = Math.max(this.forgottenMs, Math.min(oldest.doneMs, context.loggedAt));

@@ -1,10 +1,9 @@
 /** The state machine in which processes claim the runs of scheduled jobs. */
 
 import * as v from "valibot";
-import { type CommandContext, defineMachine } from "../../machine/typed/definition.ts";
+import { defineMachine } from "../../machine/typed/definition.ts";
 import { Tables } from "../../machine/typed/tables.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
-import { invalid } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 import { type LastRun, LastRuns } from "./last-runs.ts";
 
@@ -75,15 +74,6 @@ export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => 
   owner: job !== undefined && job.doneMs > timeMs ? job.owner : null,
 });
 
-const MAX_FIRST_RUN_AGE_MS = 24 * 3_600_000;
-
-/**
- * Returns the earliest time that the first record of a job may have. A user with a limited secret could otherwise
- * record a run in 1970, and `missed: "all"` would make every run since then.
- */
-const getEarliestMs = ({ account, loggedAt }: CommandContext<never>): number =>
-  account === null ? -1 : loggedAt - MAX_FIRST_RUN_AGE_MS;
-
 class State extends Tables {
   readonly runs = new LastRuns(this);
 }
@@ -95,7 +85,6 @@ export const schedules = defineMachine({
   state: () => new State(),
   hasTables: true,
   key: "name",
-  access: { claim: "write", finish: "write", list: { verb: ["read", "write"], touches: "prefix" } },
   args: {
     claim: args({ name: NAME, timeMs: COUNT, owner: v.nullable(NAME), mayBeFirst: BOOLEAN }),
     finish: args({ name: NAME, timeMs: COUNT }),
@@ -105,8 +94,7 @@ export const schedules = defineMachine({
     /** Returns whether a run is due, and gives it to the owner. */
     claim({ runs }, request: ClaimRequest, context): TickClaim {
       context.useReserve();
-      const forgottenMs = Math.max(runs.forgottenMs, getEarliestMs(context));
-      const { result, next } = claimRun(runs.find(request.name), request, context.loggedAt, forgottenMs);
+      const { result, next } = claimRun(runs.find(request.name), request, context.loggedAt, runs.forgottenMs);
       if (next !== undefined) runs.record(request.name, next, context);
       return result;
     },
@@ -114,13 +102,7 @@ export const schedules = defineMachine({
     /** Records that a run has ended. Returns the time up to which runs are done. */
     finish({ runs }, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
-      const job = runs.find(name);
-      // Rejects a future time from a user with a limited secret. `doneMs` never decreases, so the job would stay
-      // blocked even after the user's secret is revoked.
-      if (context.account !== null && timeMs > Math.max(job?.doneMs ?? 0, context.loggedAt + MAX_CLOCK_SKEW_MS)) {
-        throw invalid("A run can't be recorded as done before its scheduled time. Check the clock of this host.");
-      }
-      const next = finishRun(job ?? { doneMs: getEarliestMs(context), owner: null }, timeMs);
+      const next = finishRun(runs.find(name), timeMs);
       runs.record(name, next, context);
       return next.doneMs;
     },

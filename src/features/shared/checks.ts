@@ -39,10 +39,7 @@ export function checkName(name: unknown): void {
 /** Separates the name at the start of a key or topic from the rest. `isName` rejects names with this character. */
 export const SEPARATOR = "\0";
 
-/**
- * Returns the key or topic of something that belongs to a name, such as a job of a queue. The name's rights apply to
- * it.
- */
+/** Returns the key or topic of something that belongs to a name, such as a job of a queue. */
 export const joinNames = (outer: string, inner: string): string => outer + SEPARATOR + inner;
 
 /** Returns the name at the start of a key or topic. */
