@@ -15,7 +15,6 @@ import {
   helpText,
   jsonText,
   leaderText,
-  ownIdentity,
   runCommand,
   splitLine,
   startRepl,
@@ -43,7 +42,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   });
   const { client, config } = await connectByOptions(values);
   const nodes = config?.nodes.map(({ id }) => id) ?? [];
-  const context = { client, identity: ownIdentity(), clock: standardClock, disk: realEnvironment.disk, nodes };
+  const context = { client, clock: standardClock, disk: realEnvironment.disk, nodes };
   if (words.length === 0 && process.stdin.isTTY === true) {
     await runPrompt(client, context, stopping.signal);
   } else {

@@ -8,7 +8,7 @@ import { invalidArgument } from "../../platform/errors.ts";
 import type { Grant } from "../../platform/security/rights.ts";
 import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../platform/security/secret.ts";
 import { readOwnSecret } from "../../platform/security/secret-variables.ts";
-import { integer, repeated } from "./processes/command.ts";
+import { integer } from "./processes/command.ts";
 
 const DAY_MS = 86_400_000;
 const MAX_DAYS = 36_500;
@@ -24,18 +24,12 @@ export const define = (command: Command) =>
     .addOption(new Option("--client", "may read and write").conflicts(["read", "admin"]))
     .addOption(new Option("--read", "may only read").conflicts("admin"))
     .option("--admin", "may also change the members, and save backups")
-    .option("--subject <name>", "the user of the secret, for logs and as `caller`; its tokens can't have another one")
-    .option(
-      "--allow <machine[.verb]:name>",
-      'only allows these names: "keys:flags/" for all keys that begin with flags/, "locks:mail" for one lock, ' +
-        '"queues.take:" to take the jobs of all queues; without a verb, to read and write; can be repeated',
-      repeated,
-    )
+    .option("--subject <name>", "the name of its program, for logs and as `caller`; its tokens can't have another one")
     .option("--days <n>", "the secret expires after N days; by default never", integer(1, MAX_DAYS));
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const { client, read, admin, subject, allow, days } = values;
+  const { client, read, admin, subject, days } = values;
   const right = client ? "write" : read ? "read" : admin ? "admin" : undefined;
   if (right === undefined) {
     if (Object.keys(values).length > 0)
@@ -49,25 +43,10 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const grant: Grant = {
     right,
     ...(subject === undefined ? {} : { subject }),
-    allow: allow === undefined ? "all" : parseAllow(allow),
+    allow: "all",
     ...(days === undefined ? {} : { expiresAt: Date.now() + DAY_MS * days }),
   };
   const derived = deriveSecret(parseSecret(secret), grant);
   console.log(derived);
   console.error(`Keep its id, to revoke this secret later: conclave client revoke-secret ${idOfSecret(derived)}`);
-}
-
-function parseAllow(texts: readonly string[]): NonNullable<Grant["allow"]> {
-  const allow = new Map<string, Map<string, readonly string[]>>();
-  for (const text of texts) {
-    const [, machine, verb, name] = /^([^:.]+)(?:\.([^:]+))?:(.*)$/.exec(text) ?? [];
-    if (machine === undefined || name === undefined) {
-      throw invalidArgument(`--allow has to look like keys:flags/ or queues.take:mail, not "${text}".`);
-    }
-    const byVerb = allow.get(machine) ?? new Map();
-    for (const one of verb === undefined ? ["read", "write"] : [verb])
-      byVerb.set(one, [...(byVerb.get(one) ?? []), name]);
-    allow.set(machine, byVerb);
-  }
-  return Object.fromEntries([...allow].map(([machine, byVerb]) => [machine, Object.fromEntries(byVerb)]));
 }

@@ -6,7 +6,7 @@ import type { Client } from "../../client.ts";
 import { type Config, readConfig } from "../../platform/config/index.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { type LogEntry, logEntry, ownIdentity, type Repl, startRepl } from "./console/index.ts";
+import { type LogEntry, logEntry, type Repl, startRepl } from "./console/index.ts";
 import { failureCommands } from "./demo/commands.ts";
 import { DemoLog } from "./demo/events.ts";
 import { logsCommand } from "./demo/logs.ts";
@@ -95,7 +95,6 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   repl = startRepl({
     context: {
       client,
-      identity: ownIdentity(),
       clock: standardClock,
       disk: realEnvironment.disk,
       nodes: config.nodes.map(({ id }) => id),

@@ -4,7 +4,6 @@ import type { Client } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
-import type { Identity } from "../../../platform/security/rights.ts";
 
 export interface ConsoleCommand {
   readonly name: string;
@@ -31,8 +30,6 @@ export interface Arguments {
 /** The client and the terminal for a command. */
 export interface ConsoleContext {
   readonly client: Client;
-  /** The rights of the client's secret. By default, all rights. */
-  readonly identity?: Identity;
   readonly clock: Clock;
   /** For the files that commands read and write. */
   readonly disk: Disk;

@@ -4,7 +4,6 @@ export type { ConsoleCommand, ConsoleContext } from "./command.ts";
 export { splitLine } from "./command.ts";
 export { CLIENT_COMMANDS, errorText, helpText, runCommand } from "./commands.ts";
 export { describeEvent, LOG_LEVELS, type LogLevel, type ProcessEvent } from "./events.ts";
-export { ownIdentity } from "./identity.ts";
 export {
   formatLog,
   LOG_FORMATS,

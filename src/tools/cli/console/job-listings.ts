@@ -3,7 +3,7 @@
 import type { QueueSummary } from "../../../features/queue/queries.ts";
 import type { FlowNode, JobInfo } from "../../../features/queue/reader.ts";
 import type { JobState, WaitingFor } from "../../../features/queue/records.ts";
-import { hasCode, invalidArgument } from "../../../platform/errors.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
 import type { ConsoleContext } from "./command.ts";
@@ -210,10 +210,7 @@ const job = listingCommand({
     const found = await context.client.queue(queue).getJob(id, { signal: context.signal });
     if (found === null) return noSuchJob(queue, id);
     const { state, group, waitingFor, parent, children, resultError, stacktrace } = found;
-    // A secret can be allowed to read its job, but not the queue.
-    const summary = await readQueue(queue, context).catch((error) =>
-      hasCode(error, "FORBIDDEN") ? undefined : Promise.reject(error),
-    );
+    const summary = await readQueue(queue, context);
     const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
       value === null ? [] : [row([name, toCell(value)])];
     const time = (name: string, atMs: number | null): Row[] => field(name, atMs, (ms) => timeText(ms, context));
@@ -288,7 +285,7 @@ const flow = listingCommand({
     const rows = all.map((job) => flowRow(job, job.queue === queue && job.id === id));
     const counts = [...STATES, null].flatMap((state) => {
       const count = all.filter((job) => job.state === state).length;
-      return count === 0 ? [] : [`${count} ${state ?? "unknown (no longer kept, or hidden from this secret)"}`];
+      return count === 0 ? [] : [`${count} ${state ?? "unknown (no longer kept)"}`];
     });
     const columns = ["job", "name", "queue", "state", "waits because", "reason"];
     const table = { title: `Flow of job ${id}`, columns, rows, note: `Jobs: ${counts.join(", ")}.` };

@@ -3,11 +3,9 @@
 import { inspect } from "node:util";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { duration } from "../../../platform/duration.ts";
-import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
-import { UNRESTRICTED } from "../../../platform/security/rights.ts";
+import { invalidArgument, shorten } from "../../../platform/errors.ts";
 import type { Cell, CommandWords, Listing, Row, Table } from "../../../transport/protocol/listing.ts";
 import { type Arguments, type ConsoleCommand, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
-import { readablePrefixes } from "./identity.ts";
 import { colours, table } from "./text.ts";
 
 export interface ListingCommand extends ConsoleCommand {
@@ -133,48 +131,24 @@ export interface Page<Item> {
 }
 
 /**
- * Reads the first items whose names start with one of the prefixes, which have to be sorted.
- *
- * @throws ConclaveError `FORBIDDEN` if there are no prefixes
- */
-export async function readPrefixes<Item>(
-  prefixes: readonly string[],
-  limit: number,
-  read: (prefix: string, limit: number) => Promise<Page<Item>>,
-): Promise<Page<Item>> {
-  if (prefixes.length === 0) throw new ConclaveError("FORBIDDEN", "The secret does not allow listing these names.");
-  const items: Item[] = [];
-  for (const [i, prefix] of prefixes.entries()) {
-    const page = await read(prefix, limit - items.length);
-    items.push(...page.items);
-    if (page.more || items.length >= limit) return { items, more: page.more || i < prefixes.length - 1 };
-  }
-  return { items, more: false };
-}
-
-/**
  * Describes how to list the named items of a machine, such as its locks, for a command with a prefix and
  * `PAGE_OPTIONS`.
  */
 export interface Names<Item> {
   /** The name of the machine, and of the command. */
   readonly machine: string;
-  /** A secret needs one of these verbs to list the items. */
-  readonly verbs: readonly string[];
   read(prefix: string, page: { readonly after: string; readonly limit: number }): Promise<Page<Item>>;
 }
 
-/** Reads one page of the names that the secret is allowed to list. */
+/** Reads one page of the items whose names start with the first argument. */
 export async function readNames<Item extends { readonly name: string }>(
   args: Arguments,
-  { identity = UNRESTRICTED }: ConsoleContext,
-  { machine, verbs, read }: Names<Item>,
+  { machine, read }: Names<Item>,
 ): Promise<Page<Item> & Pick<Table, "next"> & Required<Pick<Listing, "search">>> {
   const { words, options } = args;
   const [text = ""] = words;
   const after = options.get("--after") ?? "";
-  const prefixes = readablePrefixes(identity, machine, text, verbs);
-  const page = await readPrefixes(prefixes, limitOf(args), (prefix, limit) => read(prefix, { after, limit }));
+  const page = await read(text, { after, limit: limitOf(args) });
   const rest = { "--limit": options.get("--limit"), "--after": page.items.at(-1)?.name };
   const next = page.more ? commandOf(machine, words, rest) : undefined;
   return { ...page, next, search: { label: "Start of the name", text, command: [machine, "--", null] } };

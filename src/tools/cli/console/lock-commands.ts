@@ -1,7 +1,6 @@
 /** Commands that show which processes hold locks, permits of semaphores and leaderships, and which ones wait. */
 
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
-import { findMissingScope, UNRESTRICTED } from "../../../platform/security/rights.ts";
 import type { Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
@@ -13,7 +12,6 @@ import {
   listingCommand,
   NOTHING,
   PAGE_OPTIONS,
-  type Page,
   readNames,
   row,
   startingWith,
@@ -27,8 +25,7 @@ interface LockItem {
   readonly permits: number;
   readonly held: number;
   readonly waiting: number;
-  /** A secret without the verb `manage` gets only the fencing tokens and the values of the holders. */
-  readonly owners: readonly (Pick<OwnerDescription, "token" | "value"> & Partial<OwnerDescription>)[];
+  readonly owners: readonly OwnerDescription[];
 }
 
 const KINDS = ["lock", "semaphore", "election"];
@@ -38,27 +35,18 @@ function splitKey(key: string): { readonly name: string; readonly kind: string }
   return kind === undefined ? { name: key, kind: NOTHING } : { name: key.slice(0, -kind.length - 1), kind };
 }
 
-const readLocks = (args: Arguments, context: ConsoleContext) =>
-  readNames(args, context, {
+const readLocks = (args: Arguments, { client, signal }: ConsoleContext) =>
+  readNames(args, {
     machine: locks.name,
-    verbs: ["read", "write", "manage"],
-    read: async (name, page): Promise<Page<LockItem>> => {
-      const { client, identity = UNRESTRICTED, signal } = context;
-      const machine = client.machine(locks);
-      if (findMissingScope(identity, [{ machine: locks.name, verbs: ["manage"], touches: "prefix", name }]) === null) {
-        return machine.owners({ name, ...page, count: 1 }, { signal });
-      }
-      const { items, more } = await machine.list({ name, ...page }, { signal });
-      return { items: items.map(({ holders, ...lock }) => ({ ...lock, owners: holders })), more };
-    },
+    read: (name, page) => client.machine(locks).owners({ name, ...page, count: 1 }, { signal }),
   });
 
 /**
  * Describes a holder or a waiter. The client chooses `process` itself, and only `caller` is verified by the cluster.
  */
-function ownerText({ process, caller, value }: LockItem["owners"][number]): string {
+function ownerText({ process, caller, value }: OwnerDescription): string {
   const parts = [
-    process === undefined ? 'needs the verb "manage"' : process && textOf(process),
+    process && textOf(process),
     caller && `secret of ${textOf(caller)}`,
     value === null ? null : `value ${textOf(value)}`,
   ];
@@ -82,13 +70,14 @@ const list = listingCommand({
   complete: completeName,
   read: async (args, context) => {
     const { items, more, next, search } = await readLocks(args, context);
-    const rows = items.map(({ name: key, permits, held, waiting, owners: [first = { token: null, value: null }] }) => {
+    const rows = items.map(({ name: key, permits, held, waiting, owners }) => {
+      const first = owners[0] as OwnerDescription; // A lock exists only while it has a holder.
       const { name, kind } = splitKey(key);
       return row([
         { text: name, link: commandOf("holders", [name]) },
         kind === "semaphore" ? `${kind}, ${held} of ${permits}` : kind,
         ownerText(first) + (held > 1 ? ` and ${held - 1} more` : ""),
-        first.startedAt === undefined ? NOTHING : agoText(first.startedAt, context),
+        agoText(first.startedAt, context),
         first.token ?? NOTHING,
         waiting,
       ]);

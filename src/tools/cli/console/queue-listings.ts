@@ -26,9 +26,8 @@ export const STATES: readonly JobState[] = ["failed", ...OPEN_STATES, "completed
 export const GROUP_OPTION = { "--group": "the id of a group" } as const;
 
 const readQueues = (args: Arguments, context: ConsoleContext) =>
-  readNames(args, context, {
+  readNames(args, {
     machine: queues.name,
-    verbs: ["read", "manage"],
     read: (queue, page) => context.client.machine(queues).list({ queue, ...page }, { signal: context.signal }),
   });
 

@@ -8,10 +8,8 @@ import { decodeInstance } from "../../../features/registry/client.ts";
 import { nameOf } from "../../../features/shared/checks.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { type Identity, KEY_VALUE_STORE } from "../../../platform/security/rights.ts";
 import type { LiveData, Part } from "../../../transport/protocol/live-data.ts";
-import { readablePrefixes } from "../console/identity.ts";
-import { readPrefixes, textOf } from "../console/listing.ts";
+import { type Page, textOf } from "../console/listing.ts";
 
 const MAX_KEYS = 200;
 const MAX_OTHERS = 50;
@@ -25,16 +23,14 @@ interface DataRequest {
   readonly after: string;
 }
 
-export async function readData(client: Client, identity: Identity, request: DataRequest): Promise<LiveData> {
-  const { prefix, after } = request;
-  const prefixesOf = (name: string): readonly string[] => readablePrefixes(identity, name, prefix);
+export async function readData(client: Client, { prefix, after }: DataRequest): Promise<LiveData> {
   const [keys, instances, machines] = await Promise.all([
-    readPart(prefixesOf(KEY_VALUE_STORE), MAX_KEYS, async (prefix, limit) => {
-      const { entries, more } = await client.list(prefix, { after, limit, ...TIMEOUT });
+    readPart(async () => {
+      const { entries, more } = await client.list(prefix, { after, limit: MAX_KEYS, ...TIMEOUT });
       return { items: entries.map((entry) => ({ ...entry, value: valueText(entry.value) })), more };
     }),
-    readPart(prefixesOf(SERVICES), MAX_OTHERS, async (prefix, limit) => {
-      const { entries, more } = await client.space(SERVICES).list(prefix, { limit, ...TIMEOUT });
+    readPart(async () => {
+      const { entries, more } = await client.space(SERVICES).list(prefix, { limit: MAX_OTHERS, ...TIMEOUT });
       const items = entries.flatMap((entry) => {
         const instance = decodeInstance(entry);
         if (instance === undefined) return [];
@@ -48,7 +44,7 @@ export async function readData(client: Client, identity: Identity, request: Data
       });
       return { items, more };
     }),
-    readPart([""], Number.POSITIVE_INFINITY, async () => {
+    readPart(async () => {
       const all = (await client.machines(TIMEOUT)).filter(({ version }) => version > 0);
       return { items: all.filter(({ name }) => !BUILT_IN_MACHINES.some((own) => own.name === name)), more: false };
     }),
@@ -56,8 +52,8 @@ export async function readData(client: Client, identity: Identity, request: Data
   return { keys, instances, machines };
 }
 
-const readPart = <Item>(...args: Parameters<typeof readPrefixes<Item>>): Promise<Part<Item>> =>
-  readPrefixes(...args).catch((error) => ({ items: null, reason: reasonOf(error) }));
+const readPart = <Item>(read: () => Promise<Page<Item>>): Promise<Part<Item>> =>
+  read().catch((error) => ({ items: null, reason: reasonOf(error) }));
 
 const valueText = (value: unknown): string => textOf(value, MAX_TEXT_LENGTH);
 

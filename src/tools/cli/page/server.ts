@@ -5,13 +5,15 @@ import type { Client } from "../../../client.ts";
 import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import type { Page, PageContent, PageRequest } from "../../../platform/runtime/environment.ts";
 import { realEnvironment } from "../../../platform/runtime/real-environment.ts";
+import { identityOf, parseGrant } from "../../../platform/security/grant.ts";
 import { hasRight } from "../../../platform/security/rights.ts";
+import { parseSecret } from "../../../platform/security/secret.ts";
+import { readOwnSecret } from "../../../platform/security/secret-variables.ts";
 import type { Listing } from "../../../transport/protocol/listing.ts";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import type { Recording } from "../../../transport/protocol/recording.ts";
 import { type ConsoleContext, findCommand, parseArguments } from "../console/command.ts";
 import { LISTINGS } from "../console/commands.ts";
-import { ownIdentity } from "../console/identity.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 import { COMMAND_WORDS, runAction } from "./actions.ts";
 import { readData, reasonOf, runQuery } from "./data.ts";
@@ -31,21 +33,21 @@ interface LivePageOptions {
 
 export function serveLivePage(options: LivePageOptions): Promise<LocalServer> {
   const { client, urls, port = 0, hasStoredSecret, supervisor } = options;
-  const identity = ownIdentity();
+  const isAdmin = isOwnSecretAdmin();
   const readRecording = recordingReader(client, urls);
   const { clock, disk } = realEnvironment;
   const contextWith = (print: ConsoleContext["print"]): ConsoleContext => {
-    return { client, identity, clock, disk, nodes: [], print, signal: new AbortController().signal };
+    return { client, clock, disk, nodes: [], print, signal: new AbortController().signal };
   };
   const pages: Parameters<typeof servePage>[1] = {
     "/ui/recording": page(({ query }) => readRecording(query.get("node"), Number(query.get("after")))),
     "/ui/access": page(() => {
-      const access: Access = { isAdmin: hasRight(identity, "admin"), processes: supervisor?.nodes ?? null };
+      const access: Access = { isAdmin, processes: supervisor?.nodes ?? null };
       return json(access);
     }),
     "/ui/data": page(async ({ query }) => {
       const request = { prefix: query.get("prefix") ?? "", after: query.get("after") ?? "" };
-      return json(await readData(client, identity, request));
+      return json(await readData(client, request));
     }),
     "/ui/listing": page(async ({ query }) =>
       json(
@@ -75,6 +77,12 @@ export function serveLivePage(options: LivePageOptions): Promise<LocalServer> {
     },
   };
   return servePage(port, pages, hasStoredSecret);
+}
+
+function isOwnSecretAdmin(): boolean {
+  const secret = readOwnSecret();
+  const grants = secret === undefined ? [] : parseSecret(secret).grants;
+  return hasRight(identityOf(grants.map(parseGrant)), "admin");
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` unless the command only reads */
