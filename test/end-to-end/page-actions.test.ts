@@ -94,18 +94,15 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
   }),
 );
 
-inBrowser("a visitor with a limited secret sees only the data that it allows, and can't act", (browser) =>
+inBrowser("a visitor whose secret may only read sees the data, and can't act", (browser) =>
   withSecureCluster(async (cluster, secretFor) => {
     const client = await cluster.client();
     await client.put("public/1", "shown");
-    await client.put("secret/1", "hidden");
-    const secret = secretFor({ right: "read", allow: { keys: ["public/"] } });
+    const secret = secretFor({ right: "read", allow: "all" });
     await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
       const page = await browser.newPage();
       await page.goto(`${url}#data`);
       await page.getByRole("row", { name: "public/1 shown" }).waitFor();
-      await page.getByText("The secret does not allow listing these names.").first().waitFor();
-      assert.is(await page.getByText("secret/1").count(), 0);
       await heading(page, "This page shows only data.");
       assert.is(await page.getByRole("link", { name: "Members" }).count(), 0);
       assert.match(await (await fetch(`${url}/recording?after=0`)).text(), /requires the right "admin"/);
@@ -115,42 +112,40 @@ inBrowser("a visitor with a limited secret sees only the data that it allows, an
   }),
 );
 
-inBrowser(
-  "an operator whose secret manages only queues finds, retries and removes jobs, and pauses a queue",
-  (browser) =>
-    withSecureCluster(async (cluster, secretFor) => {
-      const mails = (await cluster.client()).queue("--mails/a@b");
-      for (const id of ["<i>1</i>", "2"]) {
-        await mails.push({ to: id }, { id, attempts: 1 });
-        await (await mails.take()).nack({ reason: "no mailbox" });
-      }
-      const secret = secretFor({ right: "write", allow: { queues: { manage: [""] } } });
-      await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
-        const page = await browser.newPage();
-        const button = (name: string) => page.locator("#tables").getByRole("button", { name, exact: true });
-        const press = async (name: string, answer: string): Promise<void> => {
-          await button(name).first().click();
-          await page.getByRole("dialog").getByRole("button", { name }).click();
-          await page.getByText(answer).waitFor();
-        };
-        await page.goto(`${url}#queues`);
-        await page.getByRole("link", { name: "--mails/a@b" }).click();
-        await page.getByLabel("Id or name of a job").fill("2");
-        await page.keyboard.press("Enter");
-        await page.getByRole("link", { name: "<i>1</i>" }).waitFor({ state: "detached" });
-        const pause = await button("Pause").elementHandle();
-        await press("Retry", "retried job 2");
-        await button("Empty").waitFor(); // It appears where "Pause" was, because a job waits now.
-        assert.is(await pause?.textContent(), "Pause", "a button does not turn into another one");
-        await press("Pause", "paused --mails/a@b");
-        await page.goBack();
-        await page.getByRole("link", { name: "<i>1</i>" }).click();
-        await page.getByRole("row", { name: /^reason no mailbox/i }).waitFor();
-        await press("Remove", "removed job <i>1</i>");
-        const { waiting, failed } = await mails.getJobCounts();
-        assert.equal([waiting, failed, (await mails.status()).isPaused], [1, 0, true]);
-      });
-    }),
+inBrowser("an operator with the secret of a client finds, retries and removes jobs, and pauses a queue", (browser) =>
+  withSecureCluster(async (cluster, secretFor) => {
+    const mails = (await cluster.client()).queue("--mails/a@b");
+    for (const id of ["<i>1</i>", "2"]) {
+      await mails.push({ to: id }, { id, attempts: 1 });
+      await (await mails.take()).nack({ reason: "no mailbox" });
+    }
+    const secret = secretFor({ right: "write", allow: "all" });
+    await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
+      const page = await browser.newPage();
+      const button = (name: string) => page.locator("#tables").getByRole("button", { name, exact: true });
+      const press = async (name: string, answer: string): Promise<void> => {
+        await button(name).first().click();
+        await page.getByRole("dialog").getByRole("button", { name }).click();
+        await page.getByText(answer).waitFor();
+      };
+      await page.goto(`${url}#queues`);
+      await page.getByRole("link", { name: "--mails/a@b" }).click();
+      await page.getByLabel("Id or name of a job").fill("2");
+      await page.keyboard.press("Enter");
+      await page.getByRole("link", { name: "<i>1</i>" }).waitFor({ state: "detached" });
+      const pause = await button("Pause").elementHandle();
+      await press("Retry", "retried job 2");
+      await button("Empty").waitFor(); // It appears where "Pause" was, because a job waits now.
+      assert.is(await pause?.textContent(), "Pause", "a button does not turn into another one");
+      await press("Pause", "paused --mails/a@b");
+      await page.goBack();
+      await page.getByRole("link", { name: "<i>1</i>" }).click();
+      await page.getByRole("row", { name: /^reason no mailbox/i }).waitFor();
+      await press("Remove", "removed job <i>1</i>");
+      const { waiting, failed } = await mails.getJobCounts();
+      assert.equal([waiting, failed, (await mails.status()).isPaused], [1, 0, true]);
+    });
+  }),
 );
 
 inBrowser("an operator sees why the jobs of a group wait, a flow and a stack, and empties the group", (browser) =>

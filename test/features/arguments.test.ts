@@ -16,7 +16,7 @@ const page = { after: "", limit: 10 };
 const owner = { name: "a", owner: "o" };
 const job = { queue: "q", id: "j" };
 const backoff = { type: "fixed", delayMs: 1, jitter: 0.5 };
-const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail: { count: 1, ageMs: 1 }, owner: "ann" };
+const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail: { count: 1, ageMs: 1 } };
 const deduplication = { id: "d", ttlMs: 1, extend: true, replace: true };
 const taken = { ...job, taker: "t", token: 1 };
 const actor = { name: "room/a" };
@@ -40,7 +40,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       actor: { version: 1, state: bytes, previous: bytes, timers: [timer] },
       timeMs: 1,
       results: [[call, bytes]],
-      account: "ann",
       sent: [["room/b", "m", bytes]],
       receipts: [],
     },
@@ -68,7 +67,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     extend: { ...owner, ttlMs: 100 },
     update: { ...owner, value: new Map([["a", 1]]) },
     inspect: { name: "a" },
-    list: { name: "", ...page },
     owners: { name: "", ...page, count: 1 },
     release: owner,
   },
@@ -95,7 +93,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     progress: { ...taken, progress: bytes },
     watchJob: { ...job, serial: 1, isBrief: true },
     job,
-    anyJob: job,
     nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true },
     moveToDelayed: { ...taken, delayMs: 0 },
     jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true },
@@ -235,7 +232,7 @@ test("pages of locks have all names in order, and a lock shows only its first ho
   for (const name of names) acquire(name, "o");
   const listed: string[] = [];
   for (let more = true; more; ) {
-    const next = machine.query("list", { name: "", after: listed.at(-1) ?? "", limit: 4 });
+    const next = machine.query("owners", { name: "", after: listed.at(-1) ?? "", limit: 4, count: 1 });
     listed.push(...next.items.map(({ name }) => name));
     more = next.more;
   }

@@ -18,11 +18,11 @@ export const tokens: Feature = {
       "a token allows only what it names, until it is revoked, also after a change of leader",
       async ([a], { connectUser, killLeader }) => {
         await a.put("news/1", "hello");
-        const allow = { keys: { read: ["news/"], write: ["users/"] } };
+        const allow = { keys: ["news/"] };
         const logIn = (subject: string) =>
           connectUser(a.accessToken({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 }));
         const [ann, eve] = [await logIn("ann"), await logIn("eve")];
-        await eve.put("users/eve", "Eve");
+        assert.is((await eve.get("news/1"))?.value, "hello");
         await a.cluster.revokeSecret("user/eve");
         const isRejected = (error: { readonly code: string }): boolean => error.code === "SECRET_EXPIRED";
         await eventually("the rejection of the token", () =>
@@ -30,7 +30,6 @@ export const tokens: Feature = {
         );
         await killLeader();
         assert.is((await ann.get("news/1"))?.value, "hello");
-        await ann.put("users/ann", "Ann");
         for (const call of [() => ann.get("secret"), () => ann.put("news/1", ""), () => ann.queue("mails").push(1)]) {
           assert.is(await codeOf(call()), "FORBIDDEN");
         }

@@ -4,7 +4,7 @@ import type { Cursor } from "../../../src/features/queue/job-list.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
 import type { NewJob } from "../../../src/features/queue/producers.ts";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
-import { type JobState, otherKeysOf, takerOf } from "../../../src/features/queue/records.ts";
+import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
 import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -28,7 +28,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   pushWith(id: string, options: Partial<NewJob>, queue = "q") {
     const job = { id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...options };
-    return this.command("push", { queue, ...LIMITS, ...job, otherKeys: otherKeysOf(queue, [job]) });
+    return this.command("push", { queue, ...LIMITS, ...job });
   }
 
   pushWithPriority(id: string, priority: number, delayMs = 0): void {
@@ -113,7 +113,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   job(id: string, serial?: number) {
-    return this.query("anyJob", { queue: "q", id, serial }).job;
+    return this.query("job", { queue: "q", id, serial }).job;
   }
 
   /** Lists the jobs in a state, in pages of this size. */

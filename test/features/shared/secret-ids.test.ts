@@ -49,7 +49,7 @@ test("queries and changes of queues do not reveal the ids of takers, and only th
   checkAnswers(machine, query("status", { queue: "q" }));
   const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).jobs[0]?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
-  checkAnswers(machine, query("anyJob", { queue: "q", id: "job" }));
+  checkAnswers(machine, query("job", { queue: "q", id: "job" }));
   assert.not(machine.command("ack", { ...taken, taker: "other" }));
   assert.not(machine.command("nack", { ...taken, taker: "other", delayMs: 0 }));
   assert.ok(machine.command("nack", { ...taken, taker: "secret 1 0", delayMs: 0 }));

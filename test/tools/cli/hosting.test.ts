@@ -11,7 +11,6 @@ import * as assert from "uvu/assert";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { type Client, connect, type Hosting, join, realEnvironment } from "../../../src/index.ts";
 import { CLUSTER_COMMANDS } from "../../../src/tools/cli/console/cluster-commands.ts";
-import { ownIdentity } from "../../../src/tools/cli/console/identity.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { eventually } from "../../support/network.ts";
@@ -37,7 +36,7 @@ async function connectAs(dataDir: string, name: string): Promise<Client> {
 async function runStatus(client: Client): Promise<{ text: string; hosting: Hosting | undefined }> {
   const lines: string[] = [];
   const { clock, disk } = realEnvironment;
-  const context = { client, clock, disk, identity: ownIdentity(), nodes: [], signal: new AbortController().signal };
+  const context = { client, clock, disk, nodes: [], signal: new AbortController().signal };
   const command = CLUSTER_COMMANDS.find(({ name }) => name === "status");
   const args = { words: [], options: new Map() };
   const result = await command?.run(args, { ...context, print: (line) => lines.push(line) });

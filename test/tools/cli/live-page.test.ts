@@ -3,9 +3,6 @@
 import { request } from "node:http";
 import * as assert from "uvu/assert";
 import { defineMachine } from "../../../src/index.ts";
-import { identityOf } from "../../../src/platform/security/grant.ts";
-import type { Grant } from "../../../src/platform/security/rights.ts";
-import { readablePrefixes } from "../../../src/tools/cli/console/identity.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import type { Listing } from "../../../src/transport/protocol/listing.ts";
@@ -175,17 +172,5 @@ withPage(
   },
   3,
 );
-
-test("a limited secret reads only the names that each of its grants allows", () => {
-  const prefixes = (prefix: string, ...allowed: readonly NonNullable<Grant["allow"]>[]): readonly string[] => {
-    const grants = allowed.map((allow) => ({ right: "read" as const, allow }));
-    return readablePrefixes(identityOf(grants), "keys", prefix);
-  };
-  assert.equal(prefixes("a", "all"), ["a"]);
-  assert.equal(prefixes("", { keys: ["b/", "a/", "a/b/", "exact"] }), ["a/", "b/"]);
-  assert.equal(prefixes("a/x", { keys: ["a/", "b/"] }), ["a/x"]);
-  assert.equal(prefixes("", { keys: ["a/"] }, { keys: ["a/1/", "b/"] }), ["a/1/"]);
-  assert.equal(prefixes("", { locks: ["a"] }), []);
-});
 
 test.run();

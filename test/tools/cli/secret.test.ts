@@ -10,17 +10,16 @@ const test = suite("conclave secret");
 
 const DAY_MS = 86_400_000;
 
-test.slow("a derived secret has the right, the subject, the names and the days of the options", async () => {
+test.slow("a derived secret has the right, the subject and the days of the options", async () => {
   const [runtime, script] = scriptCommand("conclave.ts");
-  const options = "--client --subject reports --days 30 --allow queues.take:mail --allow topics:mail:events";
+  const options = "--client --subject reports --days 30";
   const startedAt = Date.now();
   const running = new Running(runtime, [...script, "secret", ...options.split(" ")], {
     CONCLAVE_SECRET: createSecret(),
   });
   assert.is((await running.exited).code, 0, running.errors);
   const { id, expiresAt, ...grant } = JSON.parse(parseSecret(running.output.trim()).grants.join());
-  const allow = { queues: { take: ["mail"] }, topics: { read: ["mail:events"], write: ["mail:events"] } };
-  assert.equal(grant, { right: "write", subject: "reports", allow });
+  assert.equal(grant, { right: "write", subject: "reports", allow: "all" });
   assert.ok(expiresAt >= startedAt + 30 * DAY_MS && expiresAt <= Date.now() + 30 * DAY_MS);
   assert.match(running.errors, `revoke-secret ${id}`);
 });

@@ -4,10 +4,9 @@
 
 import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine.ts";
-import { locks } from "../../../../src/features/lock/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
 import { codeOf } from "../../../support/network.ts";
-import { outcomeOf, tokenFor } from "../../../support/secure-cluster.ts";
+import { secretFor, tokenFor } from "../../../support/secure-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
@@ -18,7 +17,7 @@ const LOCK_COLUMNS = "name | kind | held by | since | fencing token | waiting";
 test("locks shows which process holds each lock since when, and holders also shows those that wait", () =>
   withPrompt(async ({ client, run }, connect) => {
     assert.equal(await run("locks"), ["No locks are held."]);
-    const ann = await connect({ secret: tokenFor("ann", { locks: ["invoices"] }) });
+    const ann = await connect({ secret: secretFor({ right: "write", subject: "ann" }) });
     const lock = await client.lock("invoices");
     await client.elect("reporter", { value: { port: 80 } });
     for (let i = 0; i < 2; i++) await client.semaphore("uploads", { permits: 3 });
@@ -43,18 +42,11 @@ test("locks shows which process holds each lock since when, and holders also sho
     assert.equal(await run("holders invoice"), ['No process holds "invoice".']);
   }));
 
-test("a token sees the processes of holders only with the verb manage, and only its own names", () =>
+test("a secret that may only read sees the processes of holders", () =>
   withPrompt(async ({ client }, connect) => {
-    for (const name of ["a/1", "b/1", "c/1"]) await client.lock(name);
-    const user = await connect({ secret: tokenFor("ann", { locks: { write: ["a/"], manage: ["b/"] } }) });
-    assert.equal(await user.run("locks"), [
-      LOCK_COLUMNS,
-      'a/1 | lock | needs the verb "manage" | – | 1 | 0',
-      "b/1 | lock | PROCESS | now | 2 | 0",
-    ]);
-    const request = { name: "a/", after: "", limit: 1, count: 1 };
-    assert.is(await outcomeOf(user.client.machine(locks).owners(request)), "FORBIDDEN");
-    assert.equal(await user.run("locks c/"), ["FORBIDDEN The secret does not allow listing these names."]);
+    await client.lock("a");
+    const { run } = await connect({ secret: secretFor({ right: "read" }) });
+    assert.equal(await run("locks"), [LOCK_COLUMNS, "a | lock | PROCESS | now | 1 | 0"]);
   }));
 
 test("a page ends with the command for the next one, whatever characters the names have", () =>
@@ -163,7 +155,7 @@ test("the Tab key completes commands, options and names, but no name with contro
 
 test("revoke-secret takes the secret itself, and says that it can't check an id", () =>
   withPrompt(async ({ run }, connect) => {
-    const secret = tokenFor("ann", { keys: ["a"] });
+    const secret = secretFor({ right: "write" });
     const ann = await connect({ secret });
     assert.match((await run("revoke-secret unknown")).join(), "can't tell whether a secret has this id");
     await ann.client.put("a", "1");

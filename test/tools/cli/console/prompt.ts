@@ -4,8 +4,6 @@ import { stripVTControlCharacters } from "node:util";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
-import { identityOf, parseGrant } from "../../../../src/platform/security/grant.ts";
-import { parseSecret } from "../../../../src/platform/security/secret.ts";
 import { complete } from "../../../../src/tools/cli/console/completion.ts";
 import { CLIENT_COMMANDS, jsonText, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
 import { SECRET, withSecureCluster } from "../../../support/secure-cluster.ts";
@@ -32,9 +30,8 @@ export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<v
     const connect: Connect = async (options = {}) => {
       const secret = options.secret ?? SECRET;
       const client = await cluster.connect({ ...options, secret });
-      const identity = identityOf(parseSecret(secret).grants.map(parseGrant));
       const { signal } = new AbortController();
-      const context = { client, identity, clock: standardClock, disk: new MemoryDisk(), nodes: [], signal, print() {} };
+      const context = { client, clock: standardClock, disk: new MemoryDisk(), nodes: [], signal, print() {} };
       return {
         client,
         run: async (line) => {

@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import type { ChildJob, Queue } from "../../../../src/client.ts";
 import { codeOf } from "../../../support/network.ts";
-import { tokenFor } from "../../../support/secure-cluster.ts";
+import { secretFor } from "../../../support/secure-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
@@ -274,10 +274,6 @@ test("flow shows the whole tree from any of its jobs, as far as the secret may r
     assert.match((await run("jobs albums waiting-children")).at(-1) ?? "", /^holiday /);
     assert.is((await run("flow photos pool")).at(-1), 'The queue has no job "pool".');
 
-    const limitedTo = (queue: string) => connect({ secret: tokenFor("ann", { queues: { manage: [queue] } }) });
-    assert.match((await (await limitedTo("photos")).run("flow photos hotel"))[1] ?? "", /^page /);
-    assert.is((await (await limitedTo("albums")).run("flow albums cover"))[2], "├─ page | photos | unknown | –");
-
     await client.queue("albums").remove("holiday");
     await client.queue("albums").push("", { id: "holiday", children: [{ data: "" }] });
     assert.match((await run("flow photos beach"))[1] ?? "", /^beach \(this job\)/);
@@ -347,28 +343,27 @@ test("names, data and reasons never control the terminal, and a list leaves out 
     assert.match((await run(`job ${name} large`)).at(-1) ?? "", /^data \| x{10000}…$/);
   }));
 
-test("a token lists only its queues, and changes jobs only with the verb manage", () =>
+test("a secret that may only read lists queues and jobs, and can't change them", () =>
   withPrompt(async ({ client }, connect) => {
-    for (const name of ["a/1", "b/1", "c/1"]) await fail(client.queue(name), ["ann"]);
-    const { run } = await connect({ secret: tokenFor("ann", { queues: { read: ["a/"], manage: ["b/"] } }) });
+    for (const name of ["a/1", "b/1"]) await fail(client.queue(name), ["ann"]);
+    const { run } = await connect({ secret: secretFor({ right: "read" }) });
     assert.equal(
       (await run("queues")).map((line) => line.split(" ")[0]),
       ["queue", "a/1", "b/1"],
     );
     for (const line of [
-      "jobs a/1",
       "retry-job a/1 ann",
       "retry-jobs a/1",
       "remove-job a/1 ann",
       "pause-queue a/1",
       "drain-queue a/1",
       "limit-queue a/1 --rate none",
-      "groups a/1",
-      "schedules a/1",
     ]) {
-      assert.match((await run(line))[0] ?? "", /^FORBIDDEN .*"manage"/, line);
+      assert.match((await run(line))[0] ?? "", /^FORBIDDEN /, line);
     }
-    assert.equal(await run("retry-jobs b/1"), ["retried 1 job of b/1"]);
+    for (const line of ["jobs a/1", "job a/1 ann", "groups a/1", "schedules a/1"]) {
+      assert.not.match((await run(line)).join(), /FORBIDDEN/, line);
+    }
   }));
 
 test.run();

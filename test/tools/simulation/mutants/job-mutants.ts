@@ -170,16 +170,6 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "user-reads-job-of-another",
-    rule: "A limited secret reads only the jobs that it has added or owns.",
-    profile: "calm",
-    features: ["adversary"],
-    caughtBy: ["access-limited"],
-    edits: [
-      { file: "features/queue/queries.ts", find: "found === undefined || !isAllowed", replace: "found === undefined" },
-    ],
-  },
-  {
     name: "job-gets-options-of-another",
     rule: "A job keeps its own options if they differ from those of the first job of its queue.",
     profile: "calm",
