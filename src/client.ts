@@ -57,7 +57,7 @@ export type { JobLimits, JobState, QueueLimits, WaitingFor } from "./features/qu
 export { UnrecoverableError } from "./features/queue/unrecoverable.ts";
 export type { QueueWorker, WorkOptions } from "./features/queue/worker.ts";
 export type { TraceContexts } from "./platform/runtime/tracing.ts";
-export type { Access, Grant } from "./platform/security/rights.ts";
+export type { Allow, Grant } from "./platform/security/rights.ts";
 export type { Hosting } from "./transport/protocol/hosting.ts";
 export type { MembershipChange, MemberView, NodeStatus } from "./transport/protocol/node.ts";
 

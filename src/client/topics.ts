@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { decodeFromUser, decodeUntrusted, encodeValue, MAX_USER_NUMERIC_KEYS } from "../platform/codec/value-codec.ts";
+import { decodeUntrusted, encodeValue, MIN_REJECTED_BYTES } from "../platform/codec/value-codec.ts";
 import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
@@ -112,8 +112,8 @@ export class Topics {
     checkTopic(route.topic);
     const value = encodeMessage(message, this.#options.maxValueBytes);
     // Checks a large message against the subscribers' limits, because they would drop it without an error.
-    const isLarge = route.type === "publish" && value.byteLength > MAX_USER_NUMERIC_KEYS;
-    if (isLarge) convertArgument("", () => decodeFromUser(value));
+    const isLarge = route.type === "publish" && value.byteLength > MIN_REJECTED_BYTES;
+    if (isLarge) convertArgument("", () => decodeUntrusted(value));
     return this.#requests.ask({ ...route, value }, options);
   }
 
@@ -207,8 +207,7 @@ export class Topics {
       case "broadcast": {
         const listeners = this.#listeners.get(idOf({ kind: type, topic }))?.all;
         if (listeners === undefined) this.#requests.tell("unsubscribe", topic, type);
-        const decode = type === "message" ? decodeFromUser : decodeUntrusted;
-        for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, () => decode(value));
+        for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, () => decodeUntrusted(value));
         return;
       }
       case "messages-dropped":

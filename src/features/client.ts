@@ -119,29 +119,29 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Creates an access token, which a browser or another program passes as the option `accessToken` of `connect`. The
-   * token allows only what `allow` lists, and never more than this client's own secret allows. Without `allow`, it
-   * allows nothing.
+   * Creates an access token for an end user, whose browser passes it as the option `accessToken` of `connect`. Within
+   * the names in `allow`, the user can read and watch keys, subscribe to topics, and call and subscribe to actors. All
+   * other calls fail with `FORBIDDEN`. The token never allows more than this client's own secret allows.
    *
    * @example
    * ```ts
    * // In a server: only for users that are logged in.
    * const createToken = (user: string): string =>
-   *   client.accessToken({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
+   *   client.accessToken({ subject: user, allow: { keys: ["news/"], actors: ["room/7"] }, expiresInMs: 600_000 });
    * ```
    *
    * @throws ConclaveError `SECRET_REQUIRED` if this client has no secret; `INVALID_ARGUMENT`, also if this client's
-   * secret has another subject, or is limited and does not cover the token
+   * secret has another subject, or is a token itself
    */
   accessToken(options: AccessTokenOptions): string {
     checkOptions("accessToken", options, ACCESS_TOKEN_OPTIONS);
-    const { expiresInMs, right = "write", ...grant } = options;
+    const { expiresInMs, ...grant } = options;
     const { clock, security } = this.#environment;
     if (security?.deriveSecret === undefined) {
       const reason = "This client has no secret, has a token of another issuer, or runs in a browser.";
       throw new ConclaveError("SECRET_REQUIRED", `Tokens are derived from the secret of the client. ${reason}`);
     }
-    return security.deriveSecret({ right, ...grant, expiresAt: clock.timeMs() + expiresInMs });
+    return security.deriveSecret({ ...grant, expiresAt: clock.timeMs() + expiresInMs });
   }
 
   /**

@@ -38,17 +38,15 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
 };
 
 /** The options of `client.accessToken`. */
-export interface AccessTokenOptions extends Omit<Grant, "right" | "expiresAt"> {
-  /** Default: `write`. */
-  readonly right?: Grant["right"];
+export interface AccessTokenOptions extends Omit<Grant, "expiresAt"> {
   /** The token expires this many milliseconds after its creation. Its user then needs a new token. */
   readonly expiresInMs: number;
 }
 
 export const ACCESS_TOKEN_OPTIONS: OptionTypes<AccessTokenOptions> = {
   expiresInMs: "number",
-  right: ["read", "write", "admin"],
+  right: ["read", "write"],
   id: "string?",
   subject: "string?",
-  allow: "string or object?",
+  allow: "object?",
 };

@@ -2,7 +2,6 @@
 
 import { emptyTree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
-import { Shares } from "../platform/security/shares.ts";
 import { type CommandBatch, processOf } from "../transport/protocol/entry.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
 import {
@@ -25,8 +24,6 @@ export class ClientSessions {
   /** The size of the sessions without their stored results, which `#storedBytes` counts. */
   #ownBytes = 0;
   #storedBytes = 0;
-  readonly #countShares = new Shares();
-  readonly #storedShares = new Shares();
 
   constructor(sessions: SessionTree = emptyTree()) {
     this.#sessions = sessions;
@@ -48,11 +45,6 @@ export class ClientSessions {
 
   entries(): Iterable<readonly [id: number, session: Readonly<Session>]> {
     return this.#sessions.entries();
-  }
-
-  /** See `Shares.roomOf`. */
-  roomOf(account: string | null, maxSessions: number): number {
-    return this.#countShares.roomOf(account, maxSessions);
   }
 
   open(id: number, secret: string, principal: Principal): void {
@@ -85,10 +77,9 @@ export class ClientSessions {
   applyBatch(batch: CommandBatch, quotaBytes: number, apply: (position: number) => Outcome): Outcome[] | null {
     const session = this.#getWritable(batch.session);
     if (session === undefined) return null;
-    this.#countStored(session, -1);
+    this.#storedBytes -= session.outcomeBytes;
     dropBefore(session, batch.floor);
-    const getRoom = (limit: number): number => this.#storedShares.roomOf(session.principal.account, limit);
-    const shareBytes = storedShare(this.#storedBytes + session.outcomeBytes, quotaBytes, getRoom);
+    const shareBytes = storedShare(this.#storedBytes + session.outcomeBytes, quotaBytes);
     let resultBytes = session.outcomeBytes;
     const outcomes: Outcome[] = [];
     for (let position = 0, number = batch.first; position < batch.commands.length; position++, number++) {
@@ -101,7 +92,7 @@ export class ClientSessions {
       }
       outcomes.push(outcome);
     }
-    this.#countStored(session, 1);
+    this.#storedBytes += session.outcomeBytes;
     return outcomes;
   }
 
@@ -122,13 +113,7 @@ export class ClientSessions {
 
   #count(session: Session, sign: 1 | -1): void {
     this.#ownBytes += sign * (SESSION_BYTES + sizeOfPrincipal(session.principal));
-    this.#countShares.add(session.principal.account, sign);
-    this.#countStored(session, sign);
-  }
-
-  #countStored({ principal, outcomeBytes }: Session, sign: 1 | -1): void {
-    this.#storedBytes += sign * outcomeBytes;
-    this.#storedShares.add(principal.account, sign * outcomeBytes);
+    this.#storedBytes += sign * session.outcomeBytes;
   }
 }
 

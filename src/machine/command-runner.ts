@@ -62,8 +62,7 @@ export class CommandRunner {
     this.#revokedSecrets = revokedSecrets;
   }
 
-  nextContext(quota: Quota = this.#quota, sender: Sender = UNRESTRICTED, traceparent?: string): ApplyContext {
-    const { caller, account, secretIds } = sender;
+  nextContext(quota: Quota = this.#quota, { caller }: Sender = UNRESTRICTED, traceparent?: string): ApplyContext {
     const { time, timers } = this.#deadlines;
     const { timeMs, elapsedMs } = time;
     const { attachments } = this.#leases;
@@ -74,8 +73,6 @@ export class CommandRunner {
       loggedAt: timeMs,
       elapsedMs,
       caller,
-      account,
-      secretIds,
       traceparent,
       timers,
       attachments,
@@ -89,20 +86,15 @@ export class CommandRunner {
    * Fires a timer, or postpones it if the quota has no room. Timers need this limit because, unlike an attachment, a
    * timer can set itself again, and so grow the state without end.
    */
-  fireTimer({ kind, id, data, account }: Deadline): void {
-    if (!this.fire(id, data, account, "timer")) this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
+  fireTimer({ kind, id, data }: Deadline): void {
+    if (!this.fire(id, data, "timer")) this.#deadlines.set(kind, id, POSTPONED_MS, data);
   }
 
   /** Passes a timer or an attachment to the machine. Returns false if the quota has no room for its changes. */
-  readonly fire = (
-    id: string,
-    data: Uint8Array,
-    account: string | null,
-    kind: DeferredKind = "attachment",
-  ): boolean => {
+  readonly fire = (id: string, data: Uint8Array, kind: DeferredKind = "attachment"): boolean => {
     const quota = kind === "timer" ? this.#quota.forTimer : this.#quota.forAttachment;
     try {
-      this.#machine.fire?.(id, data, this.nextContext(quota, { caller: null, account }), kind);
+      this.#machine.fire?.(id, data, this.nextContext(quota), kind);
     } catch (error) {
       if (error instanceof OverQuota) return false;
       this.#onFailure(this.#index, messageOf(error));

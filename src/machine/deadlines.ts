@@ -6,7 +6,6 @@
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
-import { Shares } from "../platform/security/shares.ts";
 import { readHostClock, writeHostClock } from "../transport/protocol/entry.ts";
 import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
 import { COLON, DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
@@ -29,8 +28,6 @@ export interface Deadline {
   readonly kind: DeadlineKind;
   readonly id: string;
   readonly data: Uint8Array;
-  /** The account (see `charges.ts`) that is charged for the memory of a timer. */
-  readonly account: string | null;
   /** The due time, as `elapsedMs` or `uptimeMs`, depending on the kind. */
   readonly dueMs: number;
   /** Deadlines with the same `dueMs` fire in the order in which they were set. */
@@ -59,7 +56,7 @@ export class Deadlines {
   /** The interface for the machine. */
   readonly timers: Timers = {
     set: (id, delayMs, options) => {
-      this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data, options?.account);
+      this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data);
       if (options?.endsWithProcess) this.tie("timer", id);
       else this.#untie("timer", id);
     },
@@ -73,13 +70,7 @@ export class Deadlines {
   readonly #leases = new Map<string, Deadline>();
   /** The process to which a deadline is tied, by `tieKey`. The deadline falls due at once when that process ends. */
   readonly #ties: Tree<string, string> = emptyTree();
-  readonly #accountBytes: Shares;
   #sequence = 0;
-
-  /** @param accountBytes the stored bytes of each account, to which its timers are added */
-  constructor(accountBytes = new Shares()) {
-    this.#accountBytes = accountBytes;
-  }
 
   get size(): number {
     return this.#timers.size + this.#leases.size;
@@ -115,10 +106,10 @@ export class Deadlines {
    * Sets or replaces a deadline. If the old deadline was tied to a process (see `tie`), the new deadline is too.
    * @throws like `checkTimer`
    */
-  set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array, account: string | null = null): void {
+  set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array): void {
     checkTimer(id, delayMs);
     this.#remove(this.#byId(kind).get(id));
-    this.#add(kind, id, Math.min(this.#nowMs(kind) + Math.ceil(delayMs), Number.MAX_SAFE_INTEGER), data, account);
+    this.#add(kind, id, Math.min(this.#nowMs(kind) + Math.ceil(delayMs), Number.MAX_SAFE_INTEGER), data);
   }
 
   clear(kind: DeadlineKind, id: string): void {
@@ -138,9 +129,9 @@ export class Deadlines {
       if (!processes.has(process)) continue;
       const deadline = (key.startsWith("L") ? this.#leases : this.#timers).get(key.slice(1));
       if (deadline === undefined) continue;
-      const { kind, id, data, account } = deadline;
+      const { kind, id, data } = deadline;
       this.#remove(deadline);
-      this.#add(kind, id, Math.max(0, this.#nowMs(kind) - 1), data, account);
+      this.#add(kind, id, Math.max(0, this.#nowMs(kind) - 1), data);
     }
   }
 
@@ -180,16 +171,16 @@ export class Deadlines {
     const kind = KINDS[code];
     if (code > HOST) throw new RangeError("unknown kind of deadline");
     while (reader.remaining > 0) {
-      if (kind !== undefined) this.#add(kind, reader.text(), reader.u53(), reader.bytes(), reader.knownText() || null);
+      if (kind !== undefined) this.#add(kind, reader.text(), reader.u53(), reader.bytes());
       else if (code === TIES) this.#ties.set(reader.text(), reader.knownText());
       else this.time = { ...this.time, host: readHostClock(reader) };
     }
   }
 
   /** Copies the data, because a view would keep the whole log entry or snapshot piece in memory. */
-  #add(kind: DeadlineKind, id: string, dueMs: number, data: Uint8Array = NO_DATA, account: string | null = null): void {
+  #add(kind: DeadlineKind, id: string, dueMs: number, data: Uint8Array = NO_DATA): void {
     const copy = data.byteLength === 0 ? NO_DATA : new Uint8Array(data);
-    const deadline = { kind, id, data: copy, account, dueMs, sequence: ++this.#sequence };
+    const deadline = { kind, id, data: copy, dueMs, sequence: ++this.#sequence };
     this.#byId(kind).set(id, deadline);
     this.#orders[kind].set(deadline, undefined);
     this.#count(deadline, 1);
@@ -208,11 +199,8 @@ export class Deadlines {
   }
 
   /** Adds or subtracts the memory of a timer. */
-  #count({ kind, id, data, account }: Deadline, sign: 1 | -1): void {
-    if (kind === "lease") return;
-    const bytes = sign * sizeOfDeferred(id, data);
-    this.sizes.add(id, bytes);
-    this.#accountBytes.add(account, bytes);
+  #count({ kind, id, data }: Deadline, sign: 1 | -1): void {
+    if (kind !== "lease") this.sizes.add(id, sign * sizeOfDeferred(id, data));
   }
 
   #byId(kind: DeadlineKind): Map<string, Deadline> {
@@ -244,12 +232,8 @@ function* piecesOf(
   const start = (code: number): ByteWriter =>
     new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs).u8(code);
   for (const [kind, order] of orders.entries()) {
-    yield* packPieces(start(kind).finish(), order.keys(), (piece, { id, dueMs, data, account }) =>
-      piece
-        .text(id)
-        .u53(dueMs)
-        .bytes(data)
-        .shortText(account ?? ""),
+    yield* packPieces(start(kind).finish(), order.keys(), (piece, { id, dueMs, data }) =>
+      piece.text(id).u53(dueMs).bytes(data),
     );
   }
   if (ties.size > 0) {

@@ -11,11 +11,9 @@
  * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time that replicas compute from the log, and the timers of all machines |
  * | quota.ts, size.ts, deferred-sizes.ts | the bound on the memory of the state, and the estimate of that memory |
- * | charges.ts | the memory that each account has added. An account is the holder of a limited secret |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
  * | typed/definition.ts, typed/context.ts | `defineMachine`, which defines a machine by plain functions |
  * | outcomes.ts, typed/command-outcome.ts, typed/change-hash.ts | checks that commands have the outcomes that the log records |
- * | typed/access.ts | the rights that each call of such a machine requires |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
  * | typed/plain-state.ts, typed/draft.ts | the state of such a machine, and its transactions |
  * | typed/typed-machine-snapshot.ts, typed/plain-snapshot.ts, typed/custom-snapshot.ts | its snapshots |

@@ -12,7 +12,6 @@ import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { MAX_LEASES } from "../platform/limits.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { type Principal, UNRESTRICTED } from "../platform/security/rights.ts";
-import { Shares } from "../platform/security/shares.ts";
 import { isAnonymous, readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { encodeLeaseResult, type LeaseCommand } from "../transport/protocol/leases.ts";
 import { checkTimer, type Deadlines } from "./deadlines.ts";
@@ -53,10 +52,7 @@ interface AttachmentKey {
 
 interface Attachment extends AttachmentKey {
   readonly data: Uint8Array;
-  /**
-   * The client that has made the attachment, and whose account is charged for it. It can differ from the lease's owner,
-   * because any client that knows the id of a lease can use it.
-   */
+  /** The client that has made the attachment. Revoking the secret of that client ends the lease. */
   readonly holder: Principal;
 }
 
@@ -70,7 +66,7 @@ const compare = (a: AttachmentKey, b: AttachmentKey): number =>
 const ANY_HANDLE = -1;
 
 type Apply = (call: Uint8Array) => Uint8Array;
-type Fire = (id: string, data: Uint8Array, account: string | null) => void;
+type Fire = (id: string, data: Uint8Array) => void;
 
 export class Leases {
   /** The interface for the machine. */
@@ -96,8 +92,6 @@ export class Leases {
    */
   readonly #holders: Tree<string, Principal> = emptyTree();
   #holderBytes = 0;
-  readonly #shares = new Shares();
-  readonly #accountBytes: Shares;
   readonly #attached: Tree<AttachmentKey, Attachment> = emptyTree(compare);
   readonly #byId = new Map<string, Attachment>();
   /** The handle with which the running command was sent, and its sender. */
@@ -108,9 +102,7 @@ export class Leases {
   #firedInEntry = 0;
   #maxLeases = MAX_LEASES;
 
-  /** @param accountBytes the stored bytes of each account, to which its attachments are added */
-  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "tie" | "dueInMs">, accountBytes = new Shares()) {
-    this.#accountBytes = accountBytes;
+  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "tie" | "dueInMs">) {
     this.#deadlines = deadlines;
   }
 
@@ -143,7 +135,7 @@ export class Leases {
     switch (command.type) {
       case "open":
         if (this.#leases.has(id)) return encodeLeaseResult("ended");
-        if (!this.#hasRoomFor(principal)) return encodeLeaseResult("full");
+        if (this.#leases.size >= this.#maxLeases) return encodeLeaseResult("full");
         if (this.#isTooEarlyFor(command.ttlMs)) return encodeLeaseResult("early");
         this.#leases.set(id, command.ttlMs);
         this.#setHolder(id, principal);
@@ -153,9 +145,7 @@ export class Leases {
         return encodeLeaseResult("empty");
       case "call":
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
-        // Updates `#holders`, because the client might have renewed its access token. The lease never passes to another
-        // account, which might have no room for it.
-        if (this.#holders.get(id)?.account === principal.account) this.#setHolder(id, principal);
+        this.#setHolder(id, principal); // The client might have replaced its secret.
         return this.#call(id, command.handle, principal, command.call, apply);
       case "release":
         return encodeLeaseResult(this.#fire(id, command.handle, fire) ? "empty" : "attached");
@@ -245,17 +235,11 @@ export class Leases {
     }
   }
 
-  #hasRoomFor({ account }: Principal): boolean {
-    return this.#leases.size < this.#maxLeases && this.#shares.roomOf(account, this.#maxLeases) > 0;
-  }
-
   #setHolder(id: string, holder: Principal): void {
     const before = this.#holders.get(id) ?? UNRESTRICTED;
     if (isAnonymous(holder)) this.#holders.delete(id);
     else this.#holders.set(id, holder);
     this.#holderBytes += sizeOfPrincipal(holder) - sizeOfPrincipal(before);
-    this.#shares.add(before.account, -1);
-    this.#shares.add(holder.account, 1);
   }
 
   #isTooEarlyFor(ttlMs: number): boolean {
@@ -281,7 +265,7 @@ export class Leases {
       if (count > 0 && this.#firedInEntry >= MAX_FIRED_PER_ENTRY) return false;
       this.#firedInEntry++;
       this.#remove(next.id);
-      fire(next.id, next.data, next.holder.account);
+      fire(next.id, next.data);
     }
   }
 
@@ -308,10 +292,8 @@ export class Leases {
 
   /** Adds or subtracts the memory of an attachment. */
   #count({ id, data, holder }: Attachment, sign: 1 | -1): void {
-    const [bytes, holderBytes] = [sign * sizeOfDeferred(id, data), sign * sizeOfPrincipal(holder)];
-    this.sizes.add(id, bytes);
-    this.#holderBytes += holderBytes;
-    this.#accountBytes.add(holder.account, bytes + holderBytes);
+    this.sizes.add(id, sign * sizeOfDeferred(id, data));
+    this.#holderBytes += sign * sizeOfPrincipal(holder);
   }
 }
 

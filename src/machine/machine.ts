@@ -4,9 +4,8 @@
 
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
-import { KEY_VALUE_STORE, type Principal, type Scope, scopeOf } from "../platform/security/rights.ts";
 import type { Activation, Pin } from "../transport/protocol/machine-entries.ts";
-import { decodeBytesCall, type Target } from "../transport/protocol/target.ts";
+import { decodeBytesCall } from "../transport/protocol/target.ts";
 import type { DeferredSizes } from "./deferred-sizes.ts";
 import type { Outcomes } from "./outcomes.ts";
 import type { Quota, Room } from "./quota.ts";
@@ -74,12 +73,6 @@ export interface StateMachine {
    * @throws ConclaveError if the command is rejected, for example `TOO_LARGE`
    */
   checkCommand?(command: Uint8Array, limits: Limits): void;
-  /**
-   * Returns what a command or query touches, for callers with limited secrets. Default: all of the machine.
-   *
-   * @internal
-   */
-  scopesOf?(target: Target): Iterable<Scope>;
   /** Answers a query without changing the state. */
   query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array;
   /**
@@ -168,15 +161,8 @@ export interface QueryTime {
 
 /** The sender of a command or query, as the node has verified it. */
 export interface Sender {
-  /**
-   * The subject of the sender's access token or secret. For a secret with limited rights and no subject, this is the
-   * secret's id. It is null for other secrets, and for the commands of timers and leases.
-   */
+  /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
   readonly caller: string | null;
-  /** @internal See `Principal.account`. For the command of a timer or an attachment, the account that has set it. */
-  readonly account: Principal["account"];
-  /** @internal See `Principal.secretIds`. The commands of timers and attachments have none. */
-  readonly secretIds?: readonly string[] | undefined;
 }
 
 /** Passed to `apply` with each command. It is the same on every replica. */
@@ -241,15 +227,7 @@ export interface Timers {
    *
    * @throws RangeError if the delay is negative or infinite; TypeError if the id is not a well-formed string
    */
-  set(
-    id: string,
-    delayMs: number,
-    options?: TimerOptions & {
-      readonly data?: Uint8Array;
-      /** @internal The account that is charged for the timer, and for the growth that the timer's command causes. */
-      readonly account?: string | null;
-    },
-  ): void;
+  set(id: string, delayMs: number, options?: TimerOptions & { readonly data?: Uint8Array }): void;
   /** Clears a timer. Does nothing if it is not set. */
   clear(id: string): void;
 }
@@ -287,14 +265,6 @@ export interface SupportedMachine {
   /** True if an operator has pinned or removed the machine. */
   readonly isPinned?: boolean;
 }
-
-/** Returns the scope of a call that has no entry in `access`. Such a call might read or change the whole machine. */
-export const undeclaredScope = ({ type, machine }: Target): Scope =>
-  scopeOf(
-    machine || KEY_VALUE_STORE,
-    { verb: type === "command" || type === "bytes" ? "write" : "read", touches: "everything" },
-    "",
-  );
 
 /**
  * Returns the part of a call that the machine reads.

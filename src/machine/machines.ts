@@ -7,7 +7,6 @@
 import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
-import { KEY_VALUE_STORE, type Scope, scopeOf, WHOLE_CLUSTER } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
 import { type Activation, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
 import {
@@ -27,7 +26,6 @@ import {
   type Sender,
   type StateMachine,
   type SupportedMachine,
-  undeclaredScope,
 } from "./machine.ts";
 import {
   type NamedMachine,
@@ -38,7 +36,6 @@ import {
   rootPieces,
 } from "./machines-snapshot.ts";
 import type { Room } from "./quota.ts";
-import { scopesOfCall } from "./typed/access.ts";
 import type { AnyMachine } from "./typed/definition.ts";
 import { TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
 import { machineMissing, versionsOf } from "./typed/versions.ts";
@@ -126,19 +123,6 @@ export class Machines implements StateMachine {
     else this.#active.get(machineNameOf(command))?.checkCommand?.(command, limits);
   }
 
-  scopesOf(target: Target): Iterable<Scope> {
-    const { type, machine: name } = target;
-    if (type === "interface") return [name === "" ? WHOLE_CLUSTER : anyNameOf(name)];
-    const active = name === "" ? this.#root : this.#active.get(name);
-    const newest = this.#definitions.get(name);
-    if (newest !== undefined) return scopesOfCall(newest, active instanceof TypedMachine ? active.version : 0, target);
-    // If this program lacks the machine, a read only learns that it is not active, so any right to the machine is
-    // enough. A command needs the full right, because nodes that have the machine could apply it.
-    const isMissing = name !== "" && !this.#builtIn.has(name);
-    if (isMissing && (type === "query" || type === "changes")) return [anyNameOf(name)];
-    return active?.scopesOf?.(target) ?? [undeclaredScope(target)];
-  }
-
   query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array {
     if (isForRootMachine(query)) {
       return isInterfaceQuery(query)
@@ -219,7 +203,7 @@ export class Machines implements StateMachine {
     const own = [...this.#definitions].flatMap(
       ([name, { state, metrics }]) => this.#active.get(name)?.metrics?.() ?? metrics?.(state() as never) ?? [],
     );
-    const samples = [[KEY_VALUE_STORE, this.#root] as const, ...this.#active].map(([machine, { bytes = 0 }]) => ({
+    const samples = [["keys", this.#root] as const, ...this.#active].map(([machine, { bytes = 0 }]) => ({
       labels: { machine },
       value: bytes,
     }));
@@ -347,9 +331,6 @@ export class Machines implements StateMachine {
     throw machineMissing({ name, version });
   }
 }
-
-/** Returns the scope of a call that reveals none of the machine's data. Any right to the machine allows such a call. */
-const anyNameOf = (machine: string): Scope => scopeOf(machine, { verb: [], touches: "any" }, "");
 
 const NO_TARGET: Target = { type: "bytes", machine: "", name: "", keys: [] };
 

@@ -13,8 +13,7 @@
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { ACCOUNTS, type QuotaOwner } from "../transport/protocol/outcome.ts";
-import type { Charges } from "./charges.ts";
+import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
 /** The memory that each replica is allowed to use for its state. */
@@ -46,10 +45,6 @@ export interface Quota {
   admit(growth: number, ownBytes: number): void;
   /** @internal */
   admit(growth: number, ownBytes: number, claim: Claim): void;
-  /** @internal See `Charges.record`. */
-  record: Charges["record"];
-  /** @internal False while no account has a charge. Commands without an account then need not call `record`. */
-  readonly hasCharges: boolean;
 }
 
 /** The owner of the data that is about to grow. */
@@ -60,10 +55,6 @@ export interface Claim {
    * Returns the name that grows, such as that of a queue, with its size before the command. Default: the whole machine.
    */
   readonly share?: () => Share | null;
-  /** The account that is charged for the growth. */
-  readonly account?: string | null;
-  /** The data is evicted if there is no room, so only the share of the account limits it. */
-  readonly isCache?: boolean;
   /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
   readonly usesReserve?: boolean;
   /** Raises that reserve to `OVERDRAFT_SHARE`. */
@@ -107,13 +98,6 @@ const SMALL_SHARE = 0.1;
 const RESERVE_SHARE = 0.04;
 /** Replaces the reserve for a command without which the machine could never shrink again. */
 const OVERDRAFT_SHARE = 0.5;
-/**
- * The maximum share that all accounts together get of the memory that other data leaves. `Shares` divides this memory
- * among the accounts.
- */
-const ACCOUNTS_SHARE = 0.5;
-/** An account can exceed its share by this much with commands that use the reserve. */
-const ACCOUNT_RESERVE_BYTES = 64 * 1024;
 /** Nodes warn when this share of the quota is used, which is before the first name reaches its limit at 81 %. */
 export const WARNING_SHARE = 0.7;
 
@@ -134,8 +118,6 @@ export const UNLIMITED: Quota = {
   bytes: Number.POSITIVE_INFINITY,
   room: { historyBytes: Number.POSITIVE_INFINITY, cacheBytes: Number.POSITIVE_INFINITY },
   admit: () => {},
-  record: () => {},
-  hasCharges: false,
 };
 
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
@@ -162,32 +144,23 @@ export interface Usage {
   usedBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
-  charges(): Charges;
 }
 
 /** Returns the same quota with another rule for growth. */
 const withAdmit = (quota: Quota, admit: Quota["admit"]): Quota => ({
   admit,
-  record: (machine, key, account, growth) => quota.record(machine, key, account, growth),
   get bytes() {
     return quota.bytes;
   },
   get room() {
     return quota.room;
   },
-  get hasCharges() {
-    return quota.hasCharges;
-  },
 });
 
 export class ReplicaQuota implements Quota {
-  /**
-   * The quota for the command of a timer, which uses the reserve. Its growth is charged to the account that has set the
-   * timer. The command runs even if that account has no room, because other clients might be waiting for it, for
-   * example for the redelivery of an unacknowledged job.
-   */
+  /** The quota for the command of a timer, which uses the reserve. */
   readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>
-    this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true }),
+    this.admit(growth, ownBytes, { ...claim, usesReserve: true }),
   );
   /** The quota for the command of a lease that has ended, which is never rejected. */
   readonly forAttachment: Quota = withAdmit(this, UNLIMITED.admit);
@@ -229,24 +202,13 @@ export class ReplicaQuota implements Quota {
     };
   }
 
-  get hasCharges(): boolean {
-    return this.#usage.charges().bytes > 0;
-  }
-
-  readonly record: Charges["record"] = (machine, key, account, growth) =>
-    this.#usage.charges().record(machine, key, account, growth);
-
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
-    const { machine, share, account = null, usesReserve = false } = claim;
+    const { machine, share, usesReserve = false } = claim;
     const timers = this.#usage.timers();
     const attachments = this.#usage.attachments();
     const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
     if (bytes <= 0) return;
-    if (account !== null && !this.#hasRoom(account, bytes, usesReserve)) {
-      throw new OverQuota({ machine: ACCOUNTS, name: account });
-    }
-    if (claim.isCache === true) return;
     const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
     const rejectedName = this.#findNameWithoutRoom(bytes, machineBytes, share);
     const reserve = this.#usedReserves.get(machine);
@@ -259,17 +221,6 @@ export class ReplicaQuota implements Quota {
     }
     if (usedBytes === 0) this.#usedReserves.delete(machine);
     else this.#usedReserves.set(machine, { bytes: usedBytes, machineBytes: machineBytes + bytes });
-  }
-
-  #hasRoom(account: string, bytes: number, usesReserve: boolean): boolean {
-    const { shares } = this.#usage.charges();
-    const leftBytes = Math.min(this.#bytes, this.#bytes - this.#usage.usedBytes() + shares.total);
-    const roomBytes = shares.roomOf(account, leftBytes, ACCOUNTS_SHARE);
-    if (!usesReserve) return bytes <= roomBytes;
-    // The account can use twice its share, because the share might have shrunk, and the account must still be able to
-    // run the commands that delete its data.
-    const shareBytes = Math.max(0, roomBytes + shares.usedBy(account));
-    return bytes <= roomBytes + shareBytes + ACCOUNT_RESERVE_BYTES;
   }
 
   /**

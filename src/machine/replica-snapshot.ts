@@ -8,7 +8,6 @@
  *     lastBackup        the time of the last backup, if there was one
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
- *     charges           the bytes of accounts, if there are any
  *     outcomes          the outcomes of commands that have no record yet, if there are any
  *     headEnd           number of the pieces before it
  *     machine           the pieces of `StateMachine.snapshot`
@@ -23,7 +22,6 @@ import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/outcome.ts";
-import { Charges } from "./charges.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
 import { type EntryOutcomes, type Outcomes, readOutcomes } from "./outcomes.ts";
@@ -40,7 +38,6 @@ const Tag = {
   leases: 6,
   revokedSecrets: 7,
   protocolVersion: 8,
-  charges: 9,
   lastBackup: 10,
   outcomes: 11,
   quota: 20,
@@ -55,7 +52,6 @@ export interface SnapshotContent {
   readonly protocolVersion: number;
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
-  readonly charges: Iterable<Uint8Array>;
   readonly outcomes: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedSecrets: readonly string[];
@@ -66,7 +62,6 @@ export interface SnapshotContent {
 
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
 export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
-export const chargePieces = (charges: Charges): Iterable<Uint8Array> => charges.snapshot(Tag.charges);
 export const outcomePieces = (outcomes: Outcomes): Iterable<Uint8Array> => outcomes.snapshot(Tag.outcomes);
 
 export function* snapshotPieces(index: number, state: SnapshotContent): Generator<Uint8Array> {
@@ -99,7 +94,6 @@ function* headPieces(state: SnapshotContent): Generator<Uint8Array> {
   if (state.lastBackupMs > 0) yield new ByteWriter(9).u8(Tag.lastBackup).u53(state.lastBackupMs).finish();
   yield* deadlines;
   yield* leases;
-  yield* state.charges;
   yield* state.outcomes;
 }
 
@@ -119,10 +113,9 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "charges" | "outcomes" | "machine"> {
+interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "outcomes" | "machine"> {
   readonly deadlines: Deadlines;
   readonly leases: Leases;
-  readonly charges: Charges;
   readonly outcomes: readonly EntryOutcomes[];
 }
 
@@ -132,23 +125,21 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   const sessions = new SessionsReader();
   const revokedSecrets: string[] = [];
   const outcomes: EntryOutcomes[] = [];
-  const charges = new Charges();
-  const deadlines = new Deadlines(charges.shares);
+  const deadlines = new Deadlines();
   let quota = NO_QUOTA;
   let lastBackupMs = 0;
-  const leases = new Leases(deadlines, charges.shares);
+  const leases = new Leases(deadlines);
   for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { protocolVersion, deadlines, leases, charges, outcomes, revokedSecrets, quota, lastBackupMs };
+      const head = { protocolVersion, deadlines, leases, outcomes, revokedSecrets, quota, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.leases) leases.read(reader);
-    else if (tag === Tag.charges) charges.read(reader);
     else if (tag === Tag.outcomes) readOutcomes(reader, outcomes);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.quota) quota = readQuota(reader);

@@ -9,31 +9,21 @@ import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { shareChecks } from "../platform/runtime/built-in-guard.ts";
-import { type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
+import { UNRESTRICTED } from "../platform/security/rights.ts";
 import { type CommandBatch, decodePayload, type Payload, processOf, timesOf } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
 import { type Activation, type MachineSwitch, NO_VERSION, type Pin } from "../transport/protocol/machine-entries.ts";
 import type { Applied, Outcome } from "../transport/protocol/outcome.ts";
-import type { Target } from "../transport/protocol/target.ts";
-import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { CommandRunner, type ReplicaTracer } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
-import {
-  type ChangeListener,
-  callFor,
-  type Sender,
-  type StateMachine,
-  type SupportedMachine,
-  undeclaredScope,
-} from "./machine.ts";
+import { type ChangeListener, callFor, type Sender, type StateMachine, type SupportedMachine } from "./machine.ts";
 import { Outcomes } from "./outcomes.ts";
 import { ReplicaQuota } from "./quota.ts";
 import {
-  chargePieces,
   checkProtocolVersion,
   deadlinePieces,
   FIRST_PROTOCOL_VERSION,
@@ -66,17 +56,15 @@ export class Replica {
   readonly #runner: CommandRunner;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
   #sessions = new ClientSessions();
-  #charges = new Charges();
   #revokedSecrets: ReadonlySet<string> = new Set();
   readonly #quota = new ReplicaQuota({
     usedBytes: () => this.stateBytes,
     timers: () => this.#deadlines.sizes,
     attachments: () => this.#leases.sizes,
-    charges: () => this.#charges,
   });
   #appliedIndex = 0;
-  #deadlines = new Deadlines(this.#charges.shares);
-  #leases = new Leases(this.#deadlines, this.#charges.shares);
+  #deadlines = new Deadlines();
+  #leases = new Leases(this.#deadlines);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
 
@@ -163,7 +151,7 @@ export class Replica {
   /** The estimated memory of the state, without caches. */
   get stateBytes(): number {
     const { bytes = 0, cacheBytes = 0 } = this.#machine;
-    const clientBytes = this.#sessions.bytes + this.#leases.bytes + this.#charges.bytes;
+    const clientBytes = this.#sessions.bytes + this.#leases.bytes;
     return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
   }
 
@@ -183,11 +171,6 @@ export class Replica {
 
   hasSession(id: number): boolean {
     return this.#sessions.get(id) !== undefined;
-  }
-
-  /** Returns how many more sessions an account is allowed to open. */
-  sessionRoomOf(account: string | null, maxSessions: number): number {
-    return this.#sessions.roomOf(account, maxSessions);
   }
 
   /**
@@ -307,7 +290,7 @@ export class Replica {
       this.#onFailure(this.#appliedIndex, messageOf(error));
     }
     if (hasEffect && entry.version === NO_VERSION) {
-      for (const part of [this.#deadlines, this.#leases, this.#charges]) part.removeMachine(entry.name);
+      for (const part of [this.#deadlines, this.#leases]) part.removeMachine(entry.name);
     }
     this.#onChange(null);
     return { type: "machine-switched", entry, hasEffect };
@@ -318,11 +301,6 @@ export class Replica {
     const machine = this.#machine;
     if (machine.checkCommand === undefined) return;
     for (const command of callsAmong(commands)) machine.checkCommand(callFor(machine, command), limits);
-  }
-
-  /** See `StateMachine.scopesOf`. */
-  scopesOf(target: Target): Iterable<Scope> {
-    return this.#machine.scopesOf?.(target) ?? [undeclaredScope(target)];
   }
 
   /** @param ageMs the time since the last applied entry */
@@ -381,7 +359,6 @@ export class Replica {
       protocolVersion: this.#protocolVersion,
       deadlines: deadlinePieces(this.#deadlines),
       leases: leasePieces(this.#leases),
-      charges: chargePieces(this.#charges),
       outcomes: outcomePieces(this.outcomes),
       sessions: this.#sessions.snapshot(),
       revokedSecrets: [...this.#revokedSecrets],
@@ -413,11 +390,10 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, deadlines, leases, charges, sessions, revokedSecrets, quota } = head;
+      const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quota } = head;
       await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
       this.#sessions = new ClientSessions(sessions);
-      this.#charges = charges;
       this.outcomes.restore(index, head.outcomes);
       this.#revokedSecrets = new Set(revokedSecrets);
       this.#quota.state = quota;

@@ -46,17 +46,11 @@ const OUTCOME_BYTES = 64;
 export const maxSessionsOf = (quotaBytes: number): number => maxCountOf(quotaBytes, SESSION_BYTES);
 
 /**
- * The limit for the stored results of all sessions. When it is reached, each session can still store `MIN_SHARE_BYTES`,
- * unless its account has no room.
+ * The limit for the stored results of all sessions. When it is reached, each session can still store `MIN_SHARE_BYTES`.
  */
 const MAX_STORED_BYTES = 64 * 1024 * 1024;
 const MAX_SHARE_BYTES = 4 * 1024 * 1024;
 const MIN_SHARE_BYTES = 32 * 1024;
-/**
- * Replaces `MIN_SHARE_BYTES` if the session's account has no room. It is lower, because an account can have many
- * sessions.
- */
-const MIN_ACCOUNT_SHARE_BYTES = 1024;
 
 /**
  * Returns the maximum bytes of results that one session stores. If the session has reached this limit, no further
@@ -64,12 +58,10 @@ const MIN_ACCOUNT_SHARE_BYTES = 1024;
  * this limit. A single result that exceeds the limit is sent, but not stored.
  *
  * @param storedBytes the size of the stored results of all sessions
- * @param getRoom returns how much of `limit` is left for this session's account, after the account's other sessions
  */
-export function storedShare(storedBytes: number, quotaBytes: number, getRoom: (limit: number) => number): number {
+export function storedShare(storedBytes: number, quotaBytes: number): number {
   const limit = Math.min(MAX_STORED_BYTES, clientBytesOf(quotaBytes));
-  const share = Math.max(MIN_SHARE_BYTES, Math.min(MAX_SHARE_BYTES, (limit - storedBytes) / 4));
-  return Math.min(share, Math.max(MIN_ACCOUNT_SHARE_BYTES, getRoom(limit)));
+  return Math.max(MIN_SHARE_BYTES, Math.min(MAX_SHARE_BYTES, (limit - storedBytes) / 4));
 }
 
 /** Returns the memory that a session or a lease needs for its client. */

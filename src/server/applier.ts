@@ -12,8 +12,6 @@ export interface AppliedEntry {
   readonly entry: Entry;
   /** Null if the entry is not a command. */
   readonly applied: Applied | null;
-  /** The time that applying the entry took. */
-  readonly workMs: number;
 }
 
 export class Applier {
@@ -74,7 +72,7 @@ export class Applier {
         const applied = replica.apply(entry.index, payload, entry.term);
         const nowMs = clock.nowMs();
         this.workMs += nowMs - startMs;
-        yield { entry, applied, workMs: nowMs - startMs };
+        yield { entry, applied };
         if (nowMs < endMs) continue;
         if (!this.isCurrent) requestAdvance();
         return;

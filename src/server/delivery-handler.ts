@@ -262,8 +262,8 @@ export class DeliveryHandler {
         polls.add(message, peer, answer);
         return;
       case "subscribe": {
-        // The explanation why there is no leader is for operators, and not for clients with limited secrets.
-        const reason = peer?.account == null ? this.#parts.leaderWait.explain() : null;
+        // The explanation why there is no leader is for operators, and not for end users.
+        const reason = peer === null || peer.identity.token === null ? this.#parts.leaderWait.explain() : null;
         answer.ok({ type: "leader", view: announcer.subscribe(peer, name), ...(reason !== null && { reason }) });
         return;
       }

@@ -16,7 +16,7 @@ import {
 import { CloseCode } from "../transport/link/index.ts";
 import { ActorSystem, normalUrl } from "../transport/mailbox/index.ts";
 import { type Hosting, MAX_PROCESSES } from "../transport/protocol/hosting.ts";
-import { NODE_ACTOR, type NodeStatus, nodeProtocolWith } from "../transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeStatus, nodeProtocol } from "../transport/protocol/node.ts";
 import { TOPICS_ACTOR, topicsProtocol } from "../transport/protocol/topics.ts";
 import { isFounder, type NodeSystem } from "./context.ts";
 import type { NodeEvent } from "./events.ts";
@@ -30,6 +30,7 @@ import { type NodeOptions, urlOf } from "./options.ts";
 import { getDefaultQuota } from "./quota-keeper.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
+import { NODE_TOKEN_ACCESS, TOPICS_TOKEN_ACCESS } from "./requests/token-access.ts";
 import { Topics } from "./requests/topics.ts";
 import { getPage } from "./ui/page.ts";
 
@@ -230,13 +231,13 @@ async function startActor(
         ? ""
         : node.reports.metrics({ connections: system.connectionCount, topics });
     };
-    const { maxConnections } = limits;
+    const { maxConnections, maxWatches } = limits;
     const ui = {
       getPage,
       getRecording: (after: number): string => holder.node?.reports.recording(after) ?? "",
       isMemberOrigin: (origin: string): boolean => holder.node?.reports.isMemberOrigin(origin) ?? false,
     };
-    await system.listen({ host, port, allowedOrigins, maxConnections, whyNotReady, getMetrics, ui });
+    await system.listen({ host, port, allowedOrigins, maxConnections, maxWatches, whyNotReady, getMetrics, ui });
   } catch (error) {
     await system.close();
     if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
@@ -274,18 +275,26 @@ async function startActor(
     rejectSecrets: (ids: ReadonlySet<string>) => system.rejectSecrets(ids),
   };
   system.rejectSecrets(new Set([...replica.revokedSecrets, ...recovery.revokedSecrets]));
-  const protocol = nodeProtocolWith((target) => replica.scopesOf(target));
-  system.spawn(NODE_ACTOR, protocol, (context) => {
-    holder.node = new NodeActor(context, resources, onFatal);
-    return holder.node.behaviour;
-  });
+  system.spawn(
+    NODE_ACTOR,
+    nodeProtocol,
+    (context) => {
+      holder.node = new NodeActor(context, resources, onFatal);
+      return holder.node.behaviour;
+    },
+    NODE_TOKEN_ACCESS,
+  );
   const { node } = holder;
   if (node === null) throw new Error("the node actor was not created");
-  system.spawn(TOPICS_ACTOR, topicsProtocol, (context) => {
-    const isRevoked = (id: string): boolean => replica.revokedSecrets.has(id);
-    holder.topics = new Topics(context, { clock, limits, getTerm: () => node.ledTerm, isRevoked });
-    return holder.topics.behaviour;
-  });
+  system.spawn(
+    TOPICS_ACTOR,
+    topicsProtocol,
+    (context) => {
+      holder.topics = new Topics(context, { clock, limits, getTerm: () => node.ledTerm, replica });
+      return holder.topics.behaviour;
+    },
+    TOPICS_TOKEN_ACCESS,
+  );
   node.start();
   const getFiles = (): string[] => [identity, wal, store].flatMap(({ files }) => files);
   fileWatch = watchForMissingFiles(environment, options.dataDir, getFiles, onFatal);

@@ -210,7 +210,7 @@ export function createPeer(name: string, options: PeerOptions = {}): TestPeer {
     hello: helloOf(name, { process, incarnation, url }),
     url,
     identity: UNRESTRICTED,
-    account: null,
+    usage: null,
     remoteAddress: null,
     bufferedBytes: 0,
     send: () => true,

@@ -4,12 +4,12 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import {
+  type Allow,
   type Client,
   type ClusterNode,
   type ConnectOptions,
   connect,
   createSecret,
-  type Grant,
   type JoinOptions,
   join,
   realEnvironment,
@@ -19,6 +19,7 @@ import type { ErrorCode } from "../../src/platform/errors.ts";
 import type { Network, Socket } from "../../src/platform/runtime/environment.ts";
 import { network } from "../../src/platform/runtime/network.ts";
 import { createSecurity } from "../../src/platform/security/create-security.ts";
+import type { Grant, SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
 import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
@@ -32,8 +33,9 @@ import { Kind } from "./systems.ts";
 import { choosePorts, virtualHost } from "./virtual-time.ts";
 
 export const SECRET = createSecret();
-/** Returns a secret for a program. Without `allow` in the grant, the secret allows everything. */
-export const secretFor = (grant: Grant): string => deriveSecret(parseSecret(SECRET), { allow: "all", ...grant });
+/** Returns the secret of a program. */
+export const secretFor = (grant: Omit<SecretGrant, "allow">): string =>
+  deriveSecret(parseSecret(SECRET), { ...grant, allow: "all" });
 
 export interface SecureCluster {
   /** The data directories of all nodes are in it. */
@@ -133,8 +135,8 @@ export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
 }
 
 /** Returns the token of a user. Its id is the subject. */
-export const tokenFor = (subject: string, allow: NonNullable<Grant["allow"]>): string =>
-  secretFor({ right: "write", subject, id: subject, allow });
+export const tokenFor = (subject: string, allow: Allow, rest: Grant = {}): string =>
+  deriveSecret(parseSecret(SECRET), { subject, id: subject, allow, ...rest });
 
 /** Returns "done", or the code with which a call fails. */
 export const outcomeOf = (call: Promise<unknown>): Promise<string> =>

@@ -44,7 +44,6 @@ export type Question = v.InferOutput<typeof questionSchema>;
 export const protocol: Protocol<Question, number | string> = {
   message: packed(questionSchema),
   rightOf: () => "write",
-  scopesOf: () => [],
   answer: packed(v.custom<number | string>((value) => ["number", "string"].includes(typeof value), "an answer")),
 };
 

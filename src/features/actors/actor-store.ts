@@ -24,7 +24,7 @@ import { describeChange } from "./changes.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, InvalidCall, MOVED } from "./messages.ts";
-import type { OvertakenCall } from "./saved-calls.ts";
+import type { CallAttempt, OvertakenCall } from "./saved-calls.ts";
 import { encodeState, readState, writeState } from "./saved-state.ts";
 import type { Receipt } from "./sent-calls.ts";
 import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "./state.ts";
@@ -68,8 +68,8 @@ export interface PendingAnswer {
 const MAX_RESULT_BYTES = 256 * 1024;
 /** While more than this many bytes of results and one-way calls wait for a save, the actor starts no further call. */
 const MAX_UNSAVED_BYTES = 256 * 1024;
-/** The approximate size of an `OvertakenCall` in a save, without its answer. */
-const OVERTAKEN_BYTES = 200;
+/** Returns the approximate size of a call in a save, without its result. */
+const sizeOfAttempt = ({ lane, root = "" }: CallAttempt): number => 100 + textBytes(lane) + textBytes(root);
 const OVERTAKEN_MESSAGE =
   "The call has changed nothing. Its answer was lost, and it can't run again after later calls. Make a new call.";
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
@@ -91,11 +91,6 @@ export class ActorStore {
    */
   #stored: SavedActor | null = null;
   #hasChanged = false;
-  /**
-   * The user whose calls are not saved yet, see `ActorCall`. A save has the calls of only one user, so that one user's
-   * full quota can't fail the calls of another user.
-   */
-  account: string | null = null;
   /** True if the actor has no state, because no call has changed it yet, or the most recent change was `destroy`. */
   #isDestroyed = true;
   #pendingAnswers: PendingAnswer[] = [];
@@ -186,13 +181,13 @@ export class ActorStore {
     if (hasChanged) this.#isDestroyed = effects.isDestroyed;
     if (!this.#isDestroyed) this.#state = copyOfPlain(state) as object;
     this.#hasChanged ||= hasChanged;
-    if (hasChanged) this.#unsavedBytes += result.byteLength + effects.sentBytes;
+    if (hasChanged) this.#unsavedBytes += sizeOfAttempt(call) + result.byteLength + effects.sentBytes;
     if (hasChanged) this.#addSecretIds(call);
     for (const sent of effects.sent) this.#sent.push(sent);
     return hasChanged;
   }
 
-  #addSecretIds({ secretIds = [] }: ActorCall): void {
+  #addSecretIds({ secretIds }: ActorCall): void {
     for (const id of secretIds) {
       if (!this.#secretIds.has(id)) this.#unsavedBytes += textBytes(id);
       this.#secretIds.add(id);
@@ -237,7 +232,7 @@ export class ActorStore {
     }
     for (const call of accepted?.end(ended.call, ended.answer) ?? []) {
       this.#overtaken.push(call);
-      this.#unsavedBytes += OVERTAKEN_BYTES + call[1].byteLength;
+      this.#unsavedBytes += sizeOfAttempt(call[0]) + call[1].byteLength;
     }
     this.#pendingAnswers.push(ended);
     this.#saveSoon();
@@ -314,7 +309,6 @@ export class ActorStore {
       saveId,
       actor: actor && describeChange(this.#stored, actor),
       results,
-      account: this.account,
       timeMs: environment.clock.timeMs(),
       ...(this.#secretIds.size > 0 && { secretIds: [...this.#secretIds] }),
       ...(this.#overtaken.length > 0 && { overtaken: this.#overtaken.splice(0) }),

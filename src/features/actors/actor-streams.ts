@@ -4,7 +4,6 @@
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
-import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import type { ActorStore } from "./actor-store.ts";
 import type { CallContext } from "./call-context.ts";
 import type { AcceptedCalls } from "./call-order.ts";
@@ -56,7 +55,7 @@ export class ActorStreams {
     return stream.produce(items, (result) => {
       this.#checkOwner();
       const effects = context.takeEffects();
-      from.call.time?.charge(store.byteLength / HANDLED_BYTES_PER_MS);
+      from.call.usage?.addBytes(store.byteLength);
       const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, false, from.call);
       const answer = { type: "done", result, isSaved } as const;
       store.answer({ call: null, answer, broadcasts: effects.broadcasts, resolve: stream.add }, accepted);

@@ -96,7 +96,6 @@ export const ACTOR_ARGS = {
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
     overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
-    account: v.nullable(text(MAX_LANE_LENGTH)),
     secretIds: v.optional(list(v.string("must be a string"))),
     sent: v.optional(list<SentCall>(SENT_CALL)),
     setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),

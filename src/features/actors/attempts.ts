@@ -13,7 +13,7 @@ import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, idOf, MOVED } from "./messages.ts";
 import { givenUpError } from "./method-run.ts";
 import { RecentAnswers } from "./recent-answers.ts";
-import { type CallStatus, GENERATION_MS, rootAccountOf } from "./saved-calls.ts";
+import { type CallStatus, GENERATION_MS, isCausedByUser } from "./saved-calls.ts";
 
 export interface AttemptsOptions {
   readonly clock: Clock;
@@ -76,8 +76,8 @@ export class Attempts {
     if (call.attempt === 1) return this.#answer(call);
     // `#repeated` makes the host read the status of a late first attempt before it runs the method. Two kinds of calls
     // need no entry in it, because their status is always read: calls made by a scheduled or one-way method, which
-    // start at attempt 2, and calls that a user with a limited secret has caused.
-    if (call.timer === null && rootAccountOf(call) === null) this.#rememberRepeated(call);
+    // start at attempt 2, and calls that a user with an access token has caused.
+    if (call.timer === null && !isCausedByUser(call)) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
   }
 
@@ -95,9 +95,9 @@ export class Attempts {
     const present = this.#running.get(id);
     if (present !== undefined) return this.#join(present, call);
     if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
-    // A call caused by a user with a limited secret never counts as a first attempt, because such a user can send any
+    // A call caused by a user with an access token never counts as a first attempt, because such a user can send any
     // `attempt` and reuse an id. The method would then call other actors with the same ids as before.
-    const isFirst = call.attempt === 1 && rootAccountOf(call) === null;
+    const isFirst = call.attempt === 1 && !isCausedByUser(call);
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
     // The call must not reach the actor before its caller's previous call, whose status may still be being read.
     const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;

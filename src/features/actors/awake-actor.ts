@@ -8,7 +8,6 @@ import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import { BuiltInGuard } from "../../platform/runtime/built-in-guard.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
-import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import type { Turns } from "../shared/turns.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
@@ -23,6 +22,7 @@ import {
   type ActorAnswer,
   type ActorCall,
   type AwakeActorStatus,
+  FROM_THIS_PROCESS,
   failed,
   InvalidCall,
   idOf,
@@ -316,15 +316,12 @@ export class AwakeActor {
     }
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
       if (this.#isMovingFor(false)) return this.#rejectWaiting();
-      const account = "call" in next ? next.call.account : null;
-      const saving = account === this.#store.account ? null : this.#store.saving;
-      const delay = saving ?? ("due" in next ? this.#options.turns.wait("due") : this.#waitToStart(next.call));
+      const delay = "due" in next ? this.#options.turns.wait("due") : this.#waitToStart(next.call);
       if (delay !== null) {
         await delay;
         continue;
       }
       if (this.#store.isRejected) this.#store.rollBack();
-      this.#store.account = account;
       this.#waiting.shift();
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
@@ -345,14 +342,11 @@ export class AwakeActor {
 
   /**
    * Returns whether a call may run. It must not run if its caller's secret is revoked, or if its caller is a user who
-   * has used up their share of this process's CPU time. Otherwise charges that user for the time that encoding the
-   * state will take.
+   * has reached a limit while the call waited. The time to encode the state counts toward that user's rate.
    */
   #admit(call: ActorCall): boolean {
-    const { time } = call;
-    if (!this.#options.revocations.check(call)) return false;
-    if (time !== undefined && time.waitMs > 0) return false;
-    time?.charge(this.#store.byteLength / HANDLED_BYTES_PER_MS);
+    if (!this.#options.revocations.check(call) || call.usage?.canStart === false) return false;
+    call.usage?.addBytes(this.#store.byteLength);
     return true;
   }
 
@@ -378,10 +372,10 @@ export class AwakeActor {
         sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
       const outcome = await callMethod(this.#options, from, context, produce);
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
-      // A scheduled or one-way call is always saved, because the save deletes it. A call from a user with a limited
-      // secret is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
+      // A scheduled or one-way call is always saved, because the save deletes it. A call from a user with an access
+      // token is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
       // method's calls would take effect again.
-      const mustSave = timer !== null || (call.account !== null && from.hasCalled && from.stream === null);
+      const mustSave = timer !== null || (call.user !== null && from.hasCalled && from.stream === null);
       answer = {
         type: "done",
         result: outcome.result,
@@ -494,7 +488,16 @@ export class AwakeActor {
     const { name, token, definition } = this.#options;
     // Counts as a second attempt, because the call might have run before in a process that has crashed.
     const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
-    const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null, caller: null, account: null };
+    const call = {
+      ...attempt,
+      method,
+      args,
+      timeoutMs: 0,
+      chain: [],
+      traceparent: null,
+      caller: null,
+      ...FROM_THIS_PROCESS,
+    };
     const deadlineMs = Number.POSITIVE_INFINITY;
     await this.#run(
       { ...call, kind: "call", place: null, name, version: definition.version ?? 1, token },

@@ -6,7 +6,6 @@ import { withoutContext } from "../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { formatStack } from "../../platform/stack.ts";
 import { type CallContext, type CallEffects, encode } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
@@ -38,14 +37,14 @@ export async function callMethod(
   produce: ((items: AsyncIterable<unknown>) => Promise<void>) | null,
 ): Promise<MethodOutcome> {
   const { call } = from;
-  const { name, method, traceparent, time } = call;
+  const { name, method, traceparent, usage } = call;
   from.throwIfAborted();
   const startMs = environment.clock.nowMs();
   let args: readonly unknown[];
   try {
     args = checkCall(definition, call, produce === null);
   } finally {
-    time?.charge(environment.clock.nowMs() - startMs);
+    usage?.addTime(environment.clock.nowMs() - startMs);
   }
   const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
   from.builtIns.inspect(args);
@@ -60,7 +59,7 @@ export async function callMethod(
     environment.clock.test?.trackHandler(running);
     const value = await running;
     const result = encode("result", value, MAX_ANSWER_BYTES);
-    time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
+    usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.effects };
   } catch (error) {
     from.abort(FAILED); // Cancels the method's open calls of other actors, and prevents new calls.

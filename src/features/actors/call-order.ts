@@ -11,14 +11,14 @@
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { shorten } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { Shares } from "../../platform/security/shares.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, idOf, REPEAT_MS, SEQUENCE_WINDOW } from "./messages.ts";
 import type { CallAttempt, OvertakenCall } from "./saved-calls.ts";
 
 interface UnsavedAnswer {
   readonly position: number;
   readonly call: CallAttempt;
-  /** Null if the result is larger than `MAX_RESULT_BYTES`. */
+  /** Null if the result is larger than `MAX_OVERTAKEN_BYTES`. */
   readonly answer: ActorAnswer | null;
 }
 
@@ -26,19 +26,14 @@ interface UnsavedAnswer {
  * The largest result that is saved for an `OvertakenCall`. If the result is larger, a repetition runs the method again,
  * but can't change anything.
  */
-const MAX_RESULT_BYTES = 1_024;
+export const MAX_OVERTAKEN_BYTES = 1_024;
 const MAX_MESSAGE_LENGTH = 200;
-/**
- * The maximum number of unsaved answers that `#sweep` keeps for one user with a limited secret. A malicious user might
- * never acknowledge an answer.
- */
-const MAX_ACCOUNT_UNSAVED = 16 * SEQUENCE_WINDOW;
 const NONE: readonly OvertakenCall[] = [];
 
 /** An unbroken series of calls from one caller that one awake actor has accepted. */
 export class AcceptedCalls {
   readonly actor: symbol;
-  readonly account: string | null;
+  readonly user: string | null;
   /** The number of calls in this series that have no answer yet. */
   open = 0;
   /**
@@ -51,9 +46,9 @@ export class AcceptedCalls {
   /** The calls up to this position have run. */
   #ranPosition = 0;
 
-  constructor(actor: symbol, account: string | null) {
+  constructor(actor: symbol, user: string | null) {
     this.actor = actor;
-    this.account = account;
+    this.user = user;
   }
 
   get unsavedCount(): number {
@@ -88,7 +83,7 @@ export class AcceptedCalls {
   }
 
   #addUnsaved(call: ActorCall, answer: ActorAnswer): void {
-    const isLarge = answer.type === "done" && answer.result.byteLength > MAX_RESULT_BYTES;
+    const isLarge = answer.type === "done" && answer.result.byteLength > MAX_OVERTAKEN_BYTES;
     const position = call.place?.[0] ?? 0;
     const count = this.#unsaved.push({
       position,
@@ -121,7 +116,7 @@ export class CallOrder {
   accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
     this.#sweep();
     const after = call.place?.[2] ?? null;
-    const accepted = after === null ? new AcceptedCalls(actor, call.account) : this.#accepted.get(after);
+    const accepted = after === null ? new AcceptedCalls(actor, call.user) : this.#accepted.get(after);
     if (accepted?.actor !== actor || accepted.isBroken) return null;
     if (after !== null) this.#accepted.delete(after);
     this.#accepted.set(idOf(call), accepted);
@@ -136,19 +131,18 @@ export class CallOrder {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#sweptMs < REPEAT_MS) return;
     this.#sweptMs = nowMs;
-    const unsaved = new Shares();
+    // A malicious user might never acknowledge an answer.
+    const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedAnswers);
     for (const [id, accepted] of this.#accepted) {
-      const { account } = accepted;
-      unsaved.add(account, accepted.unsavedCount);
-      const isOverShare = account !== null && unsaved.usedBy(account) > MAX_ACCOUNT_UNSAVED;
-      if (isOverShare || (accepted.isIdle && accepted.open === 0)) this.#accepted.delete(id);
+      if (!unsaved.hasRoom(accepted.user) || (accepted.isIdle && accepted.open === 0)) this.#accepted.delete(id);
+      else unsaved.add(accepted.user, accepted.unsavedCount);
       accepted.isIdle = true;
     }
   }
 }
 
 function withSmallError(answer: ActorAnswer): ActorAnswer {
-  if (answer.type !== "failed" || encodeValue(answer).byteLength <= MAX_RESULT_BYTES) return answer;
+  if (answer.type !== "failed" || encodeValue(answer).byteLength <= MAX_OVERTAKEN_BYTES) return answer;
   const [code = "", message = ""] = [answer.error.code, answer.error.message].map((text) =>
     shorten(text, MAX_MESSAGE_LENGTH),
   );

@@ -48,9 +48,9 @@ export class CallingMethod {
   constructor(call: ActorCall, sinceMs: number | null, getLostSignal: () => AbortSignal) {
     this.call = call;
     this.chain = [...call.chain, idOf(call)];
-    // A user with a limited secret can send any number as `attempt`, so it is reduced to 1 for a first attempt, or 2
+    // A user with an access token can send any number as `attempt`, so it is reduced to 1 for a first attempt, or 2
     // for any other.
-    this.attempt = call.account === null || call.attempt === 1 ? call.attempt : 2;
+    this.attempt = call.user === null || call.attempt === 1 ? call.attempt : 2;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
     this.root = call.root;

@@ -24,6 +24,7 @@ import {
   type CallMessage,
   DEFAULT_TIMEOUT_MS,
   errorOfAnswer,
+  FROM_THIS_PROCESS,
   idOf,
   isAnswerMessage,
   MAX_REPEAT_MS,
@@ -242,7 +243,7 @@ export class ActorCalls implements CallOwner {
     if (isLocal) {
       call.sent++;
       this.#markReceived(call, token);
-      const request = { ...message, name, caller: environment.security?.caller ?? null, account: null };
+      const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
       void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
     } else void this.#sendToHost(call, owner, message);
   }
@@ -382,7 +383,7 @@ export class ActorCalls implements CallOwner {
     const local = getHost()?.id === host ? getHost()?.streams : null;
     const send = (request: StreamRequest): Promise<unknown> | undefined => {
       if (!local) return messenger.send({ type: "call", topic: name, id: host }, request);
-      return void local.read({ name, account: null }, request, (items) => void this.#readers.get(id)?.receive(items));
+      return void local.read({ name, user: null }, request, (items) => void this.#readers.get(id)?.receive(items));
     };
     const reader = new StreamReader({
       clock: environment.clock,

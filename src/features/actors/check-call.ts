@@ -34,9 +34,9 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
   }
 }
 
-function decodeArgs({ name, method, args, account }: ActorCall): readonly unknown[] {
+function decodeArgs({ name, method, args, user }: ActorCall): readonly unknown[] {
   try {
-    const decoded = account === null ? decodeUntrusted(args) : decodeFromUser(args);
+    const decoded = user === null ? decodeUntrusted(args) : decodeFromUser(args);
     if (Array.isArray(decoded) && decoded.length <= MAX_ARGS) return decoded;
     throw new TypeError(`the arguments must be a list of at most ${MAX_ARGS} values`);
   } catch (error) {

@@ -159,9 +159,9 @@ const probeSchema = v.object({
 });
 
 /** Returns null if a message is not a probe, or is from a user. */
-export function readProbe({ body, account }: Forwarded): Probe | null {
+export function readProbe({ body, user }: Forwarded): Probe | null {
   try {
-    return account === null ? v.parse(probeSchema, decodeFromUser(body), { abortEarly: true }) : null;
+    return user === null ? v.parse(probeSchema, decodeFromUser(body), { abortEarly: true }) : null;
   } catch {
     return null;
   }

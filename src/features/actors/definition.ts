@@ -154,8 +154,8 @@ export interface ActorContext<State = unknown> {
   /** The id of this actor, such as `lobby`. */
   readonly id: string;
   /**
-   * The subject of the caller's access token or secret, as the cluster has verified it. For a secret with limited
-   * rights and no subject, this is the secret's id. It is null for other secrets, and for scheduled and one-way calls.
+   * The subject of the caller's access token or secret, as the cluster has verified it. For a token without a
+   * subject, this is the token's id. It is null for a secret without a subject, and for scheduled and one-way calls.
    * If another actor calls, the caller is the process that runs that actor.
    */
   readonly caller: string | null;

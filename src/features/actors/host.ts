@@ -175,7 +175,9 @@ class Membership {
     this.#order = new CallOrder(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
-    this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call).then(this.#markLost));
+    this.#remoteCalls = new RemoteCalls(options.environment, (call) =>
+      this.#attempts.handle(call).then(this.#markLost),
+    );
     const wake = (name: string): AwakeActor | null => {
       const slot = this.#slots.findOpen(name);
       return slot && this.#wake(name, slot);
@@ -276,7 +278,7 @@ class Membership {
   }
 
   async #receive(forwarded: Forwarded): Promise<void> {
-    const { name, caller, account, secretIds, replyTo } = forwarded;
+    const { name, caller, user, secretIds, replyTo } = forwarded;
     const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
       this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
     if (name === null) return void send(this.#status).catch(() => {});
@@ -285,15 +287,15 @@ class Membership {
     if (request !== null) return this.streams.read(forwarded, request, send);
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
     const receivedAtMs = this.#options.environment.clock.nowMs();
-    const call = { ...message, name, caller, account, secretIds, receivedAtMs };
+    const call = { ...message, name, caller, user, secretIds, receivedAtMs, usage: null };
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
     void this.#revocations.refresh(call);
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
-    await this.#slots.keepUntil(name, this.#answer(call, forwarded.body.byteLength, reply));
+    await this.#slots.keepUntil(name, this.#answer(call, forwarded, reply));
   }
 
-  async #answer(call: ActorCall, bytes: number, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
-    const answer = await this.#remoteCalls.handle(call, bytes);
+  async #answer(call: ActorCall, forwarded: Forwarded, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
+    const answer = await this.#remoteCalls.handle(call, forwarded);
     try {
       if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
     } catch (error) {

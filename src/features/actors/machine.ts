@@ -10,8 +10,7 @@
 
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import type { Access } from "../../platform/security/rights.ts";
-import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
+import { ACTORS } from "../../transport/protocol/topics.ts";
 import { full } from "../shared/checks.ts";
 import { ACTOR_ARGS, MAX_TYPES } from "./arguments.ts";
 import { type ActorChange, applyChange, sizeOfActor } from "./changes.ts";
@@ -25,7 +24,6 @@ import {
   updateActor,
 } from "./due-actors.ts";
 import {
-  accountOf,
   type CallAttempt,
   type CallStatus,
   forgetOldCalls,
@@ -33,7 +31,6 @@ import {
   keepCall,
   newGeneration,
   type OvertakenCall,
-  rootAccountOf,
   saveCall,
   saveDeletion,
   saveOvertaken,
@@ -79,11 +76,6 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly actor: ActorChange | null;
   /** The time of day at the host. The delay of a new scheduled call is its `atMs` minus this time. */
   readonly timeMs: number;
-  /**
-   * The user with a limited secret whose calls have made the changes, or null. The growth of the state counts toward
-   * that user's share of the quota.
-   */
-  readonly account: string | null;
   /** The ids by which the secrets of these calls can be revoked. The save is rejected if one of the ids is revoked. */
   readonly secretIds?: readonly string[] | undefined;
   /** The calls that have made the changes, with their encoded results. */
@@ -108,13 +100,6 @@ interface CallRequest extends Pick<SaveRequest, "name"> {
 const MAX_HOSTS = 1_000;
 const MAX_PAGE_SIZE = 1_000;
 
-/**
- * A client that has a right to at least one actor of a type may ask which processes run the type, by a name such as
- * `room/`.
- */
-const placementAccess = (name: string): Access =>
-  /^[^/]+\/$/.test(name) ? { verb: ["read", "write", "host"], touches: "any" } : HOSTING;
-
 /** The state machine of `client.actor`. */
 export const actors = defineMachine({
   name: ACTORS,
@@ -134,28 +119,6 @@ export const actors = defineMachine({
     setAside: new Map(),
   }),
   key: "name",
-  access: {
-    join: HOSTING,
-    release: HOSTING,
-    save: HOSTING,
-    keepCall: HOSTING,
-    closeCall: HOSTING,
-    load: HOSTING,
-    status: HOSTING,
-    revokedSecrets: HOSTING,
-    sentCounts: HOSTING,
-    takeCalls: HOSTING,
-    returnCalls: HOSTING,
-    resumeSetAside: HOSTING,
-    setAside: HOSTING,
-    hosts: HOSTING,
-    counts: HOSTING,
-    generation: { verb: ["write", "host"] },
-    list: { verb: "read", touches: "prefix" },
-    placement: placementAccess,
-    changes: placementAccess,
-  },
-  partOf: findActor,
   shareOf({ types, young, old, sentCalls }, actor) {
     const [name] = splitName(actor);
     const maps = [types, young.calls, young.deleted, old.calls, old.deleted, sentCalls];
@@ -230,8 +193,7 @@ export const actors = defineMachine({
      * changes nothing.
      */
     forgetCalls(state, _: undefined, context): void {
-      context.chargeTo(null); // The timer works for all accounts, so the account that has set it is not charged.
-      forgetOldCalls(state, context);
+      forgetOldCalls(state, context.elapsedMs);
       const hasCalls = [state.young, state.old].some(
         ({ calls, deleted, kept }) => calls.size + deleted.size + kept.size > 0,
       );
@@ -251,7 +213,6 @@ export const actors = defineMachine({
       if (present === undefined || slot === undefined || owned.owner === null || owned.token !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
-      context.chargeTo(request.account);
       makeRoomForCalls(state, context);
       const before = slot.actors.get(id);
       // If no earlier save is known, any revision is accepted, because a destroyed actor can stay awake for longer than
@@ -266,11 +227,11 @@ export const actors = defineMachine({
         throw new Rejection("REVOKED", undefined, `The secret of a call of "${name}" is revoked.`);
       }
       const actor = request.actor && applyChange(name, before, request.actor);
-      for (const call of request.overtaken ?? []) saveOvertaken(state, name, call, context);
+      for (const call of request.overtaken ?? []) saveOvertaken(state, name, call);
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
-        saveCall(state, name, call, result, context);
+        saveCall(state, name, call, result);
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
@@ -280,7 +241,7 @@ export const actors = defineMachine({
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         slot.actors.delete(id);
-        saveDeletion(state, name, save, context);
+        saveDeletion(state, name, save);
       } else slot.actors.set(id, toSaved(actor, save));
       for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
       if (actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
@@ -324,7 +285,6 @@ export const actors = defineMachine({
      */
     keepCall(state, { name, call }: CallRequest, context): void {
       context.useReserve();
-      context.chargeTo(rootAccountOf(call));
       makeRoomForCalls(state, context);
       keepCall(state, name, call);
     },
@@ -335,10 +295,9 @@ export const actors = defineMachine({
      */
     closeCall(state, { name, call }: CallRequest, context): CallStatus {
       context.useReserve();
-      context.chargeTo(accountOf(call.lane));
       makeRoomForCalls(state, context);
       const status = statusOf(state, name, call);
-      if (status.type === "new") saveCall(state, name, call, null, context);
+      if (status.type === "new") saveCall(state, name, call, null);
       return status;
     },
   },
@@ -447,7 +406,7 @@ const forgetCallsLater = (context: CommandContext<never>): void =>
  * call does.
  */
 function makeRoomForCalls(state: State, context: CommandContext<never>): void {
-  forgetOldCalls(state, context);
+  forgetOldCalls(state, context.elapsedMs);
   if (state.young.calls.size + state.young.kept.size === 0) forgetCallsLater(context);
 }
 

@@ -11,7 +11,6 @@ import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import type { TimeShare } from "../../platform/security/shares.ts";
 import { formatStack } from "../../platform/stack.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
@@ -30,22 +29,30 @@ export interface Sending {
   cancel(reason: ConclaveError): void;
 }
 
-/**
- * A call as its host runs it. `account` identifies a *user*, which is a caller with a limited secret, such as an access
- * token. It is null for trusted callers.
- */
-export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
+/** A call as its host runs it. A *user* is a caller with an access token. All other callers are trusted. */
+export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "user" | "secretIds"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
-  /**
-   * Set only for a call from another process: the ids by which its secret can be revoked, and the time of its arrival.
-   */
-  readonly secretIds?: readonly string[];
-  readonly receivedAtMs?: number;
-  /** Measures the processor time that the host spends on this user's calls. Missing if `account` is null. */
-  readonly time?: Pick<TimeShare, "waitMs" | "charge">;
+  /** The time at which the call has arrived from another process. */
+  readonly receivedAtMs: number;
+  /** Null if `user` is null. */
+  readonly usage: CallUsage | null;
   /** True if a later call from the same caller has already taken effect. This call must then only read the state. */
   readonly isOvertaken?: boolean;
+}
+
+/** The fields of a call that no other process has sent. */
+export const FROM_THIS_PROCESS = { user: null, secretIds: [], receivedAtMs: 0, usage: null } as const;
+
+/** Counts the work of a host toward the limits of one user, see `remote-calls.ts`. */
+export interface CallUsage {
+  /** Whether another method may start for the user. */
+  readonly canStart: boolean;
+  /** The time until the host works for the user again; 0 or less if the user need not wait. */
+  readonly waitMs: number;
+  addTime(workMs: number): void;
+  /** Adds the time that it takes to encode or send this many bytes. */
+  addBytes(bytes: number): void;
 }
 
 /**
@@ -113,7 +120,7 @@ export const MOVED: ActorAnswer = { type: "moved" };
 export interface FailedCall {
   /** Whether the error is a `Rejection`. Otherwise it is a `ConclaveError`. */
   readonly isRejection: boolean;
-  /** Whether every caller may see the message. Otherwise callers with limited secrets get only the code. */
+  /** Whether every caller may see the message. Otherwise users get only the code. */
   readonly isPublic: boolean;
   readonly code: string;
   readonly message: string;

@@ -20,7 +20,7 @@ export interface RunOwner {
   getLostSignal(): AbortSignal;
 }
 
-/** The `timeoutMs` of a user with a limited secret extends the default deadline of a method to at most this time. */
+/** The `timeoutMs` of a user with an access token extends the default deadline of a method to at most this time. */
 const MAX_USER_RUN_MS = 300_000;
 
 /**
@@ -53,7 +53,7 @@ export class MethodRun extends CallingMethod {
     super(call, sinceMs, owner.getLostSignal);
     this.#owner = owner;
     this.#expiresAtMs = expiresAtMs;
-    const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
+    const requestedMs = call.user === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
     this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
     this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
   }
@@ -124,7 +124,7 @@ export class MethodRun extends CallingMethod {
    */
   cancel(hasTimedOut = false): void {
     this.#expiresAtMs = Number.POSITIVE_INFINITY;
-    if (this.#hasEnded || (this.hasCalled && (hasTimedOut || this.call.account !== null))) return;
+    if (this.#hasEnded || (this.hasCalled && (hasTimedOut || this.call.user !== null))) return;
     this.#abort(
       new ConclaveError("ABORTED", "The caller has cancelled the call or timed out."),
       givenUpError(this.call),

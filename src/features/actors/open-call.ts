@@ -9,11 +9,14 @@ import { abortedError } from "../../client/errors.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
-import { type ActorCall, idOf } from "./messages.ts";
+import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
 
 /** The fields that all attempts of a call share. */
-type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place">;
+type CallFields = Omit<
+  ActorCall,
+  "caller" | keyof typeof FROM_THIS_PROCESS | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place"
+>;
 
 /** A call in its sequence: see `sequences.ts`. */
 export interface SequenceLink {

@@ -1,34 +1,39 @@
 /**
  * The calls that a host, which is a process that runs actors, gets from other processes. The host trusts only the
- * fields that the leader has added, such as the account. A caller with an account, which is a user with a limited
- * secret, has its own lanes and a limited share of the host. It does not get the messages of internal errors.
+ * fields that the leader has added, such as `user`. A user, who is a caller with an access token, has separate lanes,
+ * is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
  */
 
 import * as v from "valibot";
 import { decodeFromUser } from "../../platform/codec/value-codec.ts";
 import { ERROR_CODES, isErrorCode } from "../../platform/errors.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
-import { TimeShare } from "../../platform/security/shares.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/warning.ts";
+import { NOT_FOR_TOKENS } from "../../platform/security/rights.ts";
+import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, text } from "../shared/arguments.ts";
 import { CALLING_TIMER } from "./arguments.ts";
-import { type ActorAnswer, type ActorCall, type CallMessage, failed, InvalidCall, idOf, MOVED } from "./messages.ts";
+import { MAX_OVERTAKEN_BYTES } from "./call-order.ts";
+import {
+  type ActorAnswer,
+  type ActorCall,
+  type CallMessage,
+  type CallUsage,
+  failed,
+  InvalidCall,
+  idOf,
+  MOVED,
+} from "./messages.ts";
 import { GENERATION_MS, laneOf } from "./saved-calls.ts";
+import { splitName } from "./state.ts";
 
 /** The longest chain of calls from actor to actor. */
 const MAX_CHAIN = 1_000;
-/** The maximum number and total bytes of the calls from one account that run or wait on a host. */
-const MAX_OPEN_CALLS = 256;
-const MAX_OPEN_BYTES = 8 * 1024 * 1024;
-/**
- * The maximum memory that the calls from one account can occupy within `WINDOW_MS`: with their results, and by waking
- * actors.
- */
-const MAX_KEPT_BYTES = 16 * 1024 * 1024;
-const WINDOW_MS = GENERATION_MS / 2;
-const LANE_BYTES = 1_024;
-const ACTOR_BYTES = 2_048;
+const PERIOD_MS = GENERATION_MS / 2;
+/** The approximate memory of a saved call, without its lane and its result. */
+const SAVED_CALL_BYTES = 300;
 
 export const callSchema = v.object({
   kind: v.picklist(["call", "cancel", "abort"]),
@@ -57,113 +62,134 @@ export function readCall({ body }: Forwarded): CallMessage | null {
   }
 }
 
-/** The memory and time that the calls of one account have used in the present period of `WINDOW_MS`. */
-interface Kept {
-  bytes: number;
-  /** The size of the most recent result of each lane. */
-  readonly lanes: Map<string, number>;
-  readonly actors: Set<string>;
-  readonly time: TimeShare;
+/** Counts what the calls of users leave in memory within one `PERIOD_MS`: awake actors, and saved results. */
+class Period {
+  readonly endMs: number;
+  readonly #actors = new TokenLimit(TOKEN_LIMITS.actors);
+  readonly #resultBytes: TokenLimit;
+  readonly #names = new Set<string>();
+  /** The size of the largest result in each lane of each type. The cluster keeps one result for each. */
+  readonly #lanes = new Map<string, number>();
+
+  constructor(endMs: number, quotaBytes: number) {
+    this.endMs = endMs;
+    this.#resultBytes = new TokenLimit(TOKEN_LIMITS.resultBytes(quotaBytes));
+  }
+
+  hasRoom(user: string, factor = 1): boolean {
+    return this.#actors.hasRoom(user, factor) && this.#resultBytes.hasRoom(user, factor);
+  }
+
+  addActor({ user, name }: ActorCall): void {
+    if (!this.#names.has(name)) this.#actors.add(user, 1);
+    this.#names.add(name);
+  }
+
+  addAnswer({ user, name, lane }: ActorCall, answer: ActorAnswer): void {
+    if (answer.type !== "done" && answer.type !== "failed") return;
+    // An answer that is not saved now can be saved with a later call, see `call-order.ts`.
+    const maxBytes = answer.type === "done" && answer.isSaved ? Number.POSITIVE_INFINITY : MAX_OVERTAKEN_BYTES;
+    const resultBytes = answer.type === "done" ? Math.min(answer.result.byteLength, maxBytes) : maxBytes;
+    const key = `${splitName(name)[0]}/${lane}`;
+    const before = this.#lanes.get(key) ?? 0;
+    const bytes = Math.max(before, SAVED_CALL_BYTES + 2 * lane.length + resultBytes);
+    this.#resultBytes.add(user, bytes - before);
+    this.#lanes.set(key, bytes);
+  }
 }
 
 export class RemoteCalls {
-  readonly #clock: Clock;
+  readonly #environment: ClientEnvironment;
   readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
-  readonly #open = new Map<string, { count: number; bytes: number }>();
+  readonly #calls = new TokenLimit(TOKEN_LIMITS.calls);
+  readonly #callBytes = new TokenLimit(TOKEN_LIMITS.callBytes);
+  readonly #rate: TokenRate;
   /**
    * The open attempts of each call, by its id. They are counted together, because the host keeps a call's first attempt
    * in memory even after a later attempt has arrived.
    */
   readonly #attempts = new Map<string, { count: number; bytes: number }>();
-  readonly #kept = new Map<string, Kept>();
-  #windowStartMs = 0;
+  #period = new Period(Number.NEGATIVE_INFINITY, 0);
 
   /** @param run never rejects */
-  constructor(clock: Clock, run: (call: ActorCall) => Promise<ActorAnswer>) {
-    this.#clock = clock;
+  constructor(environment: ClientEnvironment, run: (call: ActorCall) => Promise<ActorAnswer>) {
+    this.#environment = environment;
     this.#run = run;
+    this.#rate = new TokenRate(environment.clock);
   }
 
-  /** Never rejects. @param messageBytes the size of the message with the call */
-  async handle(call: ActorCall, messageBytes: number): Promise<ActorAnswer> {
-    const { account, name } = call;
-    if (account === null) return this.#run(call);
-    if (call.kind === "abort") return failed(new InvalidCall("FORBIDDEN", "Aborting methods needs the verb `host`."));
-    const lane = laneOf(account, call.lane);
-    const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
-    const kept = this.#keptBy(account);
-    // A user above their share gets `MOVED`, and tries again. An error would wrongly say that the call's earlier
-    // attempts have changed nothing. Cancelling has twice the limit, so that it still works when the share is full.
-    const share = call.kind === "cancel" ? 2 : 1;
-    const used = Math.max(open.count / MAX_OPEN_CALLS, open.bytes / MAX_OPEN_BYTES, kept.bytes / MAX_KEPT_BYTES);
-    if (used >= share) return MOVED;
-    if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
-    kept.actors.add(name);
-    // The `chain` and `timer` that a user sends are ignored, because only calls from methods have them. Each call from
-    // a user gets a `root`, like a call with a long timeout, because its method might run for longer than the user
-    // waits.
-    const root = idOf({ lane, number: call.number });
-    const place =
-      call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(account, call.place[2])] as const);
-    const release = this.#addAttempt(account, root, messageBytes);
-    const answer = await this.#run({ ...call, lane, root, place, chain: [], timer: null, time: this.#timeOf(account) });
+  /** Never rejects. */
+  async handle(sent: ActorCall, { body, quotaBytes }: Forwarded): Promise<ActorAnswer> {
+    const { user } = sent;
+    if (user === null) return this.#run(sent);
+    if (sent.kind === "abort") return failed(new InvalidCall("FORBIDDEN", NOT_FOR_TOKENS));
+    const nowMs = this.#environment.clock.nowMs();
+    if (nowMs >= this.#period.endMs) this.#period = new Period(nowMs + PERIOD_MS, quotaBytes);
+    // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
+    // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
+    if (!this.#hasRoom(user, sent.kind === "cancel" ? 2 : 1)) return MOVED;
+    const call = { ...withoutClaims(sent, user), usage: this.#usageOf(user) };
+    this.#period.addActor(call);
+    const release = this.#addAttempt(call, body.byteLength);
+    const answer = await this.#run(call);
     release();
-    const bytes = LANE_BYTES + (answer.type === "done" && answer.isSaved ? answer.result.byteLength : 0);
-    kept.bytes += bytes - (kept.lanes.get(lane) ?? 0);
-    kept.lanes.set(lane, bytes);
+    this.#period.addAnswer(call, answer);
     return withoutInternals(answer, call);
   }
 
+  #hasRoom(user: string, factor: number): boolean {
+    if (this.#period.hasRoom(user, factor))
+      return this.#calls.hasRoom(user, factor) && this.#callBytes.hasRoom(user, factor);
+    (this.#environment.warn ?? warn)(
+      "token-limits",
+      `The calls of user "${user}" wait for up to a minute, because this user, or all users together, have called too ` +
+        "many actors or saved too many results. Return less from methods that change the state, or raise `quotaBytes`.",
+    );
+    return false;
+  }
+
   /** Counts an attempt until the returned function is called. A call has the size of its largest attempt. */
-  #addAttempt(account: string, id: string, bytes: number): () => void {
+  #addAttempt(call: ActorCall, bytes: number): () => void {
+    const id = idOf(call);
     const attempts = this.#attempts.get(id) ?? { count: 0, bytes: 0 };
     this.#attempts.set(id, attempts);
     const growth = Math.max(0, bytes - attempts.bytes);
     attempts.count++;
     attempts.bytes += growth;
-    this.#addOpen(account, 1, growth);
+    this.#calls.add(call.user, 1);
+    this.#callBytes.add(call.user, growth);
     return () => {
-      const isLast = --attempts.count === 0;
-      if (isLast) this.#attempts.delete(id);
-      this.#addOpen(account, -1, isLast ? -attempts.bytes : 0);
+      this.#calls.add(call.user, -1);
+      if (--attempts.count > 0) return;
+      this.#attempts.delete(id);
+      this.#callBytes.add(call.user, -attempts.bytes);
     };
   }
 
-  /**
-   * Returns an object that always uses the account's time share of the present period of `WINDOW_MS`, because a stream
-   * can outlast the period in which it began.
-   */
-  #timeOf(account: string): NonNullable<ActorCall["time"]> {
-    const getShare = (): TimeShare => this.#keptBy(account).time;
+  #usageOf(user: string): CallUsage {
+    const rate = this.#rate;
+    const hasRoom = (): boolean => this.#period.hasRoom(user);
     return {
-      charge: (workMs) => getShare().charge(workMs),
-      get waitMs() {
-        return getShare().waitMs;
+      get canStart() {
+        return rate.waitMs(user) <= 0 && hasRoom();
       },
+      get waitMs() {
+        return rate.waitMs(user);
+      },
+      addTime: (workMs) => rate.add(user, workMs),
+      addBytes: (bytes) => rate.add(user, bytes / HANDLED_BYTES_PER_MS),
     };
   }
+}
 
-  #addOpen(account: string, count: number, bytes: number): void {
-    const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
-    if (open.count + count === 0) this.#open.delete(account);
-    else this.#open.set(account, { count: open.count + count, bytes: open.bytes + bytes });
-  }
-
-  #keptBy(account: string): Kept {
-    const nowMs = this.#clock.nowMs();
-    if (nowMs - this.#windowStartMs >= WINDOW_MS) {
-      this.#windowStartMs = nowMs;
-      this.#kept.clear();
-    }
-    const kept = this.#kept.get(account) ?? {
-      bytes: 0,
-      lanes: new Map(),
-      actors: new Set(),
-      time: new TimeShare(this.#clock),
-    };
-    this.#kept.set(account, kept);
-    return kept;
-  }
+/**
+ * Replaces the fields that a user could forge. Only calls from methods have a `chain` or a `timer`. Each call from a
+ * user gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
+ */
+function withoutClaims(call: ActorCall, user: string): ActorCall {
+  const lane = laneOf(user, call.lane);
+  const place = call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(user, call.place[2])] as const);
+  return { ...call, lane, root: idOf({ lane, number: call.number }), place, chain: [], timer: null };
 }
 
 export function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {

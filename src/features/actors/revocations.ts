@@ -49,18 +49,18 @@ export class Revocations {
   /** Returns false if the secret of a call is revoked. The next item of its stream has to `wait` again. */
   check(call: ActorCall): boolean {
     this.#waited.delete(call);
-    return call.secretIds?.some((id) => this.#ids.has(id)) !== true;
+    return !call.secretIds.some((id) => this.#ids.has(id));
   }
 
   /**
    * Reads the revoked secrets from the cluster. Returns null instead if the secret of the call was checked a moment
    * ago.
    */
-  refresh({ secretIds, account, receivedAtMs = 0 }: ActorCall): Promise<void> | null {
-    if (!secretIds?.length) return null;
-    // For a trusted caller, whose `account` is null, the leader's check on arrival counts too, so that a call that
+  refresh({ secretIds, user, receivedAtMs }: ActorCall): Promise<void> | null {
+    if (secretIds.length === 0) return null;
+    // For a trusted caller, whose `user` is null, the leader's check on arrival counts too, so that a call that
     // starts at once needs no query.
-    const checkedAtMs = account === null ? Math.max(this.#readAtMs, receivedAtMs) : this.#readAtMs;
+    const checkedAtMs = user === null ? Math.max(this.#readAtMs, receivedAtMs) : this.#readAtMs;
     if (this.#options.environment.clock.nowMs() - checkedAtMs < VALID_MS) return null;
     this.#reading ??= this.#read();
     return this.#reading;

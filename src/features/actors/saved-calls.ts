@@ -11,16 +11,11 @@
  * The method of a scheduled or one-way call can run again at any later time. So the calls that it makes are stored in
  * `timerCalls`, and enter a generation only when it can no longer run again.
  *
- * A *long call* has a long timeout, or comes from a user with a limited secret. It stays valid after its generation is
+ * A *long call* has a long timeout, or comes from a user with an access token. It stays valid after its generation is
  * deleted, as long as its host reports in each generation that it is still open. The calls that its method has made are
  * kept too, because the method repeats them if it runs again.
- *
- * The calls and deletions of such a user, called an *account* here, count for that user's share of the quota until
- * their generation is forgotten.
  */
 
-import { sizeOf, sizeOfKey } from "../../machine/size.ts";
-import type { CommandContext } from "../../machine/typed/definition.ts";
 import {
   type CallGeneration,
   findActor,
@@ -86,29 +81,21 @@ export const newGeneration = (sinceMs: number): CallGeneration => ({
 });
 
 /** Begins a new generation and deletes the older one, if the younger one is old enough. */
-export function forgetOldCalls(state: State, context: CommandContext<never>): void {
-  const nowMs = context.elapsedMs;
+export function forgetOldCalls(state: State, nowMs: number): void {
   if (nowMs - state.young.sinceMs < GENERATION_MS) return;
-  // The first two generations have the same start, and therefore the same `groupOf` for the quota. The older one is
-  // empty, so nothing is cleared for it.
-  if (state.old.sinceMs !== state.young.sinceMs) context.clearCharges(groupOf(state.old));
-  for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1), context);
+  for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1));
   state.old = state.young;
   state.young = newGeneration(nowMs);
 }
 
-/**
- * Copies the calls that a long call has made into the young generation. They count for the account of the long call,
- * because a user could otherwise keep one call open forever, and pile up calls behind it for free.
- */
-function moveToYoung({ old, young }: State, root: string, context: CommandContext<never>): void {
+/** Copies the calls that a long call has made into the young generation. */
+function moveToYoung({ old, young }: State, root: string): void {
   for (const key of old.byRoot.get(root) ?? []) {
     const [type, lane] = splitName(key);
     const saved = old.calls.get(type)?.get(lane);
     if (saved === undefined) continue;
     setIn(young.calls, type, lane, { ...saved });
     addToRoot(young, root, key);
-    context.charge(groupOf(young), accountOf(root), sizeOfLane(lane, saved));
   }
 }
 
@@ -142,16 +129,11 @@ function findLast(state: State, name: string, { lane, timer }: CallAttempt): Sav
 }
 
 /** Saves the answer of an overtaken call, unless its lane already has a result for that call, or has a later call. */
-export function saveOvertaken(
-  state: State,
-  name: string,
-  [call, answer]: OvertakenCall,
-  context: CommandContext<never>,
-): void {
+export function saveOvertaken(state: State, name: string, [call, answer]: OvertakenCall): void {
   const last = findLast(state, name, call);
   if (last !== undefined && last.number > call.number) return;
   if (last?.number === call.number && (last.result !== null || last.failures > (call.timer?.failures ?? 0))) return;
-  saveCall(state, name, call, null, context, answer);
+  saveCall(state, name, call, null, answer);
 }
 
 /** @param name the actor that is called */
@@ -178,7 +160,6 @@ export function saveCall(
   name: string,
   call: CallAttempt,
   result: Uint8Array | null,
-  context: CommandContext<never>,
   answer?: Uint8Array,
 ): void {
   const { lane, number, attempt, timer } = call;
@@ -186,7 +167,6 @@ export function saveCall(
   const saved = { number, failures: timer?.failures ?? 0, attempt, result, ...(answer !== undefined && { answer }) };
   if (timer !== null && isScheduled(state, timer)) setIn(state.timerCalls, timer.id, `${type}/${lane}`, saved);
   else {
-    chargeLane(state, type, lane, saved, context);
     state.old.calls.get(type)?.delete(lane);
     setIn(state.young.calls, type, lane, saved);
     if (call.root !== undefined && !isRoot(call)) addToRoot(state.young, call.root, `${type}/${lane}`);
@@ -194,43 +174,19 @@ export function saveCall(
 }
 
 /** Remembers the final save of an actor that is deleted. */
-export function saveDeletion({ young }: State, name: string, save: LastSave, context: CommandContext<never>): void {
+export function saveDeletion({ young }: State, name: string, save: LastSave): void {
   const [type, id] = splitName(name);
-  if (young.deleted.get(type)?.has(id) !== true) {
-    context.charge(groupOf(young), context.account, sizeOfKey(id) + sizeOf(save));
-  }
   setIn(young.deleted, type, id, save);
 }
 
 /**
- * Puts the account in front of a lane, so that a user can't use the lanes of other callers. The lanes of trusted
+ * Puts the subject in front of a lane, so that a user can't use the lanes of other callers. The lanes of trusted
  * callers never begin with digits and a colon.
  */
-export const laneOf = (account: string, lane: string): string => `${account.length}:${account}${lane}`;
+export const laneOf = (user: string, lane: string): string => `${user.length}:${user}${lane}`;
 
-/** Returns the account whose lane this is, or null. */
-export function accountOf(lane: string): string | null {
-  const [prefix, length] = /^(\d+):/.exec(lane) ?? [];
-  return prefix === undefined ? null : lane.slice(prefix.length, prefix.length + Number(length)) || null;
-}
-
-/** Returns the account that has made this call, directly or through other actors; null if no user has. */
-export const rootAccountOf = ({ root }: CallAttempt): string | null => (root === undefined ? null : accountOf(root));
-
-/** Charges the account of a lane for a saved call, and refunds the previous call in that lane. */
-function chargeLane(state: State, type: string, lane: string, saved: SavedCall, context: CommandContext<never>): void {
-  const account = accountOf(lane);
-  if (account === null) return;
-  for (const generation of [state.old, state.young]) {
-    const last = generation.calls.get(type)?.get(lane);
-    if (last !== undefined) context.charge(groupOf(generation), account, -sizeOfLane(lane, last));
-  }
-  context.charge(groupOf(state.young), account, sizeOfLane(lane, saved));
-}
-
-const sizeOfLane = (lane: string, call: SavedCall): number => sizeOfKey(lane) + sizeOf({ ...call });
-
-const groupOf = ({ sinceMs }: CallGeneration): string => `calls ${sinceMs}`;
+/** Whether a user with an access token has made this call, directly or through other actors. */
+export const isCausedByUser = ({ root = "" }: CallAttempt): boolean => /^\d+:/.test(root);
 
 /** Moves the calls of a deleted timer to the young generation. */
 export function releaseTimerCalls(state: State, timer: string): void {

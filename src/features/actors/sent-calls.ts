@@ -6,11 +6,9 @@
  * method fails, a timer makes it due again. After too many failures it is set aside, because no method can cancel a
  * one-way call.
  *
- * A call counts in the quota for the sender's type and for the user, if any, whose call has made the sender save. A
- * flood of calls therefore stops the sender, and not the receiver.
+ * A call counts in the quota for the sender's type. A flood of calls therefore stops the sender, and not the receiver.
  */
 
-import { sizeOf, sizeOfKey } from "../../machine/size.ts";
 import { type CommandContext, Rejection } from "../../machine/typed/definition.ts";
 import { addDueCall, removeDueCalls } from "./due-actors.ts";
 import { releaseTimerCalls, setIn } from "./saved-calls.ts";
@@ -24,11 +22,8 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
   readonly repeatMs: number | null;
 }
 
-/** The approximate memory of a call's entries in `due` and `ready`, without its names. */
-const DUE_BYTES = 200;
 /** A one-way call is set aside after this many failures. The delays between them add up to about a day. */
 export const MAX_FAILURES = 36;
-const CHARGES = "sent calls";
 
 /** Stores one-way calls, and makes them due for their receivers. */
 export function addSentCalls(
@@ -38,15 +33,11 @@ export function addSentCalls(
   context: CommandContext<DueNotice>,
 ): void {
   const [type] = splitName(sender);
-  let bytes = 0;
   for (const [name, method, args] of calls) {
     const id = `${type}/${context.fencingToken()}`;
-    const call = { name, method, args, failures: 0, account: context.account };
-    setIn(state.sentCalls, type, id, call);
-    bytes += sizeOfCall(id, call);
+    setIn(state.sentCalls, type, id, { name, method, args, failures: 0 });
     addDueCall(state, { name, id, failures: 0 }, context);
   }
-  context.charge(CHARGES, context.account, bytes);
 }
 
 /** Removes the calls that an actor has run, and repeats those that have failed. */
@@ -64,7 +55,7 @@ export function saveReceipts(
       throw new Rejection("REPEATED", undefined, `A call that was sent to "${name}" has run before.`);
     }
     if (repeatMs === null) {
-      removeCall(state, id, call, context);
+      removeCall(state, id);
       continue;
     }
     const next = { name, id, failures: failures + 1 };
@@ -77,14 +68,10 @@ export function saveReceipts(
   }
 }
 
-function removeCall(state: State, id: string, call: PendingCall, context: CommandContext<DueNotice>): void {
-  if (call.account !== null) context.charge(CHARGES, call.account, -sizeOfCall(id, { ...call }));
+function removeCall(state: State, id: string): void {
   const [type] = splitName(id);
   const calls = state.sentCalls.get(type);
   calls?.delete(id);
   if (calls?.size === 0) state.sentCalls.delete(type);
   releaseTimerCalls(state, id);
 }
-
-const sizeOfCall = (id: string, call: PendingCall): number =>
-  DUE_BYTES + 3 * sizeOfKey(id) + sizeOfKey(call.name) + sizeOf(call);

@@ -69,8 +69,6 @@ export type SentCall = readonly [name: string, method: string, args: Uint8Array]
 export interface PendingCall extends Pick<ActorTimer, "method" | "args" | "failures"> {
   /** The type and the id of the receiver. */
   readonly name: string;
-  /** The account of the user who has caused the call, and whose share of the quota it uses; null if no user has. */
-  readonly account: string | null;
 }
 
 /** Identifies the most recent save of an actor. */
@@ -223,8 +221,8 @@ export const MAX_STATE_BYTES = 1024 * 1024;
 /** The number of slots of each type. */
 export const SLOTS = 256;
 /**
- * The maximum number of actors that a host keeps when it releases a slot. One user can't reach this limit, because an
- * account has at most 320 open calls and streams on a host.
+ * The maximum number of actors that a host keeps when it releases a slot. One user can't reach this limit, because a
+ * subject has at most 320 open calls and streams on a host.
  */
 export const MAX_KEPT = 10_000;
 

@@ -54,9 +54,9 @@ export interface SetAsideCall {
 export interface ActorsStatus {
   /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
   list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
-  /** Returns the processes that run actors, with the actors that are awake. A limited secret needs the verb `host`. */
+  /** Returns the processes that run actors, with the actors that are awake. */
   status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
-  /** Yields the calls that are set aside, oldest first. A limited secret needs the verb `host`. */
+  /** Yields the calls that are set aside, oldest first. */
   listSetAside(options?: ReadOptions): AsyncGenerator<SetAsideCall, void, undefined>;
   /**
    * Runs a call that is set aside again. If it fails in the same way, it is set aside again. Returns false if no call
@@ -67,7 +67,7 @@ export interface ActorsStatus {
   remove(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled call is
-   * repeated later. A limited secret needs the verb `host`.
+   * repeated later.
    */
   abort<State, M>(definition: Actor<State, M>, id: string, options?: CallOptions): Promise<number>;
 }

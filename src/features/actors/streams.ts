@@ -7,7 +7,7 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { HANDLED_BYTES_PER_MS, Shares } from "../../platform/security/shares.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import type { Turns } from "../shared/turns.ts";
 import { encode } from "./call-context.ts";
@@ -29,10 +29,9 @@ export interface StreamsOptions {
 
 type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
-/** The maximum number of streams in one process: in total, and for one user with a limited secret. */
+/** The maximum number of streams in one process. */
 const MAX_STREAMS = 10_000;
-const MAX_ACCOUNT_STREAMS = 64;
-/** Toward `MAX_ACCOUNT_STREAMS`, a stream counts once more for each `ARGS_BYTES` of its arguments. */
+/** Toward `TOKEN_LIMITS.streams`, a stream counts once more for each `ARGS_BYTES` of its arguments. */
 const ARGS_BYTES = 128 * 1024;
 /** The largest encoded item. It has to fit into one message together with up to `WINDOW_BYTES` of other items. */
 const MAX_ITEM_BYTES = 512 * 1024;
@@ -43,7 +42,7 @@ export class Streams {
   readonly #options: StreamsOptions;
   /** The open streams, by the id of their call. */
   readonly #open = new Map<string, Stream>();
-  readonly #shares = new Shares();
+  readonly #ofUsers = new TokenLimit(TOKEN_LIMITS.streams);
 
   constructor(options: StreamsOptions) {
     this.#options = options;
@@ -55,10 +54,9 @@ export class Streams {
 
   /** @param onClose called when the caller has received all items, or is gone. @throws ConclaveError `BUSY` */
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
-    const { account, args } = run.call;
+    const { user, args } = run.call;
     const weight = 1 + Math.floor(args.byteLength / ARGS_BYTES);
-    const isShareUsed = account !== null && this.#shares.usedBy(account) + weight > MAX_ACCOUNT_STREAMS;
-    if (isShareUsed || this.#open.size >= MAX_STREAMS || this.#shares.roomOf(account, MAX_STREAMS) <= 0) {
+    if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasRoom(user)) {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
     const id = idOf(run.call);
@@ -66,16 +64,16 @@ export class Streams {
       if (this.#open.get(id) === stream) this.#open.delete(id);
       // The stream counts toward its user's limit until its method has ended, because the method might continue without
       // its reader.
-      void stream.produced.then(() => this.#shares.add(account, -weight));
+      void stream.produced.then(() => this.#ofUsers.add(user, -weight));
       onClose();
     });
     this.#open.set(id, stream);
-    this.#shares.add(account, weight);
+    this.#ofUsers.add(user, weight);
     return stream;
   }
 
-  read({ name, account }: Pick<Forwarded, "name" | "account">, request: StreamRequest, send: SendItems): void {
-    const stream = this.#open.get(account === null ? request.stream : laneOf(account, request.stream));
+  read({ name, user }: Pick<Forwarded, "name" | "user">, request: StreamRequest, send: SendItems): void {
+    const stream = this.#open.get(user === null ? request.stream : laneOf(user, request.stream));
     if (stream?.run.call.name === name && stream.read(request, send)) return;
     if (request.action === "close") return;
     // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
@@ -154,7 +152,7 @@ export class Stream {
     try {
       for (;;) {
         while (this.#isFull) await this.#waitForReader();
-        const waitMs = Math.max(run.call.time?.waitMs ?? 0, this.hasLeft ? 1 : 0);
+        const waitMs = Math.max(run.call.usage?.waitMs ?? 0, this.hasLeft ? 1 : 0);
         if (waitMs > 0) await run.waitFor(sleep(this.#clock, waitMs));
         if (!this.hasLeft) run.suspendDeadline();
         for (let delay = this.#waitToContinue(); delay !== null; delay = this.#waitToContinue())
@@ -200,7 +198,7 @@ export class Stream {
   /** Queues the end of the stream, with the method's result or error. */
   readonly end = (answer: ActorAnswer): void => {
     const { call } = this.run;
-    this.#end ??= call.account === null ? answer : withoutInternals(answer, call);
+    this.#end ??= call.user === null ? answer : withoutInternals(answer, call);
     this.#sendSoon();
   };
 
@@ -217,7 +215,7 @@ export class Stream {
     const freed = this.#sizes.splice(0, Math.max(0, Math.min(consumed, this.#received) - this.#consumed));
     this.#consumed += freed.length;
     for (const bytes of freed) this.#bytes -= bytes;
-    const canRepeat = action === "repeat" && (this.run.call.time?.waitMs ?? 0) <= 0;
+    const canRepeat = action === "repeat" && (this.run.call.usage?.waitMs ?? 0) <= 0;
     this.#sent = canRepeat ? this.#received : Math.max(this.#sent, this.#received);
     if (canRepeat) this.#sendSoon();
     if (freed.length > 0 || !this.#isFull) this.#onRead?.();
@@ -298,7 +296,7 @@ export class Stream {
     const items = this.#items.slice(start - this.#received);
     if (this.#reader === null || this.hasLeft || (items.length === 0 && this.#end === null)) return;
     this.#sent += items.length;
-    for (const { byteLength } of items) this.run.call.time?.charge(byteLength / HANDLED_BYTES_PER_MS);
+    for (const { byteLength } of items) this.run.call.usage?.addBytes(byteLength);
     this.#reader.send({ stream: this.#reader.id, start, items, end: this.#end })?.catch((error) => {
       if (hasCode(error, "TOO_LARGE")) this.#fail(failed(new InvalidCall(error.code, error.message)), []);
     });

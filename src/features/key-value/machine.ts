@@ -5,10 +5,9 @@ import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/mach
 import type { NamedMachine } from "../../machine/machines-snapshot.ts";
 import { OverQuota, type Quota, type Room } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
-import { decodeFromUser, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
-import { scopesOf } from "./access.ts";
 import {
   type Change,
   encodeChanges,
@@ -97,7 +96,6 @@ export interface Space extends SpaceKind {
 export class KeyValueMachine implements NamedMachine {
   readonly readsTargets = true;
   readonly version = 1;
-  readonly scopesOf = scopesOf;
   readonly #feedBounds: FeedBounds;
   readonly #space: Space;
   #state: KeyValueState;
@@ -330,13 +328,13 @@ export class KeyValueMachine implements NamedMachine {
    * quota's reserve. Otherwise a name that floods the space would take the room that the expiring keys of other names
    * free.
    */
-  #admit(growth: number, key: string, { quota, account }: ApplyContext, mayUseReserve?: boolean): void {
+  #admit(growth: number, key: string, { quota }: ApplyContext, mayUseReserve?: boolean): void {
     const { name: machine, isCache = false } = this.#space;
-    if (growth <= 0) return;
+    if (growth <= 0 || isCache) return; // A cache evicts entries instead.
     const { usage } = this.#state;
     const share = usage.shareOf(key);
     const usesReserve = mayUseReserve ?? (share !== null && share.bytes <= SMALL_NAME_BYTES);
-    quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve, account, isCache });
+    quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve });
   }
 
   /** @param more true if the next change is part of the same transaction */
@@ -344,12 +342,10 @@ export class KeyValueMachine implements NamedMachine {
     const { key, before, after } = replacement;
     if (before !== undefined && before.due !== after?.due) cancelExpiry(before, context);
     if (expiry === "lease") context.attachments.attach(key);
-    else if (typeof expiry === "number" && before?.due !== after?.due)
-      context.timers.set(key, expiry, { account: context.account });
+    else if (typeof expiry === "number" && before?.due !== after?.due) context.timers.set(key, expiry);
     if (after === undefined) this.#entries.delete(key);
     else this.#entries.set(key, after);
     this.#state.usage.record(replacement);
-    context.quota.record(this.#space.name, key, context.account, replacement.growth - replacement.expiryGrowth);
     this.#record(after === undefined ? { type: "delete", key, revision: this.#revision + 1 } : toPut(after), more);
   }
 
@@ -403,7 +399,7 @@ export class KeyValueMachine implements NamedMachine {
     };
     let result: unknown;
     try {
-      result = update(key, decodeFromUser(args), access);
+      result = update(key, decodeUntrusted(args), access);
     } catch (error) {
       if (error instanceof OverQuota) throw error;
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });

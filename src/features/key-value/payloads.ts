@@ -119,7 +119,7 @@ export function readInteger(reader: ByteReader, sign: number = reader.u8()): num
 const TARGET_BYTES = 5;
 
 /**
- * Returns the keys that a command reads or changes, or its prefix. They go into the header, where nodes check rights.
+ * Returns the keys that a command reads or changes, or its prefix. They go into the `Target` of the command.
  */
 export function keysOf(command: Command): string[] {
   if (command.op !== "transaction") return ["prefix" in command ? command.prefix : command.key];

@@ -1,8 +1,7 @@
 /**
  * Key spaces. The store that `client.get` and `client.put` use is the space with the name "". Each feature that is
  * built on keys has a space of its own: another instance of `KeyValueMachine`, with its own keys, revisions and history
- * of changes. Commands address a space by its name, as they address a machine, so rights apply to each space
- * separately.
+ * of changes. Commands address a space by its name, as they address a machine.
  */
 
 import type { Leases } from "../../client/leases.ts";
@@ -25,8 +24,7 @@ export interface SpaceClientOptions {
 }
 
 /**
- * Returns the prefix of the keys of a cache, job, rate limiter or service. It starts with the name, so that the rights
- * to the name apply to it.
+ * Returns the prefix of the keys of a cache, job, rate limiter or service.
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */

@@ -15,11 +15,6 @@ import { seededRandom } from "./seeded-random.ts";
 
 const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?", endsWithProcess: "boolean?" };
 
-/**
- * The prefix that distinguishes a group from a key in `Charges`. The names of features never contain this character.
- */
-const GROUP = "\0";
-
 interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
   readonly data: Uint8Array;
@@ -32,9 +27,6 @@ export function decodeDeferredCall(data: Uint8Array): { readonly command: string
 
 export class CommandEffects implements CommandContext {
   readonly caller: string | null;
-  /** The account that is charged for the growth of the state. */
-  account: string | null;
-  readonly secretIds: readonly string[] | undefined;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
   readonly traceparent: string | undefined;
   readonly index: number;
@@ -47,8 +39,6 @@ export class CommandEffects implements CommandContext {
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
   readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
-  /** The arguments of `Charges.record` for data that is not in `MachineOptions.partOf` of the command's key. */
-  readonly charges: (readonly [key: string, account: string | null, growth: number])[] = [];
   usesReserve = false;
   mayOverdraw = false;
   skipsQuota = false;
@@ -69,8 +59,6 @@ export class CommandEffects implements CommandContext {
     this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
     this.caller = context.caller;
-    this.account = context.account;
-    this.secretIds = context.secretIds;
     this.revokedSecrets = context.revokedSecrets;
     this.traceparent = context.traceparent;
     this.index = context.index;
@@ -133,18 +121,6 @@ export class CommandEffects implements CommandContext {
 
   skipQuota(): void {
     this.skipsQuota = true;
-  }
-
-  chargeTo(account: string | null): void {
-    this.account = account;
-  }
-
-  charge(group: string, account: string | null, growth: number): void {
-    if (account !== null) this.charges.push([GROUP + group, account, growth]);
-  }
-
-  clearCharges(group: string): void {
-    this.charges.push([GROUP + group, null, Number.NEGATIVE_INFINITY]);
   }
 
   attach(id: string, command: string, args?: unknown): void {

@@ -67,23 +67,10 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * ```
    */
   useReserve(): void;
-  /** @internal The account of the caller, if its secret is limited. */
-  readonly account: string | null;
-  /** @internal See `Principal.secretIds`. The commands of timers and attachments have none. */
-  readonly secretIds?: readonly string[] | undefined;
   /** @internal The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** @internal The W3C `traceparent` of the command, if it has one. */
   readonly traceparent?: string | undefined;
-  /** @internal Charges the growth of this command to this account, instead of the caller's account. */
-  chargeTo(account: string | null): void;
-  /**
-   * @internal Charges an account for data that is not in `partOf` of the command's key. Such data belongs to a named
-   * group instead. Does nothing if the account is null.
-   */
-  charge(group: string, account: string | null, growth: number): void;
-  /** @internal Refunds everything that `charge` has charged for a group, to all accounts. */
-  clearCharges(group: string): void;
   /**
    * @internal The maximum memory for a history of recent events in the state, such as finished jobs. It is less than
    * the reserve.
@@ -106,14 +93,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
 
 /** The third argument of every query. */
 export interface QueryContext {
-  /**
-   * The subject of the caller's access token or secret, as the cluster has verified it. For a secret with limited
-   * rights and no subject, this is the secret's id. It is null for other secrets, and for the commands of timers and
-   * leases.
-   */
+  /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
   readonly caller: string | null;
-  /** @internal The account of the caller, if its secret is limited. */
-  readonly account: string | null;
   /** @internal The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */

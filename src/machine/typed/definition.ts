@@ -8,14 +8,6 @@ import { brandClass } from "../../platform/brand.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import {
-  type Access,
-  type AccessRule,
-  KEY_VALUE_STORE,
-  METRICS,
-  SUBJECTS,
-  TOPICS,
-} from "../../platform/security/rights.ts";
 import type { CommandContext, QueryContext } from "./context.ts";
 
 export type { CommandContext, QueryContext };
@@ -60,9 +52,7 @@ export function defineMachine<
   if (!MACHINE_NAME.test(name)) {
     throw invalid(name, 'needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
   }
-  if ([KEY_VALUE_STORE, TOPICS, METRICS, SUBJECTS].includes(name)) {
-    throw invalid(name, "needs another name: this one has another meaning in the rights of secrets");
-  }
+  if (name === "keys") throw invalid(name, "needs another name, because metrics use this one for the key-value store");
   if (!Number.isInteger(version) || version < 1 || version > 2 ** 31) {
     throw invalid(name, "needs a whole number from 1 on as its version");
   }
@@ -82,7 +72,6 @@ export function defineMachine<
       throw invalid(name, `has "${method}" in "timerCommands", but no such command`);
   }
   if (key === "" || key === "__proto__") throw invalid(name, `can't use "${key}" as its key`);
-  checkAccess(options);
   if (options.upgrade !== undefined) {
     checkUpgrade(options, options.upgrade);
     checkKeptOptions(options, options.upgrade.from);
@@ -94,25 +83,6 @@ export function defineMachine<
 export const MACHINE_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
 /** Names that a command or query can't have, because they have another meaning on the result of `client.machine`. */
 const RESERVED_NAMES = ["changes", "then", "constructor", "__proto__"];
-
-const ACCESS_OPTIONS: OptionTypes<Omit<Access, "verb"> & { readonly verb: readonly string[] }> = {
-  verb: "string[]",
-  touches: ["key", "prefix", "everything", "any"],
-  name: "string?",
-};
-
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-function checkAccess({ name, commands, queries = {}, access = {} }: AnyMachine): void {
-  for (const [method, rule] of Object.entries(access)) {
-    if (method !== "changes" && !Object.hasOwn(commands, method) && !Object.hasOwn(queries, method)) {
-      throw invalid(name, `has "${method}" in "access", but no such command or query`);
-    }
-    if (typeof rule === "string" || typeof rule === "function") continue;
-    const verb = [rule?.verb ?? []].flat();
-    checkOptions(`access.${method}`, { ...rule, verb }, ACCESS_OPTIONS);
-    if (verb.length === 0) throw invalid(name, `needs a verb for "${method}" in "access"`);
-  }
-}
 
 /** @throws ConclaveError `INVALID_ARGUMENT` if programs of the previous version could no longer call the machine */
 function checkUpgrade({ name, version, key, commands, queries = {} }: AnyMachine, upgrade: Upgrade<unknown>): void {
@@ -147,7 +117,7 @@ function checkKeptOptions(next: AnyMachine, from: AnyMachine): void {
     if (!isKept || schema === undefined || Object.hasOwn(args, method)) continue;
     throw lost(`the schema of "${method}"`, `args: { ${method}: undefined }`);
   }
-  for (const option of ["access", "changes", "timerCommands"] as const) {
+  for (const option of ["changes", "timerCommands"] as const) {
     if (from[option] !== undefined && !Object.hasOwn(next, option)) throw lost(`"${option}"`, `${option}: undefined`);
   }
   for (const option of ["snapshot", "downgrade"] as const) {
@@ -188,23 +158,9 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   readonly args?: A;
   /**
-   * The name of the argument that says which part of the machine a call uses, such as `"room"`. `access` checks its
-   * value against the names in a user's token.
+   * The name of the argument that says which part of the machine a call uses, such as `"room"`. Traces show its value.
    */
   readonly key?: string;
-  /**
-   * The name of an argument with further keys, for commands that touch several. `access` applies to each.
-   *
-   * @internal
-   */
-  readonly otherKeys?: string;
-  /**
-   * Opens commands and queries to tokens and secrets that are limited to some names. `{ say: "write" }` declares that
-   * `say` touches only the data that its `key` names, and that the caller needs the verb `write` for that name. A
-   * property `changes` does the same for subscriptions to the topic with that name. A call that is not listed here
-   * requires `write` or `read` for the whole machine.
-   */
-  readonly access?: { readonly [_ in keyof NoInfer<C> | keyof NoInfer<Q> | "changes"]?: AccessRule } | undefined;
   /** A custom format of the state in snapshots. By default, it is encoded as plain values. */
   readonly snapshot?: SnapshotFormat<NoInfer<State>> | undefined;
   /**
@@ -215,7 +171,7 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
   /**
    * Converts a copy of the state back for the previous version. It lets `cluster.pinMachine` take the cluster back to
    * that version, so that a deployment can be rolled back. Unlike the other functions, it can be added and removed
-   * without a new `version`. As long as it exists, a user's token has to satisfy the `access` of both versions.
+   * without a new `version`.
    */
   readonly downgrade?: ((state: NoInfer<State>) => object) | undefined;
   /**
@@ -226,15 +182,8 @@ export interface MachineOptions<State, Change, C, Q, A, Old = never> {
    */
   metrics?(state: NoInfer<State>): readonly Metric[];
   /**
-   * Returns the part of the state, which is not a draft, that belongs to a `key`. Each key then has a share of the
-   * quota, and a caller's account is charged only for the growth of that part, and for what the command passes to
-   * `charge`. By default, the machine has one share.
-   *
-   * @internal
-   */
-  partOf?(state: NoInfer<State>, key: string): unknown;
-  /**
-   * Returns the name to which a `key` belongs, and its parts of the state, if several keys have one share of the quota.
+   * Returns the name to which a `key` belongs, and its parts of the state, which are not drafts. Each name then has a
+   * share of the quota. By default, the machine has one share.
    *
    * @internal
    */
@@ -413,16 +362,11 @@ export interface AnyMachine {
   readonly changes?: Changes<unknown> | undefined;
   readonly args?: Schemas;
   readonly key?: string;
-  /** @internal */
-  readonly otherKeys?: string;
-  readonly access?: Readonly<Record<string, AccessRule | undefined>> | undefined;
   readonly snapshot?: SnapshotFormat<unknown> | undefined;
   readonly upgrade?: Upgrade<unknown>;
   readonly downgrade?: ((state: never) => object) | undefined;
   /** @internal */
   metrics?(state: never): readonly Metric[];
-  /** @internal */
-  partOf?(state: never, key: string): unknown;
   /** @internal */
   shareOf?(state: never, key: string): StateShare;
   /** @internal */
@@ -441,13 +385,10 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   changes: { maxCount: "number", maxBytes: "number", change: "unknown?" },
   args: "object?",
   key: "string?",
-  otherKeys: "string?",
-  access: "object?",
   snapshot: { save: "function", load: "function" },
   upgrade: { from: "object", state: "function", removed: "string[]?" },
   downgrade: "function?",
   metrics: "function?",
-  partOf: "function?",
   shareOf: "function?",
   sharesLeaves: "boolean?",
   hasTables: "boolean?",

@@ -29,10 +29,7 @@ export interface RowFormat<R> {
 export interface TableOptions<R> {
   /** Returns the memory of a row, with its places in the table and in indexes. See `size.ts`. */
   sizeOf(row: R): number;
-  /**
-   * If true, the rows count neither towards their name's share of the quota, nor towards an account. The machine itself
-   * has to bound them.
-   */
+  /** If true, the rows do not count towards their name's share of the quota. The machine itself has to bound them. */
   readonly isUncharged?: boolean;
   /**
    * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
@@ -219,7 +216,7 @@ export class Tables {
   }
 
   /** Returns by how much the running command has changed the size of each name that it has written. */
-  growthByName(): Map<string, number> {
+  #growthByName(): Map<string, number> {
     const growths = new Map<string, number>();
     for (const { table, part, growth } of this.#journal) {
       if (table.options.isUncharged !== true) growths.set(part.name, (growths.get(part.name) ?? 0) + growth);
@@ -233,7 +230,7 @@ export class Tables {
    */
   largestShare(): Share | null {
     let largest: Share | null = null;
-    for (const [name, growth] of this.growthByName()) {
+    for (const [name, growth] of this.#growthByName()) {
       let bytes = -growth;
       for (const table of this.#tables) if (table.options.isUncharged !== true) bytes += table.bytesOf(name);
       if (growth >= 0 && bytes > (largest?.bytes ?? -1)) largest = { name, bytes };

@@ -122,7 +122,7 @@ export class TypedMachine implements StateMachine {
   }
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
-    const call = this.#decode(bytes, context);
+    const call = this.#decode(bytes);
     // Even an invalid call records an outcome, because code with another `key` might have accepted the call.
     if (call.type === "invalid") {
       return this.#observe(describeCall(bytes).name, context, () => rejected("BAD_CALL", call.reason));
@@ -133,13 +133,13 @@ export class TypedMachine implements StateMachine {
       if (this.#state.definition.timerCommands?.includes(call.name)) {
         return rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`);
       }
-      const unused = runs++ === 0 ? call : (this.#decode(bytes, context) as typeof call);
+      const unused = runs++ === 0 ? call : (this.#decode(bytes) as typeof call);
       return this.#answer(unused, context, (args) => this.#run(call.name, args, context, outcome));
     });
   }
 
   query(bytes: Uint8Array, time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
-    const call = this.#decode(bytes, sender);
+    const call = this.#decode(bytes);
     if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
     if (call.type === "changes") return encodeTypedChanges(this.#changesPage(call));
     if (call.type === "interface") return encodeCallResult({ type: "done", value: this.#interface() });
@@ -153,8 +153,7 @@ export class TypedMachine implements StateMachine {
         `Version ${version} of "${name}" has no query "${shorten(call.name, MAX_NAME_SHOWN)}".`,
       );
     }
-    const { caller, account } = sender;
-    const context = { caller, account, revision: changes.lastRevision, revokedSecrets: time?.revokedSecrets };
+    const context = { caller: sender.caller, revision: changes.lastRevision, revokedSecrets: time?.revokedSecrets };
     return this.#answer(call, null, (args) =>
       userState.read((state) =>
         encodeRejection(() =>
@@ -267,13 +266,13 @@ export class TypedMachine implements StateMachine {
 
   /** Decodes a query for changes. Returns null for any other call, without decoding its arguments. */
   #decodeChanges(bytes: Uint8Array): (MachineCall & { readonly type: "changes" }) | null {
-    const call = isChangesQuery(bytes) ? this.#decode(bytes, UNRESTRICTED) : null;
+    const call = isChangesQuery(bytes) ? this.#decode(bytes) : null;
     return call?.type === "changes" ? call : null;
   }
 
-  #decode(bytes: Uint8Array, { account }: Sender): MachineCall | { readonly type: "invalid"; readonly reason: string } {
+  #decode(bytes: Uint8Array): MachineCall | { readonly type: "invalid"; readonly reason: string } {
     try {
-      return decodeCall(bytes, this.#state.definition, account !== null);
+      return decodeCall(bytes, this.#state.definition);
     } catch (error) {
       return { type: "invalid", reason: `The call is invalid: ${shorten(messageOf(error), 2 * MAX_NAME_SHOWN)}.` };
     }
@@ -326,13 +325,11 @@ export class TypedMachine implements StateMachine {
     const { isTrusted = false } = this.#options;
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision, isTrusted);
     const key = keyOf(definition, args) ?? "";
-    let measure: () => Growths = () => NO_GROWTH;
     const admit = (growth: number): void => {
       if (effects.skipsQuota) return;
       context.quota.admit(growth, userState.bytes, {
         machine: definition.name,
         share: () => this.#shareOf(key),
-        account: effects.account,
         usesReserve: effects.usesReserve,
         mayOverdraw: effects.mayOverdraw,
         timers: effects.timers,
@@ -343,8 +340,6 @@ export class TypedMachine implements StateMachine {
       (draft) =>
         encodeRejection(() => {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never), context);
-          // Measures only if an account might be charged or refunded, because that takes a tenth of a command's time.
-          if (effects.account !== null || context.quota.hasCharges) measure = this.#startMeasuring(key);
           const encoded = this.#encodeResult(value);
           outcome?.add(value);
           return encoded;
@@ -357,14 +352,12 @@ export class TypedMachine implements StateMachine {
       },
     );
     effects.end();
-    for (const [name, growth] of measure()) context.quota.record(definition.name, name, effects.account, growth);
-    for (const charge of effects.charges) context.quota.record(definition.name, ...charge);
     this.#state.serial = effects.serial;
     for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
     for (const [id, timer] of effects.timers) {
       if (timer === null) context.timers.clear(id);
-      else context.timers.set(id, timer.delayMs, { ...timer, account: effects.account });
+      else context.timers.set(id, timer.delayMs, timer);
     }
     for (const [id, call] of effects.attachments) {
       if (call === null) context.attachments.detach(id);
@@ -373,34 +366,11 @@ export class TypedMachine implements StateMachine {
     return result;
   }
 
-  /**
-   * Call this before a command's changes are committed. Afterwards, the returned function gives the growth of each key.
-   */
-  #startMeasuring(key: string): () => Growths {
-    const { userState } = this.#state;
-    if (userState instanceof Tables) {
-      const growths = userState.growthByName();
-      return () => growths;
-    }
-    const bytesBefore = this.#bytesOf(key);
-    return () => [[key, this.#bytesOf(key) - bytesBefore]];
-  }
-
-  /**
-   * Returns the size of `MachineOptions.partOf` for a key, or the size of the whole state if the machine has no
-   * `partOf`.
-   */
-  #bytesOf(key: string): number {
-    const { definition, userState } = this.#state;
-    return definition.partOf === undefined ? userState.bytes : sizeOf(definition.partOf(userState.root as never, key));
-  }
-
   #shareOf(key: string): Share | null {
     const { definition, userState } = this.#state;
     if (userState instanceof Tables) return userState.largestShare();
-    if (key === "" || definition.partOf === undefined) return null;
-    const share = definition.shareOf?.(userState.root as never, key);
-    if (share === undefined) return { name: key, bytes: this.#bytesOf(key) };
+    if (key === "" || definition.shareOf === undefined) return null;
+    const share = definition.shareOf(userState.root as never, key);
     return { name: share.name, bytes: share.parts.reduce<number>((sum, part) => sum + sizeOf(part), 0) };
   }
 
@@ -433,10 +403,6 @@ export class TypedMachine implements StateMachine {
     return changes.read({ key: topic, fromRevision, limit });
   }
 }
-
-/** By how many bytes a command has changed the parts of the state, with their keys. */
-type Growths = Iterable<readonly [key: string, growth: number]>;
-const NO_GROWTH: Growths = [];
 
 const MAX_NAME_SHOWN = 100;
 const AS_ANSWER = { contentOf: WITH_DRAFTS.contentOf, maxBytes: MAX_ANSWER_BYTES, isTrusted: false };

@@ -44,7 +44,7 @@ export function validateArgs(callee: Callee, method: string, args: unknown, isRe
     const why = result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; ");
     throw invalid(callee, method, hidesMessages ? "the arguments do not match the schema of the cluster" : why);
   }
-  // The schema must keep the key, because the caller's rights were checked for the key that it has sent.
+  // The schema must keep the key, because traces name the call by the key that its client has sent.
   if (keyOf(callee, result.value) === key) return result.value;
   throw invalid(callee, method, `the schema must not change or remove the key "${callee.key}"`);
 }

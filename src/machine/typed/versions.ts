@@ -42,7 +42,7 @@ export function definitionOf(newest: AnyMachine, version: number): AnyMachine {
 /**
  * Returns the oldest version to which `downgrade` can convert a state of `version`; without a `downgrade`, `version`.
  */
-export function oldestOf(newest: AnyMachine, version: number): number {
+function oldestOf(newest: AnyMachine, version: number): number {
   let at: AnyMachine | undefined = newest;
   while (at !== undefined && (at.version > version || at.downgrade !== undefined)) at = at.upgrade?.from;
   return at?.version ?? version;

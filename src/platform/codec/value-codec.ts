@@ -140,26 +140,32 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
 }
 
 /**
- * Like `decodeUntrusted`, for a value from a client with a limited secret, such as an access token. Stricter limits
- * ensure that no value takes long to decode.
+ * Like `decodeUntrusted`, for a value that can come from a user with an access token. Stricter limits ensure that no
+ * value takes long to decode. Also rejects the keys `__proto__` and `constructor.prototype`.
  */
 export function decodeFromUser(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
-  const value = readUntrusted(reader, true);
+  const limits = { objects: maxObjects(reader), numericKeys: MAX_USER_NUMERIC_KEYS, parts: MAX_USER_PARTS };
+  const value = read(reader, { snapshot: null, ...limits }, 0);
   reader.end();
+  rejectPrototypeKeys(value);
   return value;
 }
 
-/**
- * Like `decodeFromUser`, for a caller that decodes and keeps many values at once. It allows far fewer objects in a
- * small value, because a client can store thousands of such values.
- */
-export function decodeOneOfMany(bytes: Uint8Array): unknown {
-  const reader = new ByteReader(bytes);
-  const objects = MIN_OBJECTS_OF_MANY + Math.floor(bytes.byteLength / BYTES_PER_OBJECT);
-  const value = read(reader, { snapshot: null, objects, numericKeys: MAX_USER_NUMERIC_KEYS, parts: NO_LIMIT }, 0);
-  reader.end();
-  return value;
+/** @throws TypeError if a program that merges this value into an object could thereby write to a prototype */
+function rejectPrototypeKeys(value: unknown, outerKey?: unknown): void {
+  if (typeof value !== "object" || value === null) return;
+  if (isArray(value) || isSet(value)) for (const item of value) rejectPrototypeKeys(item);
+  if (!isPlainObject(value) && !isMap(value)) return;
+  for (const [key, item] of isMap(value) ? value : Object.entries(value)) {
+    if (key === "__proto__" || (key === "prototype" && outerKey === "constructor")) {
+      throw new TypeError(
+        'with an access token, a value must not have the keys "__proto__" or "constructor.prototype"',
+      );
+    }
+    rejectPrototypeKeys(key);
+    rejectPrototypeKeys(item, key);
+  }
 }
 
 /** @throws like `encodeValue` */
@@ -297,7 +303,6 @@ interface DecodingState {
 const NO_LIMIT = 2 ** 30;
 /** A message can contain this many objects, plus one object for every `BYTES_PER_OBJECT` bytes of its size. */
 const MIN_OBJECTS = 100_000;
-const MIN_OBJECTS_OF_MANY = 100;
 const BYTES_PER_OBJECT = 16;
 /**
  * The maximum number of numeric keys in the Maps and Sets of a message. Engines hash numbers without a seed, so a
@@ -305,16 +310,18 @@ const BYTES_PER_OBJECT = 16;
  * Hashes of text are seeded.
  */
 const MAX_NUMERIC_KEYS = 16_384;
-/** Replaces `MAX_NUMERIC_KEYS` for clients with a limited secret. Colliding keys then cost only a few milliseconds. */
-export const MAX_USER_NUMERIC_KEYS = 1_024;
+/** Replaces `MAX_NUMERIC_KEYS` for clients with an access token. Colliding keys then cost only a few milliseconds. */
+const MAX_USER_NUMERIC_KEYS = 1_024;
 /**
- * The maximum of `DecodingState.parts` for a value from a client with a limited secret. Each part takes up to 2 µs to
- * decode, and as long again in a command.
+ * The maximum of `DecodingState.parts` for a value from a client with an access token. Each part takes up to 2 µs to
+ * decode, and as long again in a method.
  */
 const MAX_USER_PARTS = 32_768;
 const ELEMENTS_PER_PART = 8;
 /** A bigint counts as this many numeric keys, because colliding bigints take several times as long as numbers. */
 const KEYS_PER_BIGINT = 16;
+/** No value of at most this size exceeds the limits of `decodeUntrusted`. */
+export const MIN_REJECTED_BYTES = MAX_NUMERIC_KEYS / KEYS_PER_BIGINT;
 
 /** The counterparts of the `WriteOptions` with which the values of a snapshot are written. */
 export interface SnapshotReading {
@@ -338,10 +345,9 @@ export function readValue(reader: ByteReader, snapshot: SnapshotReading | null =
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
-export function readUntrusted(reader: ByteReader, isFromUser = false): unknown {
-  const numericKeys = isFromUser ? MAX_USER_NUMERIC_KEYS : MAX_NUMERIC_KEYS;
-  const parts = isFromUser ? MAX_USER_PARTS : NO_LIMIT;
-  return read(reader, { snapshot: null, objects: maxObjects(reader), numericKeys, parts }, 0);
+export function readUntrusted(reader: ByteReader): unknown {
+  const limits = { objects: maxObjects(reader), numericKeys: MAX_NUMERIC_KEYS, parts: NO_LIMIT };
+  return read(reader, { snapshot: null, ...limits }, 0);
 }
 
 const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.floor(remaining / BYTES_PER_OBJECT);
@@ -383,7 +389,7 @@ function checkKey(key: unknown, state: DecodingState): unknown {
   if (typeof key === "number") state.numericKeys--;
   else if (typeof key === "bigint") state.numericKeys -= KEYS_PER_BIGINT;
   if (state.numericKeys >= 0) return key;
-  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with a limited secret, in a topic or in a service`;
+  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with an access token`;
   throw new RangeError(
     `Maps and Sets in a message can have at most ${limits}, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,
   );
@@ -396,7 +402,7 @@ function readCount(reader: ByteReader, state: DecodingState, itemsPerPart: numbe
   state.parts -= 1 + Math.floor(count / itemsPerPart);
   if (state.parts >= 0) return count;
   throw new RangeError(
-    `with a limited secret or in a topic, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
+    `with an access token, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
   );
 }
 

@@ -1,11 +1,31 @@
 /**
- * Parses and validates grants: the restrictions of a derived secret. They come from command lines, programs and other
- * processes.
+ * Parses and validates grants: the restrictions of a derived secret or token. They come from command lines, programs
+ * and other processes.
  */
 
 import * as v from "valibot";
 import { invalidArgument } from "../errors.ts";
-import { findMissingScope, type Grant, type Identity, RIGHTS, SUBJECTS, scopeOf, UNRESTRICTED } from "./rights.ts";
+import { warn } from "../runtime/warning.ts";
+import { ownFields } from "./own-fields.ts";
+import {
+  type Identity,
+  NOT_FOR_TOKENS,
+  type Permission,
+  RIGHTS,
+  type SecretGrant,
+  type Token,
+  UNRESTRICTED,
+} from "./rights.ts";
+
+/** A `Grant` or `SecretGrant` with all its defaults. */
+export interface CheckedGrant {
+  readonly right: SecretGrant["right"];
+  readonly id: string | null;
+  readonly subject: string | null;
+  readonly expiresAt: number;
+  /** The names that a token allows. Null for a secret. */
+  readonly names: Token["names"] | null;
+}
 
 const text = v.pipe(
   v.string(),
@@ -23,50 +43,79 @@ const recordOf = <Value extends v.GenericSchema>(value: Value) =>
 const allowed = v.lazy((given) => (Array.isArray(given) ? names : recordOf(names)));
 
 const grantSchema = v.strictObject({
-  right: v.picklist(["read", "write", "admin"]),
+  right: v.optional(v.picklist(["read", "write", "admin"])),
   id: v.optional(text),
   subject: v.optional(text),
   allow: v.optional(v.lazy((given) => (typeof given === "string" ? v.literal("all") : recordOf(allowed)))),
   expiresAt: v.optional(v.number()),
 });
 
+/** The permission for each feature and verb of `Allow`. */
+const PERMISSIONS = new Map<string, Permission>([
+  ["keys.read", "readKey"],
+  ["topics.read", "subscribeToTopic"],
+  ["actors.read", "subscribeToActor"],
+  ["actors.write", "callActor"],
+]);
+
 /** @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkGrant(grant: unknown): Grant {
-  const result = v.safeParse(grantSchema, grant);
-  if (result.success) return result.output as Grant;
-  const [issue] = result.issues;
-  throw invalidArgument(`${v.getDotPath(issue) ?? "The grant"}: ${issue.message}`);
+export function checkGrant(given: unknown): CheckedGrant {
+  const isObject = typeof given === "object" && given !== null;
+  const result = v.safeParse(grantSchema, isObject ? ownFields(given) : given);
+  if (!result.success) {
+    const [issue] = result.issues;
+    throw invalidArgument(`${v.getDotPath(issue) ?? "The grant"}: ${issue.message}`);
+  }
+  const { right = "write", id = null, subject = null, allow = {}, expiresAt = Infinity } = ownFields(result.output);
+  if (right === "admin" && allow !== "all") throw invalidArgument("right: a token can't administer the cluster.");
+  return { right, id, subject, expiresAt, names: allow === "all" ? null : namesOf(allow) };
+}
+
+/** Returns the names for each permission. Warns of the parts of `allow` that no token can use. */
+function namesOf(allow: Record<string, v.InferOutput<typeof allowed>>): Token["names"] {
+  const all: Record<Permission, string[]> = { readKey: [], subscribeToTopic: [], subscribeToActor: [], callActor: [] };
+  for (const [feature, given] of Object.entries(allow)) {
+    const byVerb = Array.isArray(given) ? { read: given, ...(feature === "actors" && { write: given }) } : given;
+    for (const [verb, listed] of Object.entries(byVerb)) {
+      const permission = PERMISSIONS.get(`${feature}.${verb}`);
+      const path = Array.isArray(given) ? feature : `${feature}.${verb}`;
+      if (permission === undefined) warn("unknown-allow", `\`allow.${path}\` allows nothing. ${NOT_FOR_TOKENS}`);
+      else all[permission] = listed;
+    }
+  }
+  return all;
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, SyntaxError */
-export const parseGrant = (json: string): Grant => checkGrant(JSON.parse(json));
+export const parseGrant = (json: string): CheckedGrant => checkGrant(JSON.parse(json));
 
 /**
- * Returns the identity of a secret with these grants. Its right is the lowest right of any grant. The holder of a
- * secret can append grants, so the subject and the account come from the earliest grants, which the holder can't
- * change.
+ * Parses the grants of a secret, in the order in which they were added. Every holder of a secret or token can append a
+ * grant, so this also checks that no grant takes more than the earlier grants have left.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`, SyntaxError
  */
-export function identityOf(grants: readonly Grant[]): Identity {
-  if (grants.length === 0) return UNRESTRICTED;
-  const limited = grants.filter(({ allow }) => allow !== "all");
-  const rights = grants.map(({ right, allow = {} }) => {
-    if (allow === "all") return right;
-    return Object.keys(allow).length === 0 ? "none" : right === "admin" ? "write" : right;
-  });
-  const right = RIGHTS.find((one) => rights.some((other) => other === one)) ?? "none";
-  const subject = grants.find((grant) => grant.subject !== undefined)?.subject ?? null;
-  const account = limited[0] === undefined ? null : (subject ?? limited[0].id ?? "anonymous");
-  return { right, grants, caller: account ?? subject, account, secretIds: grants.flatMap(({ id }) => id ?? []) };
+export function parseGrants(texts: readonly string[]): CheckedGrant[] {
+  const grants: CheckedGrant[] = [];
+  for (const json of texts) {
+    if (grants.some(({ names }) => names !== null)) throw invalidArgument("Nothing can be derived from a token.");
+    grants.push(parseGrant(json));
+  }
+  if (new Set(grants.flatMap(({ subject }) => subject ?? [])).size <= 1) return grants;
+  throw invalidArgument("subject: a secret with a subject can't be used to derive one with another subject.");
 }
 
-/** Returns why one of the grants is not allowed to name its subject, or null if all subjects are allowed. */
-export function findForgedSubject(grants: readonly Grant[]): string | null {
-  const first = grants.findIndex(({ subject }) => subject !== undefined);
-  const subject = grants[first]?.subject;
-  if (subject === undefined) return null;
-  if (grants.some((grant) => (grant.subject ?? subject) !== subject)) {
-    return "a secret with a subject can't be used to derive one with another subject";
-  }
-  const mayName = findMissingScope({ grants: grants.slice(0, first) }, [scopeOf(SUBJECTS, "write", subject)]) === null;
-  return mayName ? null : `a limited secret can only name the subjects that it allows in "${SUBJECTS}"`;
+/** Returns the identity of a secret or token with these grants. Its right is the lowest right of any grant. */
+export function identityOf(grants: readonly CheckedGrant[]): Identity {
+  const last = grants.at(-1);
+  if (last === undefined) return UNRESTRICTED;
+  const subject = grants.find((grant) => grant.subject !== null)?.subject ?? null;
+  const token = last.names && { subject: subject ?? last.id ?? "anonymous", names: last.names };
+  return {
+    right: RIGHTS.find((right) => grants.some((grant) => grant.right === right)) ?? "none",
+    caller: token?.subject ?? subject,
+    secretIds: grants.flatMap(({ id }) => id ?? []),
+    expiresAt: Math.min(...grants.map(({ expiresAt }) => expiresAt)),
+    token,
+  };
 }

@@ -2,7 +2,7 @@
 
 import { ConclaveError } from "../errors.ts";
 import type { Exchange, Verifier } from "./authenticator.ts";
-import { findMissingRight, findMissingScope, METRICS_SCOPE, type Right } from "./rights.ts";
+import { findMissingRight, NOT_FOR_TOKENS, type Right } from "./rights.ts";
 import { proofOfToken } from "./token-authenticator.ts";
 
 export interface PageDenial {
@@ -16,10 +16,10 @@ const NOTHING = new Uint8Array(0);
 const NO_EXCHANGE: Exchange = { dialerHello: NOTHING, acceptorHello: NOTHING, certificate: null };
 
 /**
- * Returns why a request is denied, or null if it is allowed. Pages show data about the whole process, so a limited
- * secret must allow `metrics`.
+ * Returns why a request is denied, or null if it is allowed. Pages show data about the whole process, so the token of
+ * an end user opens none of them.
  *
- * @param authorization the header `Authorization`, with an access secret or token: `Bearer conclave-access-…`
+ * @param authorization the header `Authorization`, with a derived secret: `Bearer conclave-access-…`
  */
 export async function findPageDenial(
   verifier: Verifier,
@@ -31,7 +31,7 @@ export async function findPageDenial(
   try {
     const proof = token === undefined ? NOTHING : proofOfToken(token);
     const identity = await verifier.identify(proof, NOTHING, NO_EXCHANGE);
-    const reason = findMissingRight(identity, required) ?? findMissingScope(identity, [METRICS_SCOPE]);
+    const reason = identity.token === null ? findMissingRight(identity, required) : NOT_FOR_TOKENS;
     return reason === null ? null : { status: 403, reason };
   } catch (error) {
     return { status: 401, reason: error instanceof ConclaveError ? error.message : "the token can't be checked" };

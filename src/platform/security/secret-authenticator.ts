@@ -7,8 +7,9 @@ import * as v from "valibot";
 import { ConclaveError, messageOf } from "../errors.ts";
 import { warn } from "../runtime/warning.ts";
 import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
-import { checkGrant, findForgedSubject, identityOf, parseGrant } from "./grant.ts";
-import type { Grant, Identity } from "./rights.ts";
+import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
+import { ownFields } from "./own-fields.ts";
+import { type Grant, type Identity, NOT_FOR_TOKENS } from "./rights.ts";
 import { deriveBytes, isAccessSecret, MAX_GRANTS, parseSecret, type Secret } from "./secret.ts";
 import { REVOKED } from "./security.ts";
 
@@ -53,7 +54,7 @@ export class SecretAuthenticator implements Authenticator, Verifier {
   readonly #options: SecretAuthenticatorOptions;
 
   constructor(options: SecretAuthenticatorOptions) {
-    this.#options = options;
+    this.#options = ownFields(options);
   }
 
   offer(): Uint8Array {
@@ -97,41 +98,38 @@ export class SecretAuthenticator implements Authenticator, Verifier {
   }
 
   async identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity> {
-    const { timeMs = Date.now } = this.#options;
+    const { timeMs = Date.now, revokedSecrets } = this.#options;
     if (proof.byteLength === 0) throw new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");
     const proven = decode(proofSchema, proof);
     if (proven === null) throw new ConclaveError("WRONG_SECRET", "the proof of the secret is not valid");
     const grants =
       "token" in proven ? await this.#grantsOfToken(proven.token) : this.#provenGrants(proven, answer, exchange);
-    for (const { id, expiresAt = Number.POSITIVE_INFINITY } of grants) {
-      if (expiresAt <= timeMs()) throw new ConclaveError("SECRET_EXPIRED", "the secret has expired");
-      if (id !== undefined && this.#options.revokedSecrets?.has(id)) throw new ConclaveError("SECRET_EXPIRED", REVOKED);
-    }
-    const forged = findForgedSubject(grants);
-    if (forged !== null) throw new ConclaveError("WRONG_SECRET", forged);
-    return identityOf(grants);
+    const identity = identityOf(grants);
+    if (identity.expiresAt <= timeMs()) throw new ConclaveError("SECRET_EXPIRED", "the secret has expired");
+    if (identity.secretIds.some((id) => revokedSecrets?.has(id))) throw new ConclaveError("SECRET_EXPIRED", REVOKED);
+    return identity;
   }
 
   #provenGrants(
     { grants, mac }: { readonly grants: readonly string[]; readonly mac: string },
     answer: Uint8Array,
     exchange: Exchange,
-  ): readonly Grant[] {
+  ): readonly CheckedGrant[] {
     const isProven = this.#options.secrets.some(({ bytes, parent }) =>
       isSame(mac, macOf(grants.length === 0 ? bytes : deriveBytes(parent, grants), exchange, answer)),
     );
     if (!isProven) throw new ConclaveError("WRONG_SECRET", "the secret belongs to another cluster");
-    return grants.map(parseGrant);
+    return readGrants(grants);
   }
 
-  async #grantsOfToken(token: string): Promise<readonly Grant[]> {
+  async #grantsOfToken(token: string): Promise<readonly CheckedGrant[]> {
     const { secrets } = this.#options;
     if (isAccessSecret(token)) {
       const secret = tryParseSecret(token);
       const isOwn = secrets.some(
         ({ parent }) => secret !== null && timingSafeEqual(secret.bytes, deriveBytes(parent, secret.grants)),
       );
-      if (secret !== null && isOwn) return secret.grants.map(parseGrant);
+      if (secret !== null && isOwn) return readGrants(secret.grants);
     } else {
       const grant = await this.#authenticate(token);
       if (grant !== null) return [grant];
@@ -143,14 +141,25 @@ export class SecretAuthenticator implements Authenticator, Verifier {
    * Calls the program's `authenticate`. If that throws, only the operator sees the error's text, and not the sender of
    * the token.
    */
-  async #authenticate(token: string): Promise<Grant | null> {
+  async #authenticate(token: string): Promise<CheckedGrant | null> {
     try {
       const grant = (await this.#options.authenticate?.(token)) ?? null;
-      return grant === null ? null : checkGrant(grant);
+      const checked = grant === null ? null : checkGrant(grant);
+      if (checked?.names === null) throw new TypeError(`\`allow\` must list names. ${NOT_FOR_TOKENS}`);
+      return checked;
     } catch (cause) {
       warn("authenticate-failed", `\`authenticate\` has failed: ${messageOf(cause)}`);
       throw new Error("the token can't be checked", { cause });
     }
+  }
+}
+
+/** @throws ConclaveError `WRONG_SECRET` if the holder of a secret has appended a grant that is not valid */
+function readGrants(texts: readonly string[]): readonly CheckedGrant[] {
+  try {
+    return parseGrants(texts);
+  } catch (error) {
+    throw new ConclaveError("WRONG_SECRET", messageOf(error));
   }
 }
 
@@ -194,9 +203,9 @@ const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value)
  * Returns null if the bytes are not valid. It must not throw, because the bytes come from a process that is not
  * authenticated yet.
  */
-function decode<T>(schema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T | null {
+function decode<T extends object>(schema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T | null {
   try {
-    return v.parse(schema, JSON.parse(Buffer.from(bytes).toString()));
+    return ownFields(v.parse(schema, ownFields(JSON.parse(Buffer.from(bytes).toString()))));
   } catch {
     return null;
   }

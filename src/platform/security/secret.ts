@@ -13,8 +13,8 @@ import { ConclaveError, invalidArgument } from "../errors.ts";
 import { checkNoOptions } from "../options.ts";
 import { MAX_SECRET_LENGTH } from "./authenticator.ts";
 import { derivePrivateKey } from "./certificate.ts";
-import { findForgedSubject, parseGrant } from "./grant.ts";
-import type { Grant } from "./rights.ts";
+import { checkGrant, parseGrant, parseGrants } from "./grant.ts";
+import type { Grant, SecretGrant } from "./rights.ts";
 
 const SECRET_BYTES = 32;
 const CLUSTER_PREFIX = "conclave-secret-";
@@ -127,7 +127,8 @@ function parseAccessSecret(text: string): Secret | string {
     const json: AccessSecretText = JSON.parse(Buffer.from(text, "base64url").toString());
     const publicKey = createPublicKey({ key: Buffer.from(json.authority, "base64url"), format: "der", type: "spki" });
     const bytes = Buffer.from(json.bytes, "base64url");
-    json.grants.forEach(parseGrant);
+    // The grants are not parsed here, because a node must first check that they are not forged.
+    if (!json.grants.every((grant) => typeof grant === "string")) throw new TypeError("not a text");
     if (json.grants.length === 0 || json.grants.length > MAX_GRANTS || bytes.byteLength !== SECRET_BYTES)
       throw new RangeError("incomplete");
     return { authority: authorityOf(publicKey), grants: json.grants, bytes, parent: bytes };
@@ -137,14 +138,13 @@ function parseAccessSecret(text: string): Secret | string {
 }
 
 /** Returns a new secret that is allowed to do only what both the given secret and the grant allow. */
-export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant): string {
+export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant | SecretGrant): string {
   if (grants.length === MAX_GRANTS) {
     throw invalidArgument(`This secret was derived ${MAX_GRANTS} times, which is the maximum.`);
   }
-  const id = grant.id ?? randomBytes(6).toString("base64url");
-  const text = JSON.stringify({ ...parseGrant(JSON.stringify(grant)), id });
-  const forged = findForgedSubject([...grants, text].map(parseGrant));
-  if (forged !== null) throw invalidArgument(`subject: ${forged}.`);
+  const id = checkGrant(grant).id ?? randomBytes(6).toString("base64url");
+  const text = JSON.stringify({ ...grant, id });
+  parseGrants([...grants, text]);
   const json: AccessSecretText = {
     authority: authority.publicKey.export({ format: "der", type: "spki" }).toString("base64url"),
     grants: [...grants, text],
@@ -171,7 +171,7 @@ const derive = (bytes: Uint8Array, purpose: string, length = SECRET_BYTES): Buff
 /** Returns the id that revokes a derived secret. @throws ConclaveError `SECRET_INVALID`, `INVALID_ARGUMENT` */
 export function idOfSecret(text: string): string {
   const last = parseSecret(text).grants.at(-1);
-  const id = last === undefined ? undefined : parseGrant(last).id;
-  if (id === undefined) throw invalidArgument("The secret of a cluster can't be revoked. Replace it instead.");
+  const id = last === undefined ? null : parseGrant(last).id;
+  if (id === null) throw invalidArgument("The secret of a cluster can't be revoked. Replace it instead.");
   return id;
 }

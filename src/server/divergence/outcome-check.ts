@@ -100,10 +100,10 @@ export class OutcomeCheck {
    * Answers the client that proposed an applied entry. If the entry needs a record, the answer waits for that record.
    */
   handleApplied(appliedEntry: AppliedEntry): void {
-    const { entry, applied, workMs } = appliedEntry;
+    const { entry, applied } = appliedEntry;
     const isHeld = applied?.type === "outcomes" && applied.awaitsRecord && this.#context.raft.role.name === "leader";
     if (isHeld) this.#held.push(appliedEntry);
-    else this.#parts.proposals.handleApplied(entry, applied, workMs);
+    else this.#parts.proposals.handleApplied(entry, applied);
     if (applied?.type === "outcomes-compared" && applied.differing !== null) this.#handleDifference(applied.differing);
     else if (this.#held.length > 0) this.#answerHeld();
   }
@@ -188,8 +188,8 @@ export class OutcomeCheck {
     const { firstPendingIndex } = this.#context.replica.outcomes;
     const first = this.#held.findIndex(({ entry }) => entry.index >= firstPendingIndex);
     const count = first === -1 ? this.#held.length : first;
-    for (const { entry, applied, workMs } of this.#held.splice(0, count)) {
-      this.#parts.proposals.handleApplied(entry, applied, workMs);
+    for (const { entry, applied } of this.#held.splice(0, count)) {
+      this.#parts.proposals.handleApplied(entry, applied);
     }
   }
 

@@ -5,9 +5,8 @@
  */
 
 import { busy, ConclaveError } from "../../platform/errors.ts";
-import { MAX_LEASES, maxClientBatchBytes, maxCommandBytes } from "../../platform/limits.ts";
+import { MAX_LEASES, maxClientBatchBytes } from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
-import { fitsInBatch } from "../../transport/protocol/batch-limits.ts";
 import { type CommandBatch, decodeClientBatch, principalBytes } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
 import { describeCall } from "../../transport/protocol/target.ts";
@@ -31,12 +30,6 @@ const DISK_RETRY_MS = 500;
  * its own, which competes with the commands of all clients.
  */
 const MAX_LINK_RENEWALS = 1_000;
-/**
- * The maximum number of pending log entries of one account (a user with a limited secret). An account is charged the
- * processor time of an entry only when the entry is applied, so without this limit it could propose much work before it
- * is slowed down.
- */
-const MAX_ACCOUNT_ENTRIES = 32;
 
 export class Admission {
   readonly #context: NodeContext;
@@ -73,7 +66,6 @@ export class Admission {
       maxBytes: limits.maxProposalBytes,
       maxLinkCount: limits.maxLinkProposals,
       maxLinkBytes: limits.maxLinkProposalBytes,
-      maxAccountCount: MAX_ACCOUNT_ENTRIES,
       maxWaitMs: limits.maxProposalWaitMs,
     });
     this.renewals = new Backlog({
@@ -82,7 +74,6 @@ export class Admission {
       maxCount: MAX_LEASES,
       maxBytes: Number.POSITIVE_INFINITY,
       maxLinkCount: MAX_LINK_RENEWALS,
-      maxAccountCount: MAX_LINK_RENEWALS,
     });
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
@@ -126,14 +117,9 @@ export class Admission {
     }
     // An entry that cannot be sent to a follower would block replication forever.
     const maxMessageBytes = limits.maxMessageBytes - APPEND_HEADROOM_BYTES - principalBytes(link?.identity);
-    // A limited secret gets a lower limit, because applying an entry blocks the event loop of each node.
-    const maxSingleBytes = link?.account == null ? maxMessageBytes : maxCommandBytes(limits) + APPEND_HEADROOM_BYTES;
-    const maxBytes = Math.min(maxMessageBytes, count === 1 ? maxSingleBytes : maxClientBatchBytes(count));
+    const maxBytes = count === 1 ? maxMessageBytes : Math.min(maxMessageBytes, maxClientBatchBytes(count));
     if (bytes.byteLength > maxBytes) {
       throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${maxBytes}.`);
-    }
-    if (link?.account != null && !isQuickToApply(batch.commands)) {
-      throw new ConclaveError("TOO_LARGE", "The batch has too many commands for a limited secret.");
     }
     replica.checkCommands(batch.commands, limits);
     return batch.session;
@@ -214,16 +200,6 @@ export class Admission {
  */
 const isPlausible = ({ first, floor, commands }: CommandBatch): boolean =>
   first >= 1 && floor <= first && first + commands.length <= Number.MAX_SAFE_INTEGER / 2;
-
-/** Whether a batch keeps to the limits by which clients split their commands into batches (`fitsInBatch`). */
-function isQuickToApply(commands: readonly Uint8Array[]): boolean {
-  let bytes = 0;
-  for (const [count, command] of commands.entries()) {
-    if (!fitsInBatch(command, count, bytes)) return false;
-    bytes += command.byteLength;
-  }
-  return true;
-}
 
 export const notLeader = (view: LeaderView): ConclaveError => {
   const message = view.leader === null ? "No leader is known." : `${view.leader.id} is the leader.`;

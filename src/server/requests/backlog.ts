@@ -1,12 +1,8 @@
-/**
- * A limit on requests that wait: on their number, size and waiting time, in total, and for each connection or account
- * (a user with a limited secret).
- */
+/** A limit on requests that wait: on their number, size and waiting time, in total, and for each connection. */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import { List, type ListNode } from "../../platform/runtime/collections.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { Shares } from "../../platform/security/shares.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
 import { DrainRate } from "./drain-rate.ts";
 
@@ -19,14 +15,12 @@ export interface BacklogOptions {
   readonly maxBytes: number;
   readonly maxLinkCount?: number;
   readonly maxLinkBytes?: number;
-  /** The maximum number of requests of one account, however much room is left. */
-  readonly maxAccountCount?: number;
   /** A request is rejected if it would probably wait for longer than this. */
   readonly maxWaitMs?: number;
 }
 
 /** The connection on which a request came; null if it is the node's own. */
-export type Origin = Pick<Peer, "account" | "identity"> | null;
+export type Origin = Pick<Peer, "usage" | "identity"> | null;
 
 interface Request {
   readonly link: Origin;
@@ -62,13 +56,11 @@ export class Backlog {
   readonly #requests = new List<Request>();
   #bytes = 0;
   readonly #usageByLink = new WeakMap<object, Usage>();
-  readonly #countShares = new Shares();
-  readonly #byteShares = new Shares();
 
   constructor(options: BacklogOptions) {
     const unlimited = Number.POSITIVE_INFINITY;
     const defaults = { maxCount: unlimited, maxLinkCount: unlimited, maxLinkBytes: unlimited, maxWaitMs: unlimited };
-    this.#options = { ...defaults, maxAccountCount: unlimited, ...options };
+    this.#options = { ...defaults, ...options };
     this.#drainRate = new DrainRate(this.#options.maxWaitMs);
   }
 
@@ -97,9 +89,6 @@ export class Backlog {
     // A connection is rejected once it uses as much as is still free, so that a few connections cannot take everything.
     if (count >= Math.min(maxLinkCount, freeCount) || bytes >= Math.min(maxLinkBytes, freeBytes)) {
       throw this.#busy(`Too many ${name} of this connection wait.`);
-    }
-    if (link?.account != null && !this.#hasRoomFor(link.account.name)) {
-      throw this.#busy(`Too many ${name} of this secret wait.`);
     }
     if (maxWaitMs === Number.POSITIVE_INFINITY) return;
     if (count === 0 && this.#requests.size < SHORT_BACKLOG_SIZE) return;
@@ -135,12 +124,6 @@ export class Backlog {
     return true;
   }
 
-  #hasRoomFor(account: string): boolean {
-    const { maxCount, maxBytes, maxAccountCount } = this.#options;
-    const hasRoom = this.#countShares.roomOf(account, maxCount) > 0 && this.#byteShares.roomOf(account, maxBytes) > 0;
-    return hasRoom && this.#countShares.usedBy(account) < maxAccountCount;
-  }
-
   #addUsage(link: NonNullable<Origin>, count: number, bytes: number): void {
     const usage = this.#usageByLink.get(link);
     if (usage === undefined) this.#usageByLink.set(link, { count, bytes });
@@ -148,9 +131,6 @@ export class Backlog {
       usage.count += count;
       usage.bytes += bytes;
     }
-    if (link.account === null) return;
-    this.#countShares.add(link.account.name, count);
-    this.#byteShares.add(link.account.name, bytes);
   }
 
   /**

@@ -80,7 +80,10 @@ export class Polls {
   /** Ends a poll whose answer the client no longer needs. */
   cancel(id: number, peer: Peer | null): void {
     const poll = this.#byPeer.get(peer)?.get(id);
-    if (poll !== undefined) this.#remove(poll);
+    if (poll === undefined) return;
+    this.#remove(poll);
+    // The watch of an end user counts as open until it is answered.
+    if (peer?.usage) poll.answer.ok({ type: "polled", result: null });
   }
 
   handleLinkLost(peer: Peer): void {
@@ -99,7 +102,7 @@ export class Polls {
     if (this.#byPeer.size === 0) return;
     const startMs = clock.nowMs();
     for (const poll of this.#selectDue()) {
-      this.#tryWithinShare(poll);
+      this.#tryWithinRate(poll);
       if (clock.nowMs() < startMs + MAX_TURN_MS) continue;
       requestAdvance();
       return;
@@ -130,15 +133,11 @@ export class Polls {
     }
   }
 
-  #tryWithinShare(poll: Poll): void {
-    const account = poll.peer?.account ?? null;
-    if (account === null) this.#try(poll);
-    else if (account.isOverdrawn) this.#fail(poll, account.reject());
-    else {
-      const startMs = this.#context.clock.nowMs();
-      this.#try(poll);
-      account.charge(this.#context.clock.nowMs() - startMs);
-    }
+  #tryWithinRate(poll: Poll): void {
+    const usage = poll.peer?.usage ?? null;
+    if (usage === null) this.#try(poll);
+    else if (usage.isOverdrawn) this.#fail(poll, usage.reject());
+    else usage.measure(() => this.#try(poll));
   }
 
   #try(poll: Poll): void {

@@ -109,7 +109,7 @@ export class Proposals {
    * Answers the proposal at the index of an applied entry. If the entry has another term than the proposal, another
    * leader has replaced the proposed entry, and the proposal fails.
    */
-  handleApplied({ index, term }: Entry, applied: Applied | null, workMs = 0): void {
+  handleApplied({ index, term }: Entry, applied: Applied | null): void {
     const proposal = this.#appended.get(index);
     if (proposal === undefined) return;
     this.#appended.delete(index);
@@ -120,7 +120,6 @@ export class Proposals {
       proposal.answer?.fail(leadershipLost());
       return;
     }
-    item?.item.link?.account?.charge(workMs);
     if (item !== null) this.#context.recorder.observeCommit(item.item.sinceMs);
     if (proposal.answer !== null) answerWith(proposal.answer, index, applied);
   }

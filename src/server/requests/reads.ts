@@ -66,10 +66,7 @@ export class Reads {
   #pending: PendingRead[] = [];
   /** The reads that can be answered now, oldest first. */
   readonly #ready = new List<Read>();
-  /**
-   * Reads that could be answered, but whose account (a user with a limited secret) has used up its processor time for
-   * now.
-   */
+  /** Reads that could be answered, but whose end user has to wait because of the limits of tokens. */
   #paused: Read[] = [];
   #lastTicket = 0;
   readonly #alarm: Alarm;
@@ -142,7 +139,7 @@ export class Reads {
     const { appliedAgeMs } = this.#leaderClocks;
     for (let read = this.#ready.first; read !== undefined; read = this.#ready.first) {
       for (let isOpen = true; isOpen; ) {
-        isOpen = this.#answerWithinShare(read, appliedAgeMs);
+        isOpen = this.#answerWithinRate(read, appliedAgeMs);
         if (clock.nowMs() < endMs) continue;
         if (this.#ready.size > 0) requestAdvance();
         return;
@@ -248,22 +245,20 @@ export class Reads {
     this.#setAlarm(nextMs);
   }
 
-  /** Like `#answerNext`, but pauses the read if its account has used up its processor time. */
-  #answerWithinShare(read: Read, appliedAgeMs: number): boolean {
-    const { clock } = this.#context;
-    const account = read.item.item.link?.account ?? null;
-    if (account === null) return this.#answerNext(read, appliedAgeMs);
-    const startMs = clock.nowMs();
-    const { waitMs } = account;
-    if (waitMs <= 0) {
-      const isOpen = this.#answerNext(read, appliedAgeMs);
-      account.charge(clock.nowMs() - startMs);
-      return isOpen;
+  /** Like `#answerNext`, but pauses the read if its end user has to wait. */
+  #answerWithinRate(read: Read, appliedAgeMs: number): boolean {
+    const usage = read.item.item.link?.usage ?? null;
+    if (usage === null) return this.#answerNext(read, appliedAgeMs);
+    if (usage.isClosed) {
+      this.#remove(read);
+      return false;
     }
+    const { waitMs } = usage;
+    if (waitMs <= 0) return usage.measure(() => this.#answerNext(read, appliedAgeMs));
     if (read.ready !== null) this.#ready.remove(read.ready);
     read.ready = null;
     this.#paused.push(read);
-    this.#setAlarm(startMs + waitMs);
+    this.#setAlarm(this.#context.clock.nowMs() + waitMs);
     return false;
   }
 

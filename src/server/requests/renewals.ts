@@ -23,11 +23,6 @@ const WAIT_SHARE = 1 / 32;
 const MAX_WAIT_MS = 250;
 /** The longest wait if the event loop was recently blocked, because another block could come during a longer wait. */
 const HURRIED_WAIT_MS = 2;
-/**
- * The time to live that is assumed when a limited secret renews an unknown lease. With 0, each such renewal would get
- * an entry of its own, and the user could flood the log.
- */
-const ACCOUNT_TTL_MS = 1_000;
 
 interface Renewal {
   readonly id: string;
@@ -68,7 +63,7 @@ export class Renewals {
     this.#admission.checkRenewal(link);
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
     // An unknown lease is renewed through the log too, because a new leader might not have applied its creation yet.
-    const ttlMs = replica.leases.ttlMsOf(id) ?? (link?.account == null ? 0 : ACCOUNT_TTL_MS);
+    const ttlMs = replica.leases.ttlMsOf(id) ?? 0;
     const maxWaitMs = this.#stalls.lagMs > MAX_WAIT_MS ? HURRIED_WAIT_MS : MAX_WAIT_MS;
     const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, maxWaitMs);
     if (dueMs <= clock.nowMs() || this.#waiting.length === MAX_RENEWALS_PER_ENTRY) this.#propose();

@@ -19,11 +19,6 @@ import type { Proposals } from "./proposals.ts";
 const MAX_EXPIRED_PER_ENTRY = 1_000;
 /** The maximum number of sessions that one connection can open or hold. A normal client needs only one. */
 const MAX_SESSIONS_PER_LINK = 1_000;
-/**
- * The maximum number of sessions that one connection with a limited secret can hold. It is lower because such a user
- * can open many connections.
- */
-const MAX_HELD_PER_LIMITED_LINK = 16;
 const RETRY_MS = 1_000;
 
 export class Sessions {
@@ -55,9 +50,6 @@ export class Sessions {
       throw busy(`${replica.sessionCount} sessions are open, of at most ${maxSessions}.`, RETRY_MS);
     }
     const principal = peer?.identity ?? UNRESTRICTED;
-    if (replica.sessionRoomOf(principal.account, maxSessions) <= 0) {
-      throw busy("This secret has used up its share of the sessions.", RETRY_MS);
-    }
     if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= MAX_SESSIONS_PER_LINK) {
       throw busy("Too many sessions of this connection are open.", RETRY_MS);
     }
@@ -92,7 +84,7 @@ export class Sessions {
   hold(session: number, peer: Peer): void {
     const known = this.#held.get(peer);
     if (known === undefined) this.#context.actor.watch(peer);
-    else if (known.size >= (peer.account === null ? MAX_SESSIONS_PER_LINK : MAX_HELD_PER_LIMITED_LINK)) return;
+    else if (known.size >= MAX_SESSIONS_PER_LINK) return;
     const before = this.#heldBy.get(session);
     if (before === peer) return;
     if (before !== undefined) this.#held.get(before)?.delete(session);

@@ -6,14 +6,13 @@
  * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
  */
 
+import type { Replica } from "../../machine/index.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { findMissingScope, scopeOf } from "../../platform/security/rights.ts";
-import { Shares, SOCKET_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import {
   type ActorContext,
   type Answer,
@@ -22,16 +21,13 @@ import {
   type Peer,
 } from "../../transport/mailbox/index.ts";
 import {
-  ACTORS,
   ANSWERS,
   type Forwarded,
-  HOSTING,
   isSending,
   MAX_MEMBER_BYTES,
   type MessageKind,
   NO_VALUE,
   subscriberProtocol,
-  TOPIC_REQUESTS,
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
@@ -49,7 +45,6 @@ const MAX_MEMBERS = 1_000;
 const MAX_ID_LENGTH = 64;
 /** Matches `TYPE/ID`, the name of a virtual actor. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
-const HOSTING_SCOPE = scopeOf(ACTORS, HOSTING, "");
 /**
  * The maximum number of links to which one turn sends. Each link costs a write to a socket, and more writes would delay
  * heartbeats.
@@ -61,8 +56,7 @@ const MAX_LINKS_PER_TURN = 200;
  */
 const BUFFER_SHARE = 1 / 8;
 const BUFFER_CHECK_MS = 50;
-/** About the time that it takes to send a short message to one client. */
-const SEND_MS = 0.015;
+const WITHOUT_ANSWER: readonly TopicRequest["type"][] = ["unsubscribe", "unwatch-members", "leave"];
 
 /** A client with subscriptions or presence members. */
 interface Subscriber {
@@ -102,7 +96,7 @@ export interface TopicsOptions {
   readonly limits: Limits;
   /** Returns the term that this node leads; null if it does not lead. */
   getTerm(): number | null;
-  isRevoked(secretId: string): boolean;
+  readonly replica: Pick<Replica, "revokedSecrets" | "quotaBytes">;
 }
 
 /**
@@ -132,9 +126,6 @@ export class Topics {
   #topics = new Map<string, Topic>();
   /** The number of subscriptions and members of all clients. */
   #entries = 0;
-  #shares = new Shares();
-  /** The estimated total time for sending messages. It can't be measured here, because the links do that work later. */
-  #sendingMs = 0;
   #term: number | null = null;
   /** Clients that read too slowly. Nothing is sent to them. */
   readonly #slow = new Set<Subscriber>();
@@ -187,11 +178,10 @@ export class Topics {
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
-      // Ignores a request that needs a permission (a scope) if its sender expects no answer, because only the answer
-      // can slow a sender down. Requests without a scope cause little work.
-      if (delivery.answer === null && "scope" in TOPIC_REQUESTS[delivery.message.type]) continue;
+      // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
+      if (delivery.answer === null && !WITHOUT_ANSWER.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
-      if (delivery.sender.peer.identity.secretIds.some(this.#options.isRevoked)) continue;
+      if (delivery.sender.peer.identity.secretIds.some((id) => this.#options.replica.revokedSecrets.has(id))) continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
     }
   }
@@ -199,10 +189,7 @@ export class Topics {
   *#handle(request: TopicRequest, peer: Peer, answer: Answer<number> | null): Work {
     try {
       if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
-      if (answer !== null && peer.account?.isOverdrawn === true) throw peer.account.reject(request.value.byteLength);
-      const beforeMs = this.#sendingMs;
       const count = yield* this.#carryOut(request, peer);
-      peer.account?.charge(this.#sendingMs - beforeMs);
       answer?.ok(count);
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
@@ -277,11 +264,10 @@ export class Topics {
    */
   *#forward(host: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
     const { identity } = peer;
-    const isLimited = identity.account !== null && findMissingScope(identity, [HOSTING_SCOPE]) !== null;
     const [receiver] = this.#topics.get(idOf("call", host))?.subscribers ?? [];
-    // Rejects a limited caller before the host's buffer is full. Otherwise the host would count as slow, and would get
+    // Rejects an end user before the host's buffer is full. Otherwise the host would count as slow, and would get
     // no calls from other clients either.
-    if (isLimited && receiver !== undefined && unsentBytesOf(receiver) > this.#maxBufferedBytes / 2) {
+    if (identity.token !== null && receiver !== undefined && receiver.peer.bufferedBytes > this.#maxBufferedBytes / 2) {
       throw busy("Too many calls wait for the process that runs the actor.", BUFFER_CHECK_MS);
     }
     const { address: replyTo } = this.#subscriberOf(peer);
@@ -290,7 +276,8 @@ export class Topics {
       replyTo,
       caller: identity.caller,
       secretIds: identity.secretIds,
-      account: isLimited ? identity.account : null,
+      user: identity.token?.subject ?? null,
+      quotaBytes: this.#options.replica.quotaBytes,
       body,
     };
     return yield* this.#publish("call", host, encodeValue(call));
@@ -331,14 +318,12 @@ export class Topics {
     const existing = members?.get(id);
     // The same client is allowed to replace its member, because it can reconnect before this node notices the loss of
     // its old link.
-    if (existing !== undefined && !isSameClient(existing.owner.peer, peer)) {
+    if (existing !== undefined && existing.owner.peer.hello.process !== peer.hello.process) {
       throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
     }
     if (existing !== undefined) this.#removeMember(existing);
     else if (members !== undefined && members.size >= MAX_MEMBERS) {
       throw new ConclaveError("BUSY", `The topic has ${MAX_MEMBERS} members, which is the limit.`);
-    } else if (members !== undefined && !hasPlaceFor(peer, members)) {
-      throw new ConclaveError("BUSY", "This secret has used up its share of the members of the topic.");
     }
     this.#checkRoom(owner);
     const topic = this.#getTopic("members", name);
@@ -393,14 +378,12 @@ export class Topics {
     if (this.#entries >= MAX_ENTRIES) {
       throw new ConclaveError("BUSY", `The cluster has ${MAX_ENTRIES} subscriptions, which is the limit.`);
     }
-    if (this.#shares.roomOf(peer.identity.account, MAX_ENTRIES) <= 0) {
-      throw new ConclaveError("BUSY", "This secret has used up its share of the subscriptions.");
-    }
+    peer.usage?.checkRoom("subscriptions");
   }
 
   #count({ peer }: Subscriber, change: 1 | -1): void {
     this.#entries += change;
-    this.#shares.add(peer.identity.account, change);
+    peer.usage?.add("subscriptions", change);
   }
 
   *#removeSubscriber(peer: Peer): Work {
@@ -421,10 +404,10 @@ export class Topics {
     this.#byAddress = new Map();
     this.#topics = new Map();
     this.#entries = 0;
-    this.#shares = new Shares();
     this.#slow.clear();
     const steppedDown = encode("stepped-down");
     for (const subscriber of subscribers.values()) {
+      subscriber.peer.usage?.add("subscriptions", -subscriber.topics.size);
       this.#sendNow(subscriber, steppedDown);
       if (this.#isTurnOver) yield;
     }
@@ -442,7 +425,7 @@ export class Topics {
 
   #send(subscriber: Subscriber, encoded: Uint8Array): boolean {
     if (!this.#slow.has(subscriber)) {
-      if (unsentBytesOf(subscriber) <= this.#maxBufferedBytes) return this.#sendNow(subscriber, encoded);
+      if (subscriber.peer.bufferedBytes <= this.#maxBufferedBytes) return this.#sendNow(subscriber, encoded);
       this.#slow.add(subscriber);
       this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
     }
@@ -454,7 +437,6 @@ export class Topics {
     if (subscriber.turn !== this.#turn.number) this.#turn.links++;
     subscriber.turn = this.#turn.number;
     this.counts.sent++;
-    this.#sendingMs += SEND_MS + encoded.byteLength / SOCKET_BYTES_PER_MS;
     return subscriber.peer.send(encoded);
   }
 
@@ -463,7 +445,7 @@ export class Topics {
    */
   #checkSlow(): void {
     for (const subscriber of this.#slow) {
-      if (unsentBytesOf(subscriber) > this.#maxBufferedBytes / 2) continue;
+      if (subscriber.peer.bufferedBytes > this.#maxBufferedBytes / 2) continue;
       this.#slow.delete(subscriber);
       this.#sendNow(subscriber, encode("messages-dropped"));
     }
@@ -477,23 +459,4 @@ export class Topics {
   #startTurn(): void {
     this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#options.clock.nowMs() + MAX_TURN_MS };
   }
-}
-
-/**
- * Returns the bytes that a client has not read. All links of an account count together, so that a user can't hold more
- * memory by opening more links.
- */
-const unsentBytesOf = ({ peer }: Subscriber): number => Math.max(peer.bufferedBytes, peer.account?.bufferedBytes ?? 0);
-
-/**
- * Whether two links belong to the same process. The account has to match too, because a process can claim any process
- * id.
- */
-const isSameClient = (a: Peer, b: Peer): boolean => a.hello.process === b.hello.process && a.account === b.account;
-
-function hasPlaceFor({ identity }: Peer, members: ReadonlyMap<string, Member>): boolean {
-  if (identity.account === null) return true;
-  const shares = new Shares();
-  for (const { owner } of members.values()) shares.add(owner.peer.identity.account, 1);
-  return shares.roomOf(identity.account, MAX_MEMBERS) > 0;
 }

@@ -5,7 +5,7 @@
 
 import { type Command, Option } from "commander";
 import { invalidArgument } from "../../platform/errors.ts";
-import type { Grant } from "../../platform/security/rights.ts";
+import type { SecretGrant } from "../../platform/security/rights.ts";
 import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../platform/security/secret.ts";
 import { readOwnSecret } from "../../platform/security/secret-variables.ts";
 import { integer } from "./processes/command.ts";
@@ -40,7 +40,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const secret = readOwnSecret();
   if (secret === undefined)
     throw invalidArgument("Set CONCLAVE_SECRET to the secret of the cluster: the new secret is derived from it.");
-  const grant: Grant = {
+  const grant: SecretGrant = {
     right,
     ...(subject === undefined ? {} : { subject }),
     allow: "all",

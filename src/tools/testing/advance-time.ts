@@ -23,10 +23,10 @@ import type { TestClock } from "./test-clock.ts";
 /** No time is skipped for this long after a fault, so that elections end, calls time out and clients reconnect. */
 const RECOVERY_MS = 30_000;
 /**
- * If clients have access tokens, this much time at the end of an advance passes in steps, so that the leases of a token
- * that has expired in a skip can end.
+ * If clients have secrets of their own, this much time at the end of an advance passes in steps, so that the leases of
+ * a secret that has expired in a skip can end.
  */
-const TOKEN_STEPS_MS = 15_000;
+const EXPIRY_STEPS_MS = 15_000;
 /** A leader notices that the time of day has jumped if the jump is longer than this, see `server/ticker.ts`. */
 const MIN_SKIP_MS = 1_000;
 /** A deadline fires a few milliseconds after its time, so an advance goes this much further than it was asked to. */
@@ -47,8 +47,8 @@ export interface AdvancedCluster {
   readonly clock: TestClock;
   /** The `nowMs` of the most recent kill, restart, partition or repair of the network. */
   getFaultMs(): number;
-  /** Whether a client was created with a token, or with a secret of its own. */
-  readonly hasTokens: boolean;
+  /** Whether a client was created with a secret of its own. */
+  readonly hasOwnSecrets: boolean;
   /** Returns the replica of the leader; without a leader, that of any running node. Null if no node runs. */
   findReplica(): { readonly replica: Replica; readonly isLeader: boolean } | null;
   /** Whether a client renews this lease, and the network is not partitioned. */
@@ -78,8 +78,8 @@ export class TimeAdvance {
 
   /** @throws ConclaveError `CLOSED`, `TIMEOUT` */
   async run(ms: number): Promise<void> {
-    const { clock, hasTokens } = this.#cluster;
-    const lastStepsMs = hasTokens ? TOKEN_STEPS_MS : EXTRA_MS;
+    const { clock, hasOwnSecrets } = this.#cluster;
+    const lastStepsMs = hasOwnSecrets ? EXPIRY_STEPS_MS : EXTRA_MS;
     clock.pause();
     try {
       const endMs = clock.timeMs() + ms + EXTRA_MS;
@@ -186,8 +186,8 @@ export function countSkip(deadlines: Deadlines, last: ClusterTime): void {
   if (last.timeMs === 0 || skippedMs <= MIN_SKIP_MS) return;
   deadlines.time = { ...time, elapsedMs: time.elapsedMs + skippedMs };
   // A monotonic timer counts the uptime, which a skip does not change.
-  for (const { kind, id, dueMs, data, account } of [...deadlines.list("monotonic")].filter(isOfProgram)) {
-    deadlines.set(kind, id, Math.max(0, dueMs - time.uptimeMs - skippedMs), data, account);
+  for (const { kind, id, dueMs, data } of [...deadlines.list("monotonic")].filter(isOfProgram)) {
+    deadlines.set(kind, id, Math.max(0, dueMs - time.uptimeMs - skippedMs), data);
   }
 }
 

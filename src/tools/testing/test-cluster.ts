@@ -207,7 +207,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   let closing: Promise<void> | null = null;
   let isPartitioned = false;
   let isAdvancing = false;
-  let hasTokens = false;
+  let hasOwnSecrets = false;
   let faultMs = Number.NEGATIVE_INFINITY;
 
   const checkOpen = (): void => {
@@ -303,7 +303,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const urls = { directories: [getUrl(DIRECTORY)], nodes: members.map(({ url }) => url) };
     const hasCredentials = given.accessToken !== undefined || given.secret !== undefined;
     if (hasCredentials && secret === NO_SECRET) throw new ConclaveError("SECRET_REQUIRED", WITHOUT_SECRET);
-    hasTokens ||= hasCredentials;
+    hasOwnSecrets ||= given.secret !== undefined;
     const credentials = hasCredentials || secret === NO_SECRET ? {} : { secret };
     const client = await connect({ ttlMs: options.ttlMs, ...given, ...credentials, ...urls, environment });
     clients.push(client);
@@ -332,7 +332,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     isAdvancing = true;
     try {
       await new TimeAdvance(
-        { clock, hasTokens, getFaultMs: () => faultMs, findReplica, isRenewed, checkOpen },
+        { clock, hasOwnSecrets, getFaultMs: () => faultMs, findReplica, isRenewed, checkOpen },
         maxWaitMs,
       ).run(ms);
     } finally {

@@ -55,14 +55,18 @@ import {
 } from "./hello.ts";
 import type { LinkLimits } from "./limits.ts";
 
-/** Counts the messages and buffers of all links of one user with a limited secret (see `mailbox/accounts.ts`). */
-export interface LinkAccount {
+/** Counts the messages and buffers of a link whose other side has an access token (see `mailbox/token-usage.ts`). */
+export interface LinkUsage {
   /** Returns why the link has to be closed, or null. */
   handleReceived(bytes: number, frames: number): string | null;
-  handleSent(link: Link): void;
+  handleSent(): void;
   /** See `AcceptedSocket.endHandshake`. */
   addIncomplete(bytes: number): boolean;
 }
+
+export type LinkAdmission =
+  | { readonly type: "admitted"; readonly usage: LinkUsage | null }
+  | { readonly type: "full"; readonly reason: string };
 
 export interface LinkOwner {
   readonly clock: Clock;
@@ -73,9 +77,8 @@ export interface LinkOwner {
   verify(remote: Hello): Promise<LinkRejection | null>;
   /**
    * The final check of an incoming link: decides whether the process has room for it. If so, the link opens at once.
-   * Returns the link's account if its secret is limited.
    */
-  admit?(link: Link, identity: Identity): LinkRejection | LinkAccount | null;
+  admit?(link: Link, identity: Identity): LinkAdmission;
   onOpen(link: Link): void;
   onFrames(link: Link, frames: readonly Frame[]): void;
   /** Called exactly once, after all other callbacks. `link.remote` is null if the handshake did not finish. */
@@ -120,7 +123,7 @@ export class Link {
   /** The authentication data in the acceptor's hello. */
   #answer: Uint8Array = NOTHING;
   #identity: Identity = UNRESTRICTED;
-  #account: LinkAccount | null = null;
+  #usage: LinkUsage | null = null;
   #hasOpened = false;
   /** Frames that leave at the end of this turn of the event loop. */
   #outbox: Uint8Array[] = [];
@@ -232,7 +235,7 @@ export class Link {
     if (traffic === TrafficClass.raft) this.#post(frame);
     else if (traffic === TrafficClass.call) this.#calls.push(frame);
     else for (const part of splitFrame(frame, MAX_JOINED_BYTES)) this.#bulk.push(part);
-    this.#account?.handleSent(this);
+    this.#usage?.handleSent();
     if (this.bufferedBytes > maxSendBufferBytes)
       this.#shut(CloseCode.sendBufferFull, "the other side reads too slowly");
     return this.isOpen;
@@ -244,6 +247,12 @@ export class Link {
     this.#bulk.drain();
     this.#flush();
     this.#shut(code, reason);
+  }
+
+  /** Breaks the connection at once, to free the memory of its buffers. */
+  terminate(reason: string): void {
+    this.#shut(CloseCode.sendBufferFull, reason);
+    this.#socket.terminate();
   }
 
   /**
@@ -363,9 +372,9 @@ export class Link {
       const rejection = await this.#owner.verify(claimed);
       if (rejection !== null || this.#state !== "verifying") return rejection;
       this.#claimed = claimed;
-      const admitted = this.#owner.admit?.(this, identity) ?? null;
-      if (admitted !== null && "code" in admitted) return admitted;
-      this.#account = admitted;
+      const admission = this.#owner.admit?.(this, identity);
+      if (admission?.type === "full") return { code: CloseCode.tryAgainLater, reason: admission.reason };
+      this.#usage = admission?.usage ?? null;
       this.#identity = identity;
       this.#socket.send(linkFrame(LinkKind.accepted));
       this.#open();
@@ -392,7 +401,7 @@ export class Link {
     this.#timer.cancel();
     this.#hasOpened = true;
     this.#state = "open";
-    this.#accepted?.endHandshake(this.#account?.addIncomplete.bind(this.#account));
+    this.#accepted?.endHandshake(this.#usage?.addIncomplete.bind(this.#usage));
     this.#checkSilence();
     this.#checkExpiry();
     this.#owner.onOpen(this);
@@ -401,7 +410,7 @@ export class Link {
   /** Closes the link when the secret of the other side expires. */
   #checkExpiry(): void {
     const { clock } = this.#owner;
-    const expiresAt = Math.min(...this.#identity.grants.map((grant) => grant.expiresAt ?? Number.POSITIVE_INFINITY));
+    const { expiresAt } = this.#identity;
     if (expiresAt === Number.POSITIVE_INFINITY) return;
     const leftMs = expiresAt - clock.timeMs();
     if (leftMs <= 0) this.#shut(CloseCode.renewSecret, "the secret has expired");
@@ -413,7 +422,7 @@ export class Link {
 
   #deliver(message: Uint8Array): void {
     const frames = parseFrames(message);
-    const excess = this.#account?.handleReceived(message.byteLength, frames.length) ?? null;
+    const excess = this.#usage?.handleReceived(message.byteLength, frames.length) ?? null;
     if (excess !== null) {
       this.close(CloseCode.tryAgainLater, excess);
       return;
@@ -441,9 +450,9 @@ export class Link {
         }
       }
     }
-    // Send no pong to a limited secret while data is buffered, because pongs would pile up if the peer never reads. The
+    // Send no pong to an end user while data is buffered, because pongs would pile up if the peer never reads. The
     // buffered data is a sign of life too.
-    if (isPinged && (this.#account === null || this.#socket.bufferedBytes === 0)) this.#post(linkFrame(LinkKind.pong));
+    if (isPinged && (this.#usage === null || this.#socket.bufferedBytes === 0)) this.#post(linkFrame(LinkKind.pong));
     if (forOwner.length > 0) this.#owner.onFrames(this, forOwner);
   }
 
@@ -458,7 +467,7 @@ export class Link {
   #assemble(frame: Frame): Frame | null {
     const isPart = frame.traffic === TrafficClass.bulkPart;
     if (!isPart && (frame.traffic !== TrafficClass.bulk || this.#parts === null)) return frame;
-    if (this.#account !== null) throw new MalformedFrame("a client has sent a frame in parts");
+    if (this.#usage !== null) throw new MalformedFrame("a client has sent a frame in parts");
     this.#parts ??= new ByteWriter();
     if (this.#parts.length + frame.body.byteLength > this.#owner.limits.maxMessageBytes)
       throw new MalformedFrame("a frame in parts is too large");

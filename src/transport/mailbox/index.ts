@@ -1,6 +1,5 @@
 /** Actors: named mailboxes that are reached the same way in this process and in others. */
 
-export type { Account } from "./accounts.ts";
 export type * from "./actor.ts";
 export type { ListenAt } from "./links.ts";
 export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";

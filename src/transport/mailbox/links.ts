@@ -1,8 +1,9 @@
 /** The links of one process: at most one to each other process, no matter which side opened it. */
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
-import type { Identity } from "../../platform/security/rights.ts";
+import { hasRight, type Identity } from "../../platform/security/rights.ts";
 import { REVOKED } from "../../platform/security/security.ts";
 import {
   CloseCode,
@@ -11,16 +12,17 @@ import {
   type Hello,
   isRejection,
   Link,
+  type LinkAdmission,
   type LinkOwner,
   type LinkRejection,
   MAX_HANDSHAKE_MESSAGE_BYTES,
   type RedialDelays,
 } from "../link/index.ts";
-import { type Account, Accounts } from "./accounts.ts";
 import type { Peer } from "./actor.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { createPages, type PageSources } from "./pages.ts";
 import { normalUrl } from "./protocol.ts";
+import { TokenPool, TokenUsage } from "./token-usage.ts";
 
 export type LinkEvent =
   | { readonly type: "link-up"; readonly peer: string }
@@ -37,7 +39,7 @@ export interface LinksOptions {
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;
   /** @param url the URL that this side has dialed, otherwise the URL in the peer's hello */
-  peerOf(link: Link, url: string | null, account: Account | null): Peer;
+  peerOf(link: Link, url: string | null, usage: TokenUsage | null): Peer;
   onFrames(link: Link, peer: Peer, frames: readonly Frame[]): void;
   /** Questions that were sent over `carrier`, a link or an endpoint, will not be answered. */
   onLost(carrier: object, reason: string): void;
@@ -54,6 +56,7 @@ export interface ListenAt extends PageSources {
   readonly port: number;
   readonly allowedOrigins?: readonly string[];
   readonly maxConnections?: number;
+  readonly maxWatches?: number;
 }
 
 interface OpenLink {
@@ -67,7 +70,8 @@ interface OpenLink {
 
 /** Room for the headers of WebSocket frames, and for control frames. */
 const WEBSOCKET_BYTES = 1024;
-const DEFAULT_MAX_CONNECTIONS = 20_000;
+/** The share of the connections that only nodes and administrators can use. */
+const RESERVED_SHARE = 1 / 8;
 /** How long `close` waits for the other sides to confirm the closing of their links. */
 const CLOSE_TIMEOUT_MS = 1_000;
 /**
@@ -78,8 +82,8 @@ const MAX_PREFERRED_DIAL_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
 /**
- * The maximum number of events per minute about failed links of unauthenticated peers and limited secrets, so that they
- * can't fill the log.
+ * The maximum number of events per minute that unauthenticated peers and end users cause, so that they can't
+ * fill the log.
  */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
@@ -93,10 +97,9 @@ export class Links {
   readonly #links = new Map<Link, Peer | null>();
   readonly #openLinks = new Map<Link, OpenLink>();
   readonly #byPeer = new Map<Peer, OpenLink>();
-  readonly #accounts: Accounts;
-  /** The accepted links that count for `#maxConnections`, with their accounts. */
-  readonly #admitted = new Map<Link, Account | null>();
-  #maxConnections = DEFAULT_MAX_CONNECTIONS;
+  #tokens: TokenPool;
+  /** The accepted links that count for `maxConnections`. */
+  readonly #admitted = new Map<Link, TokenUsage | null>();
   /** The reason of the most recent rejection, by the URL or the name of the peer. */
   readonly #rejections = new Map<string, string>();
   /** The count for `MAX_STRANGERS_REPORTED`, in the minute that began at `sinceMs`. */
@@ -107,7 +110,7 @@ export class Links {
 
   constructor(options: LinksOptions) {
     this.#options = options;
-    this.#accounts = new Accounts(options.environment.clock, options.link.limits);
+    this.#tokens = new TokenPool(options.environment.clock, DEFAULT_LIMITS);
     this.#acceptingOwner = this.#owner(null, (link) => {
       const url = link.remote?.url ?? null;
       return url === null ? null : this.#endpoint(url);
@@ -117,12 +120,13 @@ export class Links {
   /** Accepts links. Returns the port. @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
   async listen(at: ListenAt): Promise<number> {
     const { environment, link } = this.#options;
-    this.#maxConnections = at.maxConnections ?? DEFAULT_MAX_CONNECTIONS;
+    const { maxConnections = DEFAULT_LIMITS.maxConnections, maxWatches = DEFAULT_LIMITS.maxWatches } = at;
+    this.#tokens = new TokenPool(environment.clock, { ...link.limits, maxConnections, maxWatches });
     const options = {
       host: at.host,
       port: at.port,
       allowedOrigins: at.allowedOrigins ?? [],
-      maxConnections: this.#maxConnections,
+      maxConnections,
       maxMessageBytes: link.limits.maxMessageBytes,
       // Before the link opens, the dialer sends a hello and a proof.
       maxHandshakeBytes: 2 * MAX_HANDSHAKE_MESSAGE_BYTES + WEBSOCKET_BYTES,
@@ -274,12 +278,15 @@ export class Links {
     };
   }
 
-  #admit(link: Link, identity: Identity): LinkRejection | Account | null {
-    const reason = this.#accounts.findShortage(identity, this.#maxConnections);
-    if (reason !== null) return { code: CloseCode.tryAgainLater, reason };
-    const account = this.#accounts.add(identity);
-    this.#admitted.set(link, account);
-    return account;
+  #admit(link: Link, identity: Identity): LinkAdmission {
+    const { token } = identity;
+    const isFull = this.#admitted.size >= this.#tokens.settings.maxConnections * (1 - RESERVED_SHARE);
+    if (isFull && !hasRight(identity, "admin")) return { type: "full", reason: "it has too many connections" };
+    const reason = token && this.#tokens.findShortage(token.subject);
+    if (reason !== null) return { type: "full", reason };
+    const usage = token && new TokenUsage(this.#tokens, token.subject, link);
+    this.#admitted.set(link, usage);
+    return { type: "admitted", usage };
   }
 
   #opened(link: Link, endpoint: Endpoint | null): void {
@@ -325,8 +332,8 @@ export class Links {
 
   #lost(link: Link, closing: Closing, dialedFor: Endpoint | null): void {
     this.#links.delete(link);
-    this.#admitted.get(link)?.handleClosed(link);
-    if (this.#admitted.delete(link)) this.#accounts.remove(link.identity);
+    this.#admitted.get(link)?.close();
+    this.#admitted.delete(link);
     const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
     const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";
     const { code } = closing;
@@ -348,9 +355,9 @@ export class Links {
   }
 
   #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {
-    const isStranger = !link.isDialer && (link.remote === null || link.identity.account !== null);
+    const isStranger = !link.isDialer && (link.remote === null || link.identity.token !== null);
     const onEvent = (event: LinkEvent): void => {
-      if (!isStranger || this.#canReportStranger()) this.#options.onEvent(event);
+      if (!isStranger || this.canReportStranger()) this.#options.onEvent(event);
     };
     if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
       onEvent({ type: "protocol-error", peer, code, reason });
@@ -370,7 +377,8 @@ export class Links {
     }
   }
 
-  #canReportStranger(): boolean {
+  /** Counts an event that a stranger or an end user has caused. Returns false if there are too many. */
+  canReportStranger(): boolean {
     const nowMs = this.#options.environment.clock.nowMs();
     if (nowMs - this.#strangers.sinceMs >= MINUTE_MS) this.#strangers = { sinceMs: nowMs, reported: 0 };
     return ++this.#strangers.reported <= MAX_STRANGERS_REPORTED;

@@ -6,7 +6,7 @@ import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
 import { decodeFromUser, decodeUntrusted, encodeValue, writeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { mayHaveSecret, redact } from "../../platform/security/redact.ts";
-import type { Right, Rights, Scope } from "../../platform/security/rights.ts";
+import type { Right, Rights } from "../../platform/security/rights.ts";
 import type { TrafficClass } from "../link/index.ts";
 
 /**
@@ -29,12 +29,6 @@ export interface Protocol<M, A> {
    * forbidden message is never decoded.
    */
   rightOf(encoded: Uint8Array): Right;
-  /**
-   * Returns the parts of the state that a message touches. A limited secret must allow all of them.
-   *
-   * @throws ConclaveError `DIVERGED` if this process can't determine them. The sender then asks another node
-   */
-  scopesOf(message: M): Iterable<Scope>;
   /** The traffic class of a message; `call` if not given. */
   trafficOf?(message: M): TrafficClass;
 }

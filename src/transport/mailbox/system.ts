@@ -3,7 +3,7 @@
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { findMissingRight, findMissingScope, nameOf } from "../../platform/security/rights.ts";
+import { findMissingRight, NOT_FOR_TOKENS, nameOf } from "../../platform/security/rights.ts";
 import {
   CloseCode,
   type Closing,
@@ -18,16 +18,15 @@ import {
   type LinkRejection,
   PROTOCOL_VERSIONS,
   type RedialDelays,
-  TrafficClass,
 } from "../link/index.ts";
-import { type Account, FLOODING } from "./accounts.ts";
-import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
+import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender, TokenAccess } from "./actor.ts";
 import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { type LinkEvent, Links, type ListenAt } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { answerOver, Kind, LinkPeer, RemoteRef, type Route, sendError } from "./remote.ts";
+import { FLOODING } from "./token-usage.ts";
 
 export type ActorEvent =
   | LinkEvent
@@ -48,9 +47,7 @@ export type ActorEvent =
       readonly caller: string;
       readonly remoteAddress: string | null;
       readonly reason: string;
-      /**
-       * The number of messages that were rejected on this link, or for a limited secret, on all links of its account.
-       */
+      /** The number of messages that were rejected on this link. */
       readonly count: number;
     }
   /** `rejected` is how many messages to this actor have been rejected so far. */
@@ -93,7 +90,9 @@ const REJECTIONS_PER_EVENT = 1_024;
 /** The reason why a message is invalid is truncated to this length, because it might quote the message. */
 const MAX_REASON_LENGTH = 300;
 const MAX_PROCESS_NAME_LENGTH = 200;
-const MAX_URGENT_BYTES = 256;
+/** A larger message from an end user is dropped unless it expects an answer, because only answers slow a sender down. */
+const MAX_TOKEN_TELL_BYTES = 4 * 1024;
+const CLOSED_TO_TOKENS: TokenAccess<unknown> = { findDenial: () => NOT_FOR_TOKENS, isWatch: () => false };
 
 /** Delivers to an actor, whatever its protocol. */
 interface Inbox extends LinkWatcher {
@@ -116,8 +115,8 @@ export class ActorSystem {
   readonly #failures = new Map<string, number>();
   /** The part that all routes have in common. */
   readonly #routes: Omit<Route, "send">;
-  /** How many messages of each peer or account were rejected because of missing rights. */
-  readonly #denials = new WeakMap<Peer | Account, number>();
+  /** How many messages of each peer were rejected because of missing rights. */
+  readonly #denials = new WeakMap<Peer, number>();
   #closing: Promise<void> | null = null;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` if a name or the URL is not valid */
@@ -157,7 +156,7 @@ export class ActorSystem {
       backoff: options.backoff ?? DEFAULT_BACKOFF,
       link: { limits, hello },
       verify: options.verify ?? (() => Promise.resolve(null)),
-      peerOf: (link, url, account) => new LinkPeer(link, url, account, this.#routes),
+      peerOf: (link, url, usage) => new LinkPeer(link, url, usage, this.#routes),
       onFrames: (link, peer, frames) => this.#received(link, peer, frames),
       onLost: (carrier, reason) => this.#asks.lost(carrier, reason, !(carrier instanceof Endpoint)),
       onConnectFailed: options.onConnectFailed ?? (() => {}),
@@ -185,6 +184,7 @@ export class ActorSystem {
     name: string,
     protocol: Protocol<M, A>,
     create: (context: ActorContext<I>) => Behaviour<M, A, I>,
+    access: TokenAccess<M> = CLOSED_TO_TOKENS,
   ): ActorRef<M, A> {
     if (this.#actors.has(name)) {
       throw invalidArgument(`This process already has an actor named "${name}".`);
@@ -194,7 +194,7 @@ export class ActorSystem {
     const mailbox: Mailbox<Delivery<M, A, I>> = new Mailbox(clock, capacity, (batch) =>
       this.#handle(name, behaviour, batch),
     );
-    const inbox = this.#inbox(name, protocol, mailbox);
+    const inbox = this.#inbox(name, protocol, access, mailbox);
     const behaviour = create({
       name,
       ref: (address, other) => this.#ref(name, address, other),
@@ -264,10 +264,17 @@ export class ActorSystem {
     this.#options.onEvent?.(event);
   }
 
-  #inbox<M, A, I>(name: string, protocol: Protocol<M, A>, mailbox: Mailbox<Delivery<M, A, I>>): Inbox {
+  #inbox<M, A, I>(
+    name: string,
+    protocol: Protocol<M, A>,
+    access: TokenAccess<M>,
+    mailbox: Mailbox<Delivery<M, A, I>>,
+  ): Inbox {
     let rejected = 0;
     const put = (message: M, sender: Sender, answer: Answer<A> | null): boolean => {
-      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer?.account ?? sender.peer)) return true;
+      // All tokens count as one sender, so that together they leave room in the mailbox.
+      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer?.usage?.pool ?? sender.peer))
+        return true;
       if (rejected++ % REJECTIONS_PER_EVENT === 0) this.#emit({ type: "mailbox-full", actor: name, rejected });
       answer?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
       return false;
@@ -276,11 +283,19 @@ export class ActorSystem {
       remote: (payload, sender, link, frame) => {
         const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol) : null;
         try {
-          const checked = decodeIfAllowed(protocol, payload, sender.peer);
-          if ("denied" in checked) this.#deny(name, sender.peer, checked.denied, answer);
-          else put(checked.message, sender, answer);
+          const { identity, usage } = sender.peer;
+          const right = protocol.rightOf(payload);
+          const missingRight = findMissingRight(identity, right);
+          if (missingRight !== null) return this.#deny(name, sender.peer, missingRight, answer);
+          const message = protocol.message.decode(payload);
+          const denial =
+            identity.token === null || right === "none" ? null : access.findDenial(message, identity.token);
+          if (denial !== null) return this.#deny(name, sender.peer, denial, answer);
+          const counted =
+            answer && usage?.open(access.isWatch(message) ? "watches" : "requests", payload.length, answer);
+          put(message, sender, counted ?? answer);
         } catch (error) {
-          if (hasCode(error, "DIVERGED")) return answer?.fail(error);
+          if (hasCode(error, "BUSY")) return answer?.fail(error);
           const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
           answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
         }
@@ -293,11 +308,12 @@ export class ActorSystem {
 
   #deny(actor: string, peer: Peer, reason: string, answer: Answer<never> | null): void {
     answer?.fail(new ConclaveError("FORBIDDEN", reason));
-    const count = (this.#denials.get(peer.account ?? peer) ?? 0) + 1;
-    this.#denials.set(peer.account ?? peer, count);
+    const count = (this.#denials.get(peer) ?? 0) + 1;
+    this.#denials.set(peer, count);
     // Emit the event only at the 1st, 2nd, 4th, 8th, … rejection, so that a peer can't flood the log.
     if ((count & (count - 1)) !== 0) return;
     const { hello, identity, remoteAddress } = peer;
+    if (identity.token !== null && !this.#links.canReportStranger()) return;
     this.#emit({
       type: "access-denied",
       actor,
@@ -354,7 +370,7 @@ export class ActorSystem {
       switch (frame.kind) {
         case Kind.tell:
         case Kind.ask:
-          if (!this.#deliverWithinShare(link, peer, frame)) return;
+          if (!this.#deliverWithinRate(link, peer, frame)) return;
           break;
         case Kind.answer:
           this.#asks.answered(frame.correlation, link, frame.body);
@@ -369,21 +385,18 @@ export class ActorSystem {
     }
   }
 
-  /** Like `#deliver`, but rejects a question without decoding it if the sender's account has used up its share. */
-  #deliverWithinShare(link: Link, peer: Peer, frame: Frame): boolean {
-    const { account } = peer;
-    if (account === null) return this.#deliver(link, peer, frame);
+  /** Like `#deliver`, but rejects a question without decoding it if its sender exceeds the rate of tokens. */
+  #deliverWithinRate(link: Link, peer: Peer, frame: Frame): boolean {
+    const { usage } = peer;
+    if (usage === null) return this.#deliver(link, peer, frame);
     const bytes = frame.body.byteLength;
-    // The renewal of a lease must not wait for the other requests.
-    const isUrgent = frame.traffic === TrafficClass.raft && bytes <= MAX_URGENT_BYTES;
-    if (frame.kind === Kind.ask && (isUrgent ? account.isOverdrawn : account.waitMs > 0)) {
-      sendError(link, frame, account.reject(bytes));
-      return true;
+    if (frame.kind === Kind.tell && bytes > MAX_TOKEN_TELL_BYTES) return true;
+    if (frame.kind === Kind.ask && usage.waitMs > 0) {
+      sendError(link, frame, usage.reject(bytes));
+      return link.isOpen;
     }
-    const receivedMs = this.#options.environment.clock.nowMs();
-    const isOpen = this.#deliver(link, peer, frame);
-    account.chargeAccepted(bytes, receivedMs);
-    if (account.isFlooding) link.close(CloseCode.tryAgainLater, FLOODING);
+    const isOpen = usage.measure(() => this.#deliver(link, peer, frame), bytes);
+    if (usage.isFlooding) link.close(CloseCode.tryAgainLater, FLOODING);
     return isOpen && link.isOpen;
   }
 
@@ -404,22 +417,9 @@ export class ActorSystem {
   }
 }
 
-/** Returns a message, or why its sender is not allowed to send it. @throws if the message is not valid */
-function decodeIfAllowed<M>(
-  protocol: Protocol<M, unknown>,
-  payload: Uint8Array,
-  { identity }: Peer,
-): { readonly message: M } | { readonly denied: string } {
-  const missingRight = findMissingRight(identity, protocol.rightOf(payload));
-  if (missingRight !== null) return { denied: missingRight };
-  const message = protocol.message.decode(payload);
-  const denied = identity.account === null ? null : findMissingScope(identity, protocol.scopesOf(message));
-  return denied === null ? { message } : { denied };
-}
-
-/** Returns the text of an internal error for a peer. A peer with a limited secret gets no details. */
-export const reasonFor = (peer: Pick<Peer, "account"> | null, error: unknown): string =>
-  peer?.account == null ? messageOf(error) : "the reason is hidden, because the secret is limited.";
+/** Returns the text of an internal error for a peer. An end user gets no details. */
+export const reasonFor = (peer: Pick<Peer, "identity"> | null, error: unknown): string =>
+  peer === null || peer.identity.token === null ? messageOf(error) : "the reason is hidden from access tokens.";
 
 /**
  * Wraps an event listener so that it never throws. Peers can trigger events, and a listener that fails must not end the

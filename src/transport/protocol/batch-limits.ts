@@ -1,6 +1,6 @@
 /**
  * Limits the commands in one batch. A batch is one entry of the log, which each node applies without a break, so
- * heartbeats and renewals wait for it. Clients fill their batches by this rule, and the leader checks them by it.
+ * heartbeats and renewals wait for it. Clients fill their batches by this rule.
  */
 
 import { isForRootMachine } from "./target.ts";

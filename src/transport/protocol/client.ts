@@ -1,7 +1,7 @@
 /** The message of nodes and directories to a client: the current leader. */
 
 import * as v from "valibot";
-import { type Rights, WHOLE_CLUSTER } from "../../platform/security/rights.ts";
+import type { Rights } from "../../platform/security/rights.ts";
 import { NO_ANSWER, type Protocol, variants } from "../mailbox/index.ts";
 import { leaderViewSchema } from "./leader.ts";
 
@@ -21,6 +21,5 @@ export const CLIENT_ACTOR = "client";
 export const clientProtocol: Protocol<ClientMessage, never> = {
   message,
   rightOf: message.rightOf,
-  scopesOf: () => [WHOLE_CLUSTER],
   answer: NO_ANSWER,
 };

@@ -1,7 +1,7 @@
 /** The messages and answers of the directory, the service that tells clients who leads. */
 
 import * as v from "valibot";
-import { type Rights, WHOLE_CLUSTER } from "../../platform/security/rights.ts";
+import type { Rights } from "../../platform/security/rights.ts";
 import { type Protocol, packed, variants } from "../mailbox/index.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 
@@ -59,6 +59,5 @@ const message = variants(messageSchema, DIRECTORY_RIGHTS);
 export const directoryProtocol: Protocol<DirectoryMessage, DirectoryAnswer> = {
   message,
   rightOf: message.rightOf,
-  scopesOf: ({ type }) => (DIRECTORY_RIGHTS[type] === "none" ? [] : [WHOLE_CLUSTER]),
   answer: packed(answerSchema),
 };

@@ -245,11 +245,8 @@ const NO_BYTES = new Uint8Array(0);
  */
 export const isAnonymous = ({ caller, secretIds }: Principal): boolean => caller === null && secretIds.length === 0;
 
-export function writePrincipal(writer: ByteWriter, { caller, account, secretIds }: Principal): ByteWriter {
-  writer
-    .shortText(caller ?? "")
-    .u8(account === null ? 0 : 1)
-    .u8(secretIds.length);
+export function writePrincipal(writer: ByteWriter, { caller, secretIds }: Principal): ByteWriter {
+  writer.shortText(caller ?? "").u8(secretIds.length);
   for (const id of secretIds) writer.shortText(id);
   return writer;
 }
@@ -257,8 +254,7 @@ export function writePrincipal(writer: ByteWriter, { caller, account, secretIds 
 /** @throws RangeError, TypeError if the bytes are not those of `writePrincipal` */
 export function readPrincipal(reader: ByteReader): Principal {
   const caller = reader.knownText() || null;
-  const account = reader.u8() === 1 ? caller : null;
-  const principal = { caller, account, secretIds: Array.from({ length: reader.u8() }, () => reader.knownText()) };
+  const principal = { caller, secretIds: Array.from({ length: reader.u8() }, () => reader.knownText()) };
   return isAnonymous(principal) ? UNRESTRICTED : principal;
 }
 
@@ -368,12 +364,6 @@ function readTraceparent(reader: ByteReader): string {
   const text = reader.shortText();
   if (text !== "" && !isTraceparent(text)) throw new RangeError("a traceparent is not valid");
   return text;
-}
-
-/** Returns the commands of a batch; none for other payloads. @throws RangeError if the bytes are not a valid payload */
-export function commandsIn(bytes: Uint8Array): readonly Uint8Array[] {
-  const payload = decodePayload(bytes);
-  return "commands" in payload ? payload.commands : [];
 }
 
 /** Writes the times into a payload in place, because copying large payloads is slow. */

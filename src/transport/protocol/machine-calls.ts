@@ -49,8 +49,6 @@ export interface Callee {
   readonly name: string;
   /** See `MachineOptions.key`. */
   readonly key?: string;
-  /** @internal See `MachineOptions.otherKeys`. */
-  readonly otherKeys?: string;
 }
 
 /** @throws TypeError if the arguments can't be encoded */
@@ -68,56 +66,37 @@ export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
       return writer.u53(fromRevision).u32(limit).finish();
     }
     default: {
-      const { keys, rest } = withoutKeys(call.args, callee);
-      writeValue(start(call.name, keys), rest);
+      const { key, rest } = withoutKey(call.args, callee);
+      writeValue(start(call.name, [key]), rest);
       return writer.finish();
     }
   }
 }
 
-/**
- * Takes the keys out of the arguments, because keys are sent only in the `Target`, where rights are checked. The key is
- * "" if the arguments have none.
- */
-function withoutKeys(args: unknown, { key: field, otherKeys }: Callee): Pick<Target, "keys"> & { rest: unknown } {
-  if (field === undefined || !isObject(args) || !isPlainObject(args)) return { keys: [""], rest: args };
+/** Takes the key out of the arguments, because it is sent in the `Target`. The key is "" if the arguments have none. */
+function withoutKey(args: unknown, { key: field }: Callee): { readonly key: string; readonly rest: unknown } {
+  if (field === undefined || !isObject(args) || !isPlainObject(args)) return { key: "", rest: args };
   const { [field]: key, ...rest } = args;
-  const hasKey = typeof key === "string" && key !== "";
-  const withFirstKey = hasKey ? { keys: [key], rest } : { keys: [""], rest: args };
-  if (otherKeys === undefined || !Object.hasOwn(args, otherKeys)) return withFirstKey;
-  const { [otherKeys]: others = [], ...remaining } = withFirstKey.rest;
-  // Any other value stays in the arguments, and the node rejects it.
-  const isList = Array.isArray(others) && others.every((other) => typeof other === "string");
-  return isList ? { keys: [...withFirstKey.keys, ...others], rest: remaining } : withFirstKey;
+  return typeof key === "string" && key !== "" ? { key, rest } : { key: "", rest: args };
 }
 
-/**
- * @param isFromUser see `decodeFromUser`
- * @throws RangeError, TypeError if the bytes are not a valid call of this machine
- */
-export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">, isFromUser = false): MachineCall {
+/** @throws RangeError, TypeError if the bytes are not a valid call of this machine */
+export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">): MachineCall {
   const reader = new ByteReader(bytes);
-  const call = readCall(reader, readTarget(reader), callee, isFromUser);
+  const call = readCall(reader, readTarget(reader), callee);
   reader.end();
   return call;
 }
 
-function readCall(
-  reader: ByteReader,
-  { type, name, keys }: Target,
-  callee: Omit<Callee, "name">,
-  isFromUser: boolean,
-): MachineCall {
+function readCall(reader: ByteReader, { type, name, keys }: Target, callee: Omit<Callee, "name">): MachineCall {
   const [key] = keys;
-  if (key === undefined || (keys.length > 1 && (callee.otherKeys === undefined || type !== "command"))) {
+  if (key === undefined || keys.length > 1) {
     throw new RangeError(`a call of a machine has one key, not ${keys.length}`);
   }
   switch (type) {
     case "command":
-    case "query": {
-      const args = withKey(readUntrusted(reader, isFromUser), callee.key, key);
-      return { type, name, args: withOtherKeys(args, callee.otherKeys, keys) };
-    }
+    case "query":
+      return { type, name, args: withKey(readUntrusted(reader), callee.key, key) };
     case "changes": {
       const topic = reader.u8() === 1 ? key : null;
       if (topic === null && key !== "") throw new RangeError(`changes of every topic have no key "${key}"`);
@@ -140,14 +119,6 @@ function withKey(args: unknown, field: string | undefined, key: string): unknown
     throw new RangeError(`the key "${key}" does not fit the machine: does the caller have another definition of it?`);
   }
   setProperty(args, field, key);
-  return args;
-}
-
-/** Like `withKey`, for the keys after the first. */
-function withOtherKeys(args: unknown, field: string | undefined, keys: readonly string[]): unknown {
-  if (field === undefined || !isObject(args) || !isPlainObject(args)) return args;
-  if (Object.hasOwn(args, field)) throw new RangeError(`"${field}" must be sent as keys`);
-  if (keys.length > 1) setProperty(args, field, keys.slice(1));
   return args;
 }
 

@@ -2,17 +2,16 @@
 
 import * as v from "valibot";
 import { ByteReader, type ByteWriter, withoutRest } from "../../platform/codec/bytes.ts";
-import { METRICS_SCOPE, type Right, type Rights, type Scope, WHOLE_CLUSTER } from "../../platform/security/rights.ts";
+import type { Right, Rights } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
 import { type Protocol, packed, variants } from "../mailbox/index.ts";
 import { DISCOVERY_MESSAGES, descriptionSchema } from "./discovery.ts";
-import { commandsIn, decodeList, isBatch, MAX_READINGS } from "./entry.ts";
+import { isBatch, MAX_READINGS } from "./entry.ts";
 import { hostingSchema } from "./hosting.ts";
 import { address, leaderViewSchema } from "./leader.ts";
-import { callsAmong, LEASE_ID } from "./leases.ts";
+import { LEASE_ID } from "./leases.ts";
 import { changeSchema, memberSchema } from "./members.ts";
 import { statusSchema } from "./node-status.ts";
-import { type Target, targetOf } from "./target.ts";
 
 export type { Member, MembershipChange, MemberView } from "./members.ts";
 export type { NodeStatus } from "./node-status.ts";
@@ -404,62 +403,9 @@ function rightOf(bytes: Uint8Array): Right {
   return kind === Kind.control ? control.rightOf(bytes.subarray(1)) : NODE_RIGHTS.raft;
 }
 
-/** Returns what a command or query touches. See `StateMachine.scopesOf`. */
-type ScopesOfCall = (target: Target) => Iterable<Scope>;
-
-/**
- * The maximum number of keys in a message from a client with a limited secret. It is limited because each key is
- * compared with all names in the secret's grants. Clients split a longer batch.
- */
-const MAX_KEYS = MAX_QUERIES;
-
-/**
- * Returns the scopes of a message. It is a generator, so that decoding stops at the first call that is denied.
- *
- * @throws RangeError
- */
-function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<Scope> {
-  let keys = 0;
-  for (const call of callsIn(message)) {
-    const target = targetOf(call);
-    keys += Math.max(1, target.keys.length);
-    if (keys > MAX_KEYS) throw new RangeError(`a message of a limited secret can have at most ${MAX_KEYS} keys`);
-    yield* scopesOfCall(target);
-  }
-  if (message.type === "status") yield METRICS_SCOPE;
-  else if (!WITHOUT_OWN_SCOPE.includes(message.type)) yield WHOLE_CLUSTER;
-}
-
-/**
- * These messages need no scope of their own. They only carry calls, find the leader, or concern the sender's own
- * sessions, leases and polls.
- */
-const WITHOUT_OWN_SCOPE: readonly NodeMessage["type"][] = [
-  "commands",
-  "queries",
-  "poll",
-  "subscribe",
-  "members",
-  "open-session",
-  "keep-session",
-  "renew-lease",
-  "end-poll",
-];
-
-function callsIn(message: NodeMessage): readonly Uint8Array[] {
-  if (message.type === "commands") return callsAmong(commandsIn(message.batch));
-  if (message.type === "queries") return decodeList(message.queries, MAX_QUERIES);
-  return message.type === "poll" ? [message.query] : [];
-}
-
-/** Returns the protocol for the actor of a node, whose machines declare what their calls touch. */
-export const nodeProtocolWith = (scopesOfCall: ScopesOfCall): Protocol<NodeMessage, NodeAnswer> => ({
+export const nodeProtocol: Protocol<NodeMessage, NodeAnswer> = {
   message: { write: writeMessage, decode: decodeMessage },
   rightOf,
-  scopesOf: (message) => scopesOf(message, scopesOfCall),
   answer: { write: writeAnswer, decode: decodeAnswer },
   trafficOf: ({ type }) => (type === "raft" || type === "renew-lease" ? TrafficClass.raft : TrafficClass.call),
-});
-
-/** The protocol for processes that only send messages to a node, and so never check scopes. */
-export const nodeProtocol = nodeProtocolWith(() => [WHOLE_CLUSTER]);
+};

@@ -6,18 +6,14 @@ import type { MachineSwitch } from "./machine-entries.ts";
 
 /** The part of the state that has used up its share of the quota. */
 export interface QuotaOwner {
-  /** "" for the machine without a name; `ACCOUNTS` if `name` is the account of a limited secret. */
+  /** "" for the machine without a name. */
   readonly machine: string;
   /** A name in the machine, such as that of a queue; "" for the whole machine. */
   readonly name: string;
 }
 
-/** The `machine` of a `QuotaOwner` that is an account. No real machine can have this name. */
-export const ACCOUNTS = "(accounts)";
-
 /** Returns, for example, `"mail" in machine "queues"`. */
 export function describeOwner({ machine, name }: QuotaOwner): string {
-  if (machine === ACCOUNTS) return `the limited secrets of ${JSON.stringify(name)}`;
   const whole = machine === "" ? "the store" : `machine "${machine}"`;
   return name === "" ? whole : `${JSON.stringify(name)} in ${whole}`;
 }

@@ -1,6 +1,6 @@
 /**
  * The target of a command or query: a header that names the machine, the command and its keys. The keys are encoded
- * only in this header, so a call can affect only the keys for which the caller's rights were checked.
+ * only in this header, so a query reads only the keys that the node has compared with the names in a token.
  *
  *     u8         type: see `KINDS`
  *     short text machine
@@ -25,14 +25,11 @@ export interface Target {
   readonly machine: string;
   /** The name of the command or query; "" if the type has none. */
   readonly name: string;
-  /** The keys of the call; "" if it has none. Its machine declares what they stand for, see `StateMachine.scopesOf`. */
+  /** The keys of the call; "" if it has none. */
   readonly keys: readonly string[];
 }
 
-/**
- * The maximum number of keys of a call. That is more than the longest transaction has, and enough for the queues and
- * groups of the largest flow of jobs.
- */
+/** The maximum number of keys of a call. That is more than the longest transaction has. */
 const MAX_KEYS = 2_000;
 
 /** The `keys` of a call that has no key, and so concerns the whole state of its machine. */

@@ -9,14 +9,7 @@
  */
 
 import { ByteReader } from "../../platform/codec/bytes.ts";
-import {
-  type Access,
-  type Principal,
-  type Right,
-  scopeOf,
-  TOPICS,
-  WHOLE_CLUSTER,
-} from "../../platform/security/rights.ts";
+import type { Principal, Right } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
 import { type Codec, NO_ANSWER, type Protocol } from "../mailbox/index.ts";
 
@@ -36,49 +29,41 @@ export interface TopicMessage<Type extends string> {
   readonly value: Uint8Array;
 }
 
-/** The name of the machine for virtual actors. It is also the name of the feature in a secret's `allow`. */
+/** The name of the machine for virtual actors. */
 export const ACTORS = "actors";
-/** The right to run actors. It includes all actors, because actors can call each other. */
-export const HOSTING: Access = { verb: "host", touches: "everything" };
 
-interface Declaration {
-  readonly right: Right;
-  /** Missing if the request concerns only the sender's own subscriptions. */
-  readonly scope?: readonly [machine: string, access: Access];
-}
-
-/** The requests to the leader, with what their senders must be allowed. The topic is the key of `Access`. */
-export const TOPIC_REQUESTS = {
-  publish: { right: "write", scope: [TOPICS, { verb: "write" }] },
-  subscribe: { right: "read", scope: [TOPICS, { verb: "read" }] },
+/** The requests to the leader, each with the right that it requires. */
+export const TOPIC_RIGHTS = {
+  publish: "write",
+  subscribe: "read",
   /** Ends a subscription of the kind that `id` names, see `SUBSCRIPTIONS`. */
-  unsubscribe: { right: "read" },
+  unsubscribe: "read",
   /** Requests the members of a topic, and all further changes. */
-  "watch-members": { right: "read", scope: [TOPICS, { verb: "read" }] },
-  "unwatch-members": { right: "read" },
+  "watch-members": "read",
+  "unwatch-members": "read",
   /** Adds a member, or replaces the one with that id, until the link is lost. */
-  join: { right: "write", scope: [TOPICS, { verb: "write" }] },
-  leave: { right: "write" },
+  join: "write",
+  leave: "write",
   /** Sends a call of an actor to a host (a process that runs virtual actors), as a `Forwarded`. */
-  call: { right: "write", scope: [ACTORS, { verb: ["write", "host"] }] },
+  call: "write",
   /** Asks the host in `id` for the status of its actors. */
-  "ask-host": { right: "read", scope: [ACTORS, HOSTING] },
+  "ask-host": "read",
   /** Sends the answer of a host to `Forwarded.replyTo`. */
-  answer: { right: "write", scope: [ACTORS, HOSTING] },
-  broadcast: { right: "write", scope: [ACTORS, HOSTING] },
-  "subscribe-calls": { right: "write", scope: [ACTORS, HOSTING] },
+  answer: "write",
+  broadcast: "write",
+  "subscribe-calls": "write",
   /**
    * A caller gets its answers even without this subscription. The subscription only notifies the caller when the leader
    * steps down.
    */
-  "subscribe-answers": { right: "read" },
-  "subscribe-broadcasts": { right: "read", scope: [ACTORS, { verb: ["read", "host"] }] },
-} as const satisfies Record<string, Declaration>;
+  "subscribe-answers": "read",
+  "subscribe-broadcasts": "read",
+} as const satisfies Record<string, Right>;
 
-export type TopicRequestType = keyof typeof TOPIC_REQUESTS;
+export type TopicRequestType = keyof typeof TOPIC_RIGHTS;
 export type TopicRequest = TopicMessage<TopicRequestType>;
 
-const REQUEST_TYPES = Object.keys(TOPIC_REQUESTS) as TopicRequestType[];
+const REQUEST_TYPES = Object.keys(TOPIC_RIGHTS) as TopicRequestType[];
 
 /** The request that subscribes to each kind of messages. */
 export const SUBSCRIPTIONS = {
@@ -101,13 +86,15 @@ export const isSending = (type: TopicRequestType): boolean =>
  * The value of a `call` as its host gets it. The leader writes all fields except `body`, so the host can trust these
  * fields.
  */
-export interface Forwarded extends Pick<Principal, "caller" | "secretIds"> {
+export interface Forwarded extends Principal {
   /** The name of the actor. The leader has checked that the sender is allowed to call it. Null for `ask-host`. */
   readonly name: string | null;
   /** The address of the sender's link, for the answer. */
   readonly replyTo: string;
-  /** The account of the sender; null if its secret is not limited, or allows it to run actors itself. */
-  readonly account: string | null;
+  /** The subject of the sender's token; null if the sender has a secret. */
+  readonly user: string | null;
+  /** The quota of the cluster, by which the host limits the saved results of users' calls. */
+  readonly quotaBytes: number;
   /** The value that the sender has sent. */
   readonly body: Uint8Array;
 }
@@ -163,11 +150,7 @@ export const topicsProtocol: Protocol<TopicRequest, number> = {
   message: codecOf(REQUEST_TYPES),
   answer,
   answerTraffic: TrafficClass.bulk,
-  rightOf: ([kind = -1]) => TOPIC_REQUESTS[typeOf(REQUEST_TYPES, kind)].right,
-  scopesOf: ({ type, topic }) => {
-    const { scope }: Declaration = TOPIC_REQUESTS[type];
-    return scope === undefined ? [] : [scopeOf(...scope, topic)];
-  },
+  rightOf: ([kind = -1]) => TOPIC_RIGHTS[typeOf(REQUEST_TYPES, kind)],
 };
 
 /**
@@ -178,6 +161,5 @@ export const subscriberProtocol: Protocol<TopicNotification, never> = {
   message: codecOf(NOTIFICATION_TYPES),
   answer: NO_ANSWER,
   rightOf: () => "node",
-  scopesOf: () => [WHOLE_CLUSTER],
   trafficOf: () => TrafficClass.bulk,
 };
