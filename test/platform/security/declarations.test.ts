@@ -1,18 +1,18 @@
 /**
- * Lists every message, command and query that exists, sends each with every kind of secret, and compares the answers with
- * `src/guides/reference/rights.md`. `RIGHTS=write node test/platform/security/declarations.test.ts` updates that table.
+ * Lists every message, command and query that exists, and sends each with every kind of secret and token.
+ * `RIGHTS=write node test/platform/security/declarations.test.ts` updates the table in `src/guides/reference/rights.md`.
  */
 
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { COMMAND_ACCESS, QUERY_ACCESS } from "../../../src/features/key-value/access.ts";
-import { BUILT_IN_MACHINES, machineOf } from "../../../src/features/machines.ts";
-import { type Grant, hasCode, realEnvironment } from "../../../src/index.ts";
+import type { Command, KeyValueQuery } from "../../../src/features/key-value/payloads.ts";
+import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
+import { type Allow, hasCode, realEnvironment } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { RIGHTS, type Right, type Scope } from "../../../src/platform/security/rights.ts";
+import { NOT_FOR_TOKENS, RIGHTS, type Right } from "../../../src/platform/security/rights.ts";
 import { startDirectory } from "../../../src/server/directory/index.ts";
 import type { Protocol } from "../../../src/transport/mailbox/index.ts";
 import { createPages } from "../../../src/transport/mailbox/pages.ts";
@@ -24,16 +24,16 @@ import {
 } from "../../../src/transport/protocol/directory.ts";
 import { encodeBatch, encodeList } from "../../../src/transport/protocol/entry.ts";
 import { encodeLeaseCommand } from "../../../src/transport/protocol/leases.ts";
-import { NODE_ACTOR, NODE_RIGHTS, type NodeMessage, nodeProtocolWith } from "../../../src/transport/protocol/node.ts";
+import { NODE_ACTOR, NODE_RIGHTS, type NodeMessage, nodeProtocol } from "../../../src/transport/protocol/node.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import {
   NO_VALUE,
-  TOPIC_REQUESTS,
+  TOPIC_RIGHTS,
   TOPICS_ACTOR,
   type TopicRequestType,
   topicsProtocol,
 } from "../../../src/transport/protocol/topics.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, type SecureCluster, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
 
@@ -53,9 +53,6 @@ interface Call {
   /** Returns all ways to send it with a key. */
   messagesFor(key: string): readonly unknown[];
 }
-
-const machines = machineOf({});
-const nodeProtocol = nodeProtocolWith((target) => machines.scopesOf?.(target) ?? []);
 
 /** No session has this number, so commands that are allowed have no effect. */
 const batchOf = (...commands: Uint8Array[]): NodeMessage => ({
@@ -80,9 +77,15 @@ function callOf(machine: string, type: Target["type"], name: string): Call {
   return { to: machine || "keys", name: name || type, actor: NODE_ACTOR, protocol: nodeProtocol, messagesFor };
 }
 
+// biome-ignore format: a table
+const KEY_COMMANDS: Record<Command["op"], 0> = {
+  put: 0, delete: 0, cas: 0, increment: 0, append: 0, transaction: 0, update: 0, deletePrefix: 0, deleteFirst: 0,
+};
+const KEY_QUERIES: Record<KeyValueQuery["op"], 0> = { get: 0, list: 0, changes: 0 };
+
 const callsOfSpace = (space: string): Call[] => [
-  ...Object.keys(COMMAND_ACCESS).map((name) => callOf(space, "command", name)),
-  ...Object.keys(QUERY_ACCESS).map((name) => callOf(space, "query", name)),
+  ...Object.keys(KEY_COMMANDS).map((name) => callOf(space, "command", name)),
+  ...Object.keys(KEY_QUERIES).map((name) => callOf(space, "query", name)),
 ];
 
 const MACHINE_CALLS = BUILT_IN_MACHINES.flatMap((machine): Call[] => {
@@ -96,7 +99,7 @@ const MACHINE_CALLS = BUILT_IN_MACHINES.flatMap((machine): Call[] => {
   ];
 });
 
-/** A limited secret has to be able to send these. Others lack their fields, so they are harmless if they are allowed. */
+/** The other messages are sent without their fields, so that they are harmless if they are allowed. */
 const NODE_SAMPLES: { readonly [Type in NodeMessage["type"]]?: NodeMessage } = {
   raft: { type: "raft", packed: Uint8Array.of(255) },
   commands: batchOf(),
@@ -119,68 +122,99 @@ const CALLS: readonly Call[] = [
     ...call,
     messagesFor: () => [{ type: call.name } as DirectoryMessage],
   })),
-  ...messagesTo("the leader", TOPICS_ACTOR, topicsProtocol, Object.keys(TOPIC_REQUESTS)).map((call) => ({
+  ...messagesTo("the leader", TOPICS_ACTOR, topicsProtocol, Object.keys(TOPIC_RIGHTS)).map((call) => ({
     ...call,
     messagesFor: (topic: string) => [{ type: call.name as TopicRequestType, topic, id: "", value: NO_VALUE }],
   })),
   ...callsOfSpace(""),
   callOf("", "interface", ""),
+  callOf("", "bytes", ""),
   ...MACHINE_CALLS,
+  ...(["command", "query", "changes", "interface"] as const).map((type) => callOf("your own machine", type, "")),
 ];
 
-/** Returns the last three columns of the table. */
-function describe({ protocol, messagesFor }: Call, key: string): string {
-  const [message] = messagesFor(key);
+/** The parts of `allow`, each as a function of the one name that it lists. */
+const ALLOWS = {
+  keys: (name) => ({ keys: [name] }),
+  topics: (name) => ({ topics: [name] }),
+  "actors.read": (name) => ({ actors: { read: [name] } }),
+  "actors.write": (name) => ({ actors: { write: [name] } }),
+} satisfies Record<string, (name: string) => Allow>;
+type Part = keyof typeof ALLOWS;
+
+type Rule = "always" | "never" | readonly [needed: "its name" | "its prefix" | "any actor of its type", ...Part[]];
+
+/** The promise of SECURITY.md. It is written by hand, so that the test fails if any other message opens to tokens. */
+const TOKEN_RULES: Readonly<Record<string, Rule>> = {
+  "a node: subscribe": "always",
+  "a node: members": "always",
+  "a node: queries": "always",
+  "a node: end-poll": "always",
+  "a directory: list": "always",
+  "a directory: subscribe": "always",
+  "the leader: unsubscribe": "always",
+  "the leader: subscribe-answers": "always",
+  "the leader: subscribe": ["its name", "topics"],
+  "the leader: subscribe-broadcasts": ["its name", "actors.read"],
+  "the leader: call": ["its name", "actors.write"],
+  "keys: get": ["its name", "keys"],
+  "keys: list": ["its prefix", "keys"],
+  "keys: changes": ["its prefix", "keys"],
+  "actors: interface": "always",
+  "actors: generation": ["its name", "actors.write"],
+  "actors: placement": ["any actor of its type", "actors.read", "actors.write"],
+  "actors: changes": ["any actor of its type", "actors.read", "actors.write"],
+};
+
+const ruleOf = ({ to, name }: Call): Rule => TOKEN_RULES[`${to}: ${name}`] ?? "never";
+
+function rightOf({ protocol, messagesFor }: Call): Right {
   const writer = new ByteWriter();
-  protocol.message.write(writer, message);
-  const right = protocol.rightOf(writer.finish());
-  const [scope] = protocol.scopesOf(message);
-  if (scope === undefined) return `${right} | always | `;
-  if (scope.machine === null) return `${right} | never | `;
-  const verbs = scope.verbs.map((verb) => `\`${verb}\``).join(" or ") || "any verb";
-  return `${right} | ${verbs} of \`${scope.machine}\` | ${describeNames(scope, key)}`;
+  protocol.message.write(writer, messagesFor("")[0]);
+  return protocol.rightOf(writer.finish());
 }
 
-function describeNames({ touches, name }: Scope, key: string): string {
-  if (touches === "name") return "its name";
-  if (touches === "prefix") return name === key ? "its prefix" : "all names";
-  return name === key ? "any name in its prefix" : "any name";
+const hasRightFor = (right: Right, call: Call): boolean => RIGHTS.indexOf(right) >= RIGHTS.indexOf(rightOf(call));
+
+function isPromised(call: Call, key: string, part: Part, listed: string): boolean {
+  const rule = ruleOf(call);
+  if (typeof rule === "string") return rule === "always";
+  const [needed, ...parts] = rule;
+  if (!parts.includes(part) || (call.name === "subscribe-broadcasts" && key === "")) return false;
+  const isCovered = listed === "" || (listed === "a/" && key !== "");
+  if (needed === "any actor of its type") return key === "a/" && listed !== "a";
+  return isCovered || (needed === "its name" && listed === key);
 }
 
 function createTable(): string {
   const rows = new Map<string, string[]>();
-  const add = (to: string, name: string, columns: string): void =>
-    void rows.set(`${to} | NAMES | ${columns}`, [...(rows.get(`${to} | NAMES | ${columns}`) ?? []), name]);
-  for (const call of CALLS) {
-    const [ofName, ofPrefix] = [describe(call, "a/1"), describe(call, "a/")];
-    add(call.to, `\`${call.name}\``, ofName);
-    if (ofPrefix !== ofName) add(call.to, `\`${call.name}\` of a type`, ofPrefix);
-  }
+  const add = (to: string, name: string, right: Right, rule: Rule): void => {
+    const needs = typeof rule === "string" ? rule : `${rule[0]} in \`${rule.slice(1).join("` or `")}\``;
+    const row = `${to} | NAMES | ${right} | ${needs}`;
+    rows.set(row, [...(rows.get(row) ?? []), `\`${name}\``]);
+  };
+  for (const call of CALLS) add(call.to, call.name, rightOf(call), ruleOf(call));
   const ui = { getPage: async () => "", getRecording: () => "", isMemberOrigin: () => false };
-  for (const [page, { right }] of Object.entries(createPages({ ui }))) {
-    const limited = { none: "always | ", read: "`read` of `metrics` | all names", admin: "never | " }[right];
-    add("HTTP", `\`${page}\``, `${right} | ${limited}`);
-  }
+  for (const [page, { right }] of Object.entries(createPages({ ui })))
+    add("HTTP", page, right, right === "none" ? "always" : "never");
   return [
     "# Rights",
     "",
     "This table lists what a secret or [token](../how-to/give-users-tokens.md) needs for each message, command and query of",
-    "the protocol. To write the `allow` of a token, the shorter table in [Secrets and tokens](tokens.md) is usually enough.",
+    "the protocol. To write the `allow` of a token, the shorter table in [Secrets and tokens](tokens.md) is enough.",
     "",
-    "- **Right.** Every secret needs the right in this column, or a higher right. From the lowest to the highest, the rights",
-    "  are `none`, `read`, `write`, `admin` and `node`.",
-    "- **Verb.** A limited secret is a secret that allows only certain names. It also needs the verb in this column.",
-    '  "Always" means that it needs no verb, and "never" means that no limited secret may send the message.',
-    "- **Names.** A limited secret needs the verb for these names. For example, `put` needs `write` of `keys` for the key",
-    "  that it writes, and `list` needs `read` or `write` for the whole prefix that it lists.",
+    "- **Right.** Every secret and token needs the right in this column, or a higher right. From the lowest to the highest,",
+    "  the rights are `none`, `read`, `write`, `admin` and `node`.",
+    '- **Token.** A token also needs this name in its `allow`. "Always" means that every token can send the message, and',
+    '  "never" means that no token can.',
     "",
-    "The messages `commands`, `queries` and `poll` only carry the calls of state machines, and each call is checked by its",
-    "own row. HTTP pages read the secret from the header `Authorization: Bearer SECRET`.",
+    "The messages `commands`, `queries` and `poll` only carry the calls of state machines, and each call has its own row.",
+    "HTTP pages read the secret from the header `Authorization: Bearer SECRET`.",
     "",
-    "The table is generated from the code, and a test sends each message with every kind of secret.",
+    "A test generates this table, and sends each message with every kind of secret and token.",
     "",
-    "| receiver | messages | right | verb | names |",
-    "| --- | --- | --- | --- | --- |",
+    "| receiver | messages | right | token |",
+    "| --- | --- | --- | --- |",
     ...[...rows].map(([row, names]) => `| ${row.replace("NAMES", names.join(", "))} |`),
     "",
   ].join("\n");
@@ -191,115 +225,66 @@ test("rights.md lists the rights of every message, command, query and page", () 
   assert.ok(readFileSync(FILE, "utf8") === createTable(), "out of date: run this file with RIGHTS=write");
 });
 
-test("every command and query of the built-in machines declares its access", () => {
-  for (const machine of BUILT_IN_MACHINES) {
-    if (!("commands" in machine)) continue;
-    const names = MACHINE_CALLS.filter(({ to, name }) => to === machine.name && name !== "interface");
-    assert.equal(Object.keys(machine.access ?? {}).sort(), names.map(({ name }) => name).sort(), machine.name);
-  }
-});
+/** Sends every message with a secret or token. `denial` is the text of `FORBIDDEN`, or null if the message has passed. */
+type SendAll = (secret: string) => Promise<{ call: Call; key: string; denial: string | null }[]>;
 
-/** A secret, with what it is meant to allow. */
-interface SecretKind {
-  readonly right: Right;
-  readonly limits?: { readonly machines: readonly string[]; readonly verbs: readonly string[]; readonly name: string };
-}
-
-const MACHINES = ["keys", "topics", "metrics", ...BUILT_IN_MACHINES.map(({ name }) => name)];
-const VERBS = ["read", "write", "take", "manage", "host"];
-
-const SECRET_KINDS: readonly SecretKind[] = [
-  ...(["node", "admin", "write", "read"] as const).map((right) => ({ right })),
-  { right: "write", limits: { machines: [], verbs: [], name: "" } },
-  ...(["read", "admin"] as const).map((right) => ({ right, limits: { machines: MACHINES, verbs: VERBS, name: "" } })),
-  ...VERBS.flatMap((verb) =>
-    [...NAMES, "a", "a/10"].map((name) => ({
-      right: "write" as const,
-      limits: { machines: MACHINES, verbs: [verb], name },
-    })),
-  ),
-  ...MACHINES.map((one) => ({ right: "write" as const, limits: { machines: [one], verbs: VERBS, name: "" } })),
-];
-
-function createKeyOf({ right, limits }: SecretKind): string {
-  if (right === "node") return SECRET;
-  const byVerb = Object.fromEntries(limits?.verbs.map((verb) => [verb, [limits.name]]) ?? []);
-  const allow = limits === undefined ? "all" : Object.fromEntries(limits.machines.map((name) => [name, byVerb]));
-  return secretFor({ right: right as Grant["right"], allow });
-}
-
-/** Reads the table, as a user would. */
-function readRows(): (call: Call, key: string) => readonly string[] {
-  const rows = new Map<string, string[]>();
-  for (const line of readFileSync(FILE, "utf8").split("\n")) {
-    const [, to, names = "", ...columns] = line.split("|").map((cell) => cell.trim());
-    for (const name of names.split(", ")) rows.set(`${to} ${name.replaceAll("`", "")}`, columns);
-  }
-  return ({ to, name }, key) =>
-    (key === "a/" && rows.get(`${to} ${name} of a type`)) || (rows.get(`${to} ${name}`) ?? []);
-}
-
-function isAllowedByRow([right, needs = "", names]: readonly string[], kind: SecretKind, key: string): boolean {
-  const { limits } = kind;
-  if (right === "none") return true;
-  if (RIGHTS.indexOf(kind.right) < RIGHTS.indexOf(right as Right)) return false;
-  if (limits === undefined) return true;
-  if (needs === "always" || needs === "never") return needs === "always" && limits.machines.length > 0;
-  const [machine = "", ...verbs] = [...needs.matchAll(/`(.*?)`/g)].map(([, word = ""]) => word).reverse();
-  if (!limits.machines.includes(machine)) return false;
-  if (verbs.length > 0 && !verbs.some((verb) => limits.verbs.includes(verb))) return false;
-  const isCovered = limits.name === "" || (limits.name === "a/" && key !== "");
-  const byNames: Readonly<Record<string, boolean>> = {
-    "its name": isCovered || limits.name === key,
-    "its prefix": isCovered,
-    "all names": limits.name === "",
-    "any name in its prefix": isCovered || limits.name.startsWith(key),
-    "any name": true,
-  };
-  return byNames[names ?? ""] ?? false;
-}
-
-test.virtual("each kind of secret is denied exactly the messages, commands and queries that the table denies it", () =>
-  withSecureCluster(1, async ({ start, system, peers }) => {
-    await (await start("n1")).client.put("a", "ready");
+const withReceivers = (body: (sendAll: SendAll, cluster: SecureCluster) => Promise<void>) => () =>
+  withSecureCluster(1, async (cluster) => {
+    await (await cluster.start("n1")).client.put("a", "ready");
     const [port = 0] = await choosePorts(1);
     const url = `ws://127.0.0.1:${port}`;
     const environment = { ...realEnvironment, security: createSecurity({ secret: [SECRET] }) };
-    const directory = await startDirectory({
-      cluster: "conclave",
-      url,
-      host: "127.0.0.1",
-      port,
-      environment,
-      members: [],
-      allowedOrigins: [],
-      limits: DEFAULT_LIMITS,
-      onEvent: () => {},
-    });
-    const rowOf = readRows();
-    const wrong: string[] = [];
-    const counts = { allowed: 0, denied: 0 };
-    for (const kind of SECRET_KINDS) {
-      const sender = system(createKeyOf(kind));
-      const send = async (call: Call, key: string, message: unknown): Promise<void> => {
-        const receiver = sender.ref(
-          `${call.actor === DIRECTORY_ACTOR ? url : peers["n1"]}/${call.actor}`,
-          call.protocol,
-        );
+    const options = { cluster: "conclave", members: [], allowedOrigins: [], limits: DEFAULT_LIMITS, onEvent: () => {} };
+    const directory = await startDirectory({ ...options, url, host: "127.0.0.1", port, environment });
+    const sendAll: SendAll = async (secret) => {
+      const sender = cluster.system(secret);
+      // Connects first, because only 1,000 messages can wait for a link.
+      await cluster.ref(sender, "n1").ask({ type: "members" }, { timeoutMs: 10_000 });
+      const send = async (call: Call, key: string, message: unknown) => {
+        const address = `${call.actor === DIRECTORY_ACTOR ? url : cluster.peers["n1"]}/${call.actor}`;
+        const receiver = sender.ref(address, call.protocol);
+        receiver.tell(message);
         const error = await receiver.ask(message, { timeoutMs: 10_000 }).catch((thrown: unknown) => thrown);
         assert.not(hasCode(error, "UNREACHABLE", "TIMEOUT"), `${call.name}: ${error}`);
-        const isAllowed = !hasCode(error, "FORBIDDEN") || !/^(This|The secret) /.test(error.message);
-        counts[isAllowed ? "allowed" : "denied"]++;
-        if (isAllowed === isAllowedByRow(rowOf(call, key), kind, key)) return;
-        wrong.push(`${call.name} to ${call.to} with "${key}" and ${JSON.stringify(kind)}: ${error}`);
+        return { call, key, denial: hasCode(error, "FORBIDDEN") ? error.message : null };
       };
-      await Promise.all(
+      return Promise.all(
         CALLS.flatMap((call) => NAMES.flatMap((key) => call.messagesFor(key).map((one) => send(call, key, one)))),
       );
+    };
+    await body(sendAll, cluster).finally(() => directory.close());
+  });
+
+test.virtual(
+  "a secret is denied exactly the messages that need a higher right",
+  withReceivers(async (sendAll) => {
+    for (const right of ["read", "write", "admin", "node"] as const) {
+      for (const { call, denial } of await sendAll(right === "node" ? SECRET : secretFor({ right }))) {
+        assert.is(denial === null, hasRightFor(right, call), `${call.name} to ${call.to} with "${right}": ${denial}`);
+      }
     }
-    await directory.close();
-    assert.equal(wrong.slice(0, 5), []);
-    assert.ok(counts.allowed > 5_000 && counts.denied > 5_000, JSON.stringify(counts));
+  }),
+);
+
+test.virtual(
+  "a token can send only the promised messages, and none of them adds an entry to the log",
+  withReceivers(async (sendAll, { nodes }) => {
+    const getLastIndex = () => nodes.get("n1")?.status().lastIndex;
+    const before = getLastIndex();
+    const passed = new Set<string>();
+    for (const part of Object.keys(ALLOWS) as Part[]) {
+      for (const [i, listed] of ["", ...NAMES, "a", "a/10"].entries()) {
+        const right = i === 0 ? "read" : "write";
+        for (const { call, key, denial } of await sendAll(tokenFor(`${part} ${i}`, ALLOWS[part](listed), { right }))) {
+          const what = `${call.name} to ${call.to} for "${key}", with "${right}" and "${listed}" in ${part}: ${denial}`;
+          assert.is(denial === null, hasRightFor(right, call) && isPromised(call, key, part, listed), what);
+          if (denial === null) passed.add(`${call.to}: ${call.name}`);
+          else if (ruleOf(call) === "never") assert.ok(denial.endsWith(NOT_FOR_TOKENS), what);
+        }
+      }
+    }
+    assert.equal([...passed].sort(), Object.keys(TOKEN_RULES).sort());
+    assert.is(getLastIndex(), before);
   }),
 );
 

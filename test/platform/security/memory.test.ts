@@ -90,7 +90,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
       };
     }),
 
-  "the incomplete messages of all links of a user take no more than two large ones": () =>
+  "the incomplete messages of all users together are limited": () =>
     withSecureCluster(1, async ({ start, open }) => {
       await start("n1");
       const streams: Socket[] = [];
@@ -99,17 +99,19 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
         streams.push(this);
         return Reflect.apply(connect, this, args);
       };
-      const secret = tokenFor("eve", { keys: ["a"] });
-      const links = await Promise.all([1, 2, 3].map(() => open(secret, "n1"))).finally(() => {
-        Socket.prototype.connect = connect;
-      });
+      const links = await Promise.all(Array.from({ length: 10 }, (_, i) => open(tokenFor(`${i}`, {}), "n1"))).finally(
+        () => {
+          Socket.prototype.connect = connect;
+        },
+      );
       // The header of a masked binary message of 8,000,000 bytes.
       const header = Buffer.from("82ff00000000007a120000000000", "hex");
       for (const stream of streams) stream.write(Buffer.concat([header, Buffer.alloc(7 * MIB)]));
       const isClosed = ({ end }: OpenedLink) => end.events.all.some(({ type }) => type === "close");
       await eventually("the end of a link", () => links.some(isClosed));
       const { closing } = links.flatMap(({ end }) => end.events.all).find((event) => event.type === "close") ?? {};
-      assert.is(closing?.code, CloseCode.abnormal);
+      // The node breaks the connection at once, so its close frame might not arrive.
+      assert.ok(closing?.code === CloseCode.sendBufferFull || closing?.code === CloseCode.abnormal);
       for (const { socket } of links) socket.terminate();
     }),
 };

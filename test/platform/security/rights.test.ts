@@ -1,27 +1,22 @@
 /** The meaning of grants. `declarations.test.ts` checks them against all messages of a node. */
 
 import * as assert from "uvu/assert";
-import { checkGrant, findForgedSubject, identityOf } from "../../../src/platform/security/grant.ts";
+import { checkGrant, identityOf, parseGrants } from "../../../src/platform/security/grant.ts";
 import {
   findMissingRight,
-  findMissingScope,
   type Grant,
   RIGHTS,
-  type Scope,
+  type SecretGrant,
   UNRESTRICTED,
 } from "../../../src/platform/security/rights.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: rights");
 
-type Allow = NonNullable<Grant["allow"]>;
-
-const limited = (allow: Allow, more: Partial<Grant> = {}): Grant => ({ right: "write", allow, ...more });
-
-const isAllowed = (allows: readonly Allow[], scope: Partial<Scope>): boolean =>
-  findMissingScope({ grants: allows.map((allow) => limited(allow)) }, [
-    { machine: "keys", verbs: ["read"], touches: "name", name: "", ...scope },
-  ]) === null;
+const identify = (...grants: (Grant | SecretGrant)[]) =>
+  identityOf(parseGrants(grants.map((one) => JSON.stringify(one))));
+const WEB: SecretGrant = { right: "write", allow: "all", id: "web" };
+const NO_NAMES = { readKey: [], subscribeToTopic: [], subscribeToActor: [], callActor: [] };
 
 test("a right includes all lower ones, and no higher one", () => {
   for (const [i, right] of RIGHTS.entries()) {
@@ -31,70 +26,38 @@ test("a right includes all lower ones, and no higher one", () => {
   }
 });
 
-test("a name in a grant allows only itself, unless it ends with a slash", () => {
-  const allow = { keys: ["user/1", "news/"] };
-  for (const name of ["user/1", "news/", "news/a/b"]) assert.ok(isAllowed([allow], { name }), name);
-  for (const name of ["user/10", "user/1/a", "user/", "news", ""]) assert.not(isAllowed([allow], { name }), name);
-  assert.ok(isAllowed([allow], { touches: "prefix", name: "news/a" }));
-  assert.not(isAllowed([allow], { touches: "prefix", name: "user/1" }));
+test("a list of actors allows calling and subscribing, and a grant without `allow` allows nothing", () => {
+  assert.equal(checkGrant({ allow: { actors: ["a/"] } }).names, {
+    ...NO_NAMES,
+    subscribeToActor: ["a/"],
+    callActor: ["a/"],
+  });
+  assert.equal(checkGrant({}).names, NO_NAMES);
 });
 
-test("a list of names allows the verbs read and write, and no others", () => {
-  const isAllowedTo = (allow: Allow, verb: string) => isAllowed([allow], { machine: "queues", verbs: [verb] });
-  const verbs = ["read", "write", "take", "constructor"];
+test("a token has no higher right and no later expiry than its secret, and is never an administrator", () => {
+  const { right, expiresAt, secretIds } = identify({ ...WEB, right: "read", expiresAt: 5 }, { id: "t", expiresAt: 9 });
+  assert.equal([right, expiresAt, secretIds], ["read", 5, ["web", "t"]]);
+  assert.is(identify({ ...WEB, right: "admin" }, {}).right, "write");
+  assert.throws(() => checkGrant({ right: "admin", allow: { keys: [""] } }), /can't administer/);
+});
+
+test("the caller is the subject, or else the id of a token", () => {
+  const all = [identify(WEB, { id: "t", subject: "ann" }), identify(WEB, { id: "t" }), identify(WEB)];
   assert.equal(
-    verbs.filter((verb) => isAllowedTo({ queues: [""] }, verb)),
-    ["read", "write"],
+    all.map(({ caller, token }) => [caller, token?.subject]),
+    [
+      ["ann", "ann"],
+      ["t", "t"],
+      [null, undefined],
+    ],
   );
-  assert.equal(
-    verbs.filter((verb) => isAllowedTo({ queues: { take: [""] } }, verb)),
-    ["take"],
-  );
 });
 
-test("a limited secret allows nothing of a machine that has the name of a property of all objects", () => {
-  const { allow = {} } = checkGrant(limited(JSON.parse('{"keys": ["a/"], "__proto__": [""]}')));
-  assert.ok(isAllowed([allow], { name: "a/1" }));
-  for (const machine of ["constructor", "toString", "__proto__"]) {
-    assert.not(isAllowed([allow], { machine, name: "a/1" }), machine);
-  }
-});
-
-test("of several grants, each must allow a call", () => {
-  const allows: Allow[] = [{ keys: ["a/"] }, "all", { keys: ["a/b/", "c/"] }];
-  assert.ok(isAllowed(allows, { name: "a/b/1" }));
-  assert.not(isAllowed(allows, { name: "a/1" }));
-  assert.not(isAllowed(allows, { name: "c/1" }));
-});
-
-test("a grant without `allow` has no right, and a limited one is not an administrator", () => {
-  assert.is(identityOf([{ right: "admin", allow: "all" }]).right, "admin");
-  assert.is(identityOf([{ right: "admin", allow: { keys: [""] } }]).right, "write");
-  assert.is(identityOf([{ right: "admin" }]).right, "none");
-});
-
-test("the holder of a limited secret gets no other account or name by deriving secrets from it", () => {
-  const issuer = limited("all", { id: "web" });
-  const derived = limited({ keys: [""] }, { id: "chosen" });
-  const namesOf = (...grants: Grant[]) => [identityOf(grants).caller, identityOf(grants).account];
-  assert.equal(namesOf(issuer, limited({ keys: [""] }, { id: "t1", subject: "ann" }), derived), ["ann", "ann"]);
-  assert.equal(namesOf(issuer, limited({ keys: [""] }, { id: "t1" }), derived), ["t1", "t1"]);
-  assert.equal(namesOf(issuer), [null, null]);
-});
-
-test("a subject can be named once, and only by a secret that allows it", () => {
-  const isValid = (...grants: Grant[]): boolean => findForgedSubject(grants) === null;
-  const ann = limited({ keys: [""] }, { subject: "user/ann" });
-  assert.ok(isValid(limited("all"), ann, ann, limited({})));
-  assert.ok(isValid(limited({ subjects: ["user/"] }), ann));
-  assert.not(isValid(limited({ subjects: ["team/"] }), ann));
-  assert.not(isValid(limited({ keys: [""] }), ann));
-  assert.not(isValid(limited("all", { subject: "user/bob" }), ann));
-});
-
-test("the reason for a denial is short, however long the name is", () => {
-  const scope: Scope = { machine: "m".repeat(1e6), verbs: ["read"], touches: "name", name: "x".repeat(1e6) };
-  assert.match(findMissingScope({ grants: [limited({})] }, [scope]) ?? "", /^.{100,300}$/);
+test("the holder of a token can't append a grant, and the holder of a secret can't change its subject", () => {
+  for (const appended of [WEB, {}, { subject: "ann" }]) assert.throws(() => identify({}, appended), /from a token/);
+  assert.throws(() => identify({ ...WEB, subject: "bob" }, { subject: "ann" }), /another subject/);
+  assert.is(identify({ ...WEB, subject: "bob" }, {}).caller, "bob");
 });
 
 test.run();
