@@ -54,7 +54,8 @@ const FILES = {
   "/edits.js": ["text/javascript", `export const apply = ${apply};\nexport const move = ${move};`],
 };
 const secret = process.env["CONCLAVE_SECRET"] ?? createSecret();
-const grant = { subject: "visitor", allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
+// Without a subject, each token counts as a user of its own.
+const grant = { allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
 const dataDir = mkdtempSync(path.join(os.tmpdir(), "document-"));
 const ids = process.argv.length > 2 ? process.argv.slice(2) : ["a", "b", "c"];
 const own = nodes.filter(({ id }) => ids.includes(id));
