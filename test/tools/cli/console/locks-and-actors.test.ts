@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
 import { codeOf } from "../../../support/network.ts";
-import { secretFor, tokenFor } from "../../../support/secure-cluster.ts";
+import { outcomeOf, secretFor, tokenFor } from "../../../support/secure-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";

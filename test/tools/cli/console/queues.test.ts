@@ -246,8 +246,8 @@ test("schedules lists the schedules of a queue, and remove-schedule deletes one"
     assert.equal(await run("remove-schedule mails news"), ['INVALID_ARGUMENT "mails" has no schedule "news".']);
   }));
 
-test("flow shows the whole tree from any of its jobs, as far as the secret may read it", () =>
-  withPrompt(async ({ client, run }, connect) => {
+test("flow shows the whole tree from any of its jobs", () =>
+  withPrompt(async ({ client, run }) => {
     const photos = [
       { id: "beach", data: "", optional: true, attempts: 1 },
       { id: "hotel", data: "" },
