@@ -129,10 +129,7 @@ test.real("a member whose process is killed disappears at once, and so do its su
     const environment = { ...realEnvironment, clock: { ...realEnvironment.clock, setTimer } };
     const { client } = await cluster.start("n1", { environment });
     const { changes } = await record(client);
-    const { child } = await startMember(
-      cluster.peers["n1"] ?? "",
-      secretFor({ right: "write", allow: { topics: ["rooms/"] } }),
-    );
+    const { child } = await startMember(cluster.peers["n1"] ?? "", secretFor({ right: "write" }));
     assert.is(await client.publish("rooms/7", "hello"), 1);
     isKilled = child.kill("SIGKILL");
     assert.equal(await changes.first(2), ["joined other process", "left other process"]);
@@ -143,10 +140,9 @@ test.real("a member whose process is killed disappears at once, and so do its su
 test("a secret with the right to read can watch the members, and not join them", () =>
   withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
-    const reader = await cluster.connect({ secret: secretFor({ right: "read", allow: { topics: ["rooms/"] } }) });
+    const reader = await cluster.connect({ secret: secretFor({ right: "read" }) });
     assert.equal((await record(reader)).presence.members, []);
     assert.is(await codeOf(reader.presence("rooms/7", { value: "ann" })), "FORBIDDEN");
-    assert.is(await codeOf(reader.presence("news")), "FORBIDDEN");
   }));
 
 test.run();

@@ -3,11 +3,10 @@
 import * as assert from "uvu/assert";
 import type { SubscribeOptions } from "../../src/client/topics.ts";
 import type { Client } from "../../src/client.ts";
-import { defineMachine } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
-import { secretFor, withSecureCluster } from "../support/secure-cluster.ts";
+import { secretFor, tokenFor, withSecureCluster } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, withFakes } from "./fakes.ts";
 import { startMember } from "./member-process.ts";
@@ -75,7 +74,6 @@ test("topics and messages that are not valid are rejected", async () => {
   assert.is(await codeOf(client.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE");
   const careless = await cluster.connect({ maxValueBytes: 2 ** 21 });
   assert.is(await codeOf(careless.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE", "the leader checks it, too");
-  assert.throws(() => defineMachine({ name: "topics", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test("closing a client ends its subscriptions", async () => {
@@ -187,18 +185,17 @@ test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and lea
 );
 
 test.real(
-  "a secret needs the right to publish or to subscribe, for this topic, and loses its subscriptions when it is revoked",
+  "publishing needs a secret that can write, and a token subscribes only to its topics, until it is revoked",
   () =>
     withSecureCluster(1, async (cluster) => {
       const { client } = await cluster.start("n1");
-      const reader = await cluster.connect({
-        secret: secretFor({ right: "read", id: "r1", allow: { topics: ["rooms/"] } }),
-      });
+      const reader = await cluster.connect({ accessToken: tokenFor("r1", { topics: ["rooms/"] }) });
       const { received } = await record(reader, "rooms/7");
       assert.is(await codeOf(reader.subscribe("news", () => {})), "FORBIDDEN");
       assert.is(await codeOf(reader.publish("rooms/7", 1)), "FORBIDDEN");
-      const writer = await cluster.connect({ secret: secretFor({ right: "write", allow: { topics: ["rooms/"] } }) });
-      assert.is(await codeOf(writer.publish("news", 1)), "FORBIDDEN");
+      const writer = await cluster.connect({ secret: secretFor({ right: "write" }) });
+      const program = await cluster.connect({ secret: secretFor({ right: "read" }) });
+      assert.is(await codeOf(program.publish("rooms/7", 1)), "FORBIDDEN");
       assert.is(await writer.publish("rooms/7", "hello"), 1);
       assert.equal(await received.first(1), ["hello"]);
       await client.cluster.revokeSecret("r1");

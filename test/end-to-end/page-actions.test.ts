@@ -4,7 +4,8 @@
 
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
-import { createSecret, type Grant } from "../../src/index.ts";
+import { createSecret } from "../../src/index.ts";
+import type { SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import type { PageAction } from "../../src/transport/protocol/live-data.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
@@ -47,7 +48,7 @@ async function act(url: string, action: PageAction): Promise<string> {
 const heading = (page: Page, name: RegExp | string) => page.getByRole("heading", { level: 1, name }).waitFor();
 
 /** Runs a cluster with a secret. This process, and those that it starts, have it. */
-async function withSecureCluster(body: (cluster: Cluster, secretFor: (grant: Grant) => string) => Promise<void>) {
+async function withSecureCluster(body: (cluster: Cluster, secretFor: (grant: SecretGrant) => string) => Promise<void>) {
   const secret = createSecret();
   process.env["CONCLAVE_SECRET"] = secret;
   try {

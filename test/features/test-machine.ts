@@ -138,7 +138,6 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     };
     return {
       caller: null,
-      account: null,
       index: ++this.#index,
       position: 0,
       loggedAt: this.timeMs,

@@ -145,7 +145,7 @@ test("the callbacks of join and connect run in the context in which they were pa
   await using user = await register("connect(accessToken)", (probe) =>
     connect({ nodes: [url], accessToken: async () => probe() ?? "a-token" }),
   );
-  await asStranger(() => Promise.all([user.put("a", "1"), node.client.cluster.compareStates()]));
+  await asStranger(() => Promise.all([user.get("a"), node.client.cluster.compareStates()]));
   await assertContexts();
 });
 

@@ -1,14 +1,17 @@
 /** Clusters with secrets: who may connect, and what each secret allows. Real sockets and TLS. */
 
 import * as assert from "uvu/assert";
-import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
-import { keyvStore } from "../../src/adapters/keyv.ts";
-import { locks } from "../../src/features/lock/machine.ts";
-import { ScheduledJob } from "../../src/features/schedule/client.ts";
-import { type Client, createSecret, type NodeEvent } from "../../src/index.ts";
+import { createSecret, type NodeEvent } from "../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { codeOf } from "../support/network.ts";
-import { codeAfterRejection, SECRET, secretFor, withSecureCluster } from "../support/secure-cluster.ts";
+import {
+  codeAfterRejection,
+  outcomeOf,
+  SECRET,
+  secretFor,
+  tokenFor,
+  withSecureCluster,
+} from "../support/secure-cluster.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("embed: secrets");
@@ -33,138 +36,43 @@ test("a read secret can read and watch, and not change anything", () =>
     assert.is((await admin.get("a"))?.value, "1");
   }));
 
-test("a secret that is limited to a prefix can use only the keys and changes below it", () =>
+test("a token for a prefix can read only the keys and changes below it", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     await admin.put("b/secret", "1");
-    const limited = await connect({ secret: secretFor({ right: "write", allow: { keys: ["a/"] } }) });
-    await limited.put("a/1", "1");
+    const user = await connect({ accessToken: tokenFor("ann", { keys: ["a/"] }) });
+    await admin.put("a/1", "1");
     assert.equal(
-      (await limited.list("a/")).entries.map(({ key }) => key),
+      (await user.list("a/")).entries.map(({ key }) => key),
       ["a/1"],
     );
-    const watch = limited.watch("a/");
+    const watch = user.watch("a/");
     const change = watch.next();
-    await limited.put("a/1", "2");
+    await admin.put("a/1", "2");
     assert.is((await change).value?.key, "a/1");
     await watch.return?.();
     const attempts: Record<string, () => Promise<unknown>> = {
-      get: () => limited.get("b/secret"),
-      list: () => limited.list(""),
-      "list of a shorter prefix": () => limited.list("a"),
-      put: () => limited.put("b/secret", "2"),
-      watch: () => limited.watch("")[Symbol.asyncIterator]().next(),
-      "transaction that compares another secret": () =>
-        limited.transaction({ if: [{ key: "b/secret", value: "1" }], then: [{ put: "a/1", value: "2" }] }),
-      lock: () => limited.lock("a/l"),
-      queue: () => limited.queue("a/q").push("job"),
+      get: () => user.get("b/secret"),
+      list: () => user.list(""),
+      "list of a shorter prefix": () => user.list("a"),
+      put: () => user.put("a/1", "2"),
+      watch: () => user.watch("")[Symbol.asyncIterator]().next(),
+      "transaction that compares another key": () =>
+        user.transaction({ if: [{ key: "b/secret", value: "1" }], then: [{ put: "a/1", value: "2" }] }),
+      lock: () => user.lock("a/l"),
+      queue: () => user.queue("a/q").push("job"),
     };
     for (const [name, attempt] of Object.entries(attempts)) assert.is(await codeOf(attempt()), "FORBIDDEN", name);
   }));
 
-const ALLOWED_RECIPES = {
-  keys: ["a/"],
-  locks: ["a/"],
-  caches: ["a/"],
-  queues: { read: ["a/"], write: ["a/"], take: ["a/"] },
-  "rate-limits": ["a/"],
-  barriers: ["a/"],
-  schedules: ["a/"],
-  once: ["a/"],
-  services: ["a/"],
-};
-
-/** Calls each recipe with a name. */
-const recipesWith = (client: Client, name: string): Readonly<Record<string, () => Promise<unknown>>> => ({
-  lock: async () => (await client.lock(name)).release(),
-  "waiting for a lock": async () => {
-    const lock = await client.lock(name);
-    const next = client.lock(name, { ttlMs: 60_000 });
-    while ((await client.machine(locks).inspect({ name: `${name}:lock` })).waiting === 0);
-    await lock.release();
-    await (await next).release();
-  },
-  semaphore: async () => (await client.semaphore(name, { permits: 2 })).release(),
-  elect: async () => (await client.elect(name)).release(),
-  watchElection: () => client.watchElection(name).next(),
-  runSingleton: () => client.runSingleton(name, () => {}),
-  once: () => client.runOnce(name, () => {}),
-  barrier: () => client.barrier(name, { parties: 1 }),
-  queue: async () => {
-    const queue = client.queue(name);
-    const [job] = await Promise.all([queue.take(), queue.push("job")]);
-    await job.ack();
-    await queue.status();
-  },
-  "rate limiter": () => client.rateLimiter(name, { limit: 1, windowMs: 1_000 }).take(),
-  "scheduled job": () =>
-    new ScheduledJob({ client, name, next: () => null, run: () => {}, repeat: true }).runDue(1_000),
-  lease: async () => {
-    await using lease = await client.lease();
-    await client.put(name, "1", { lease });
-  },
-  registry: async () => {
-    await using _registration = await client.register(name, { address: "ws://here" });
-    assert.is((await client.instances(name)).length, 1);
-  },
-  keyv: () => keyvStore(client, { space: name }).set("key", "value"),
-  "rate window": () => new RateLimitStore(client, { prefix: name }).increment("secret"),
-  counter: () => client.counter(name).add(),
-  settings: () => client.settings<{ theme: string }>(name).set("theme", "dark"),
-  "changes of locks": () =>
-    client
-      .machine(locks)
-      .changes({ topic: `${name}:lock`, fromRevision: 1 })
-      .next(),
-});
-
-test("a secret that is limited to a prefix can use the recipes only with names below it", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    const { client: admin } = await start("n1");
-    for (const use of Object.values(recipesWith(admin, "b/1"))) await use();
-    const limited = await connect({ secret: secretFor({ right: "write", allow: ALLOWED_RECIPES }) });
-    for (const [recipe, use] of Object.entries(recipesWith(limited, "a/1"))) {
-      assert.is(await use().then(() => "done", codeOfError), "done", recipe);
-    }
-    for (const [recipe, use] of Object.entries(recipesWith(limited, "b/1"))) {
-      assert.is(await codeOf(use()), "FORBIDDEN", recipe);
-    }
-    const changes = limited.machine(locks).changes({ fromRevision: 1 });
-    assert.is(await codeOf(changes.next()), "FORBIDDEN", "changes of all locks");
-  }));
-
-test("a secret that may use all of one secret space can use nothing of the others", () =>
+test("of several reads that are sent together, only those fail that the token does not allow", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");
-    const features = {
-      keys: ["lease", "counter"],
-      caches: ["keyv"],
-      once: ["once"],
-      "rate-limits": ["rate limiter", "rate window"],
-      services: ["registry"],
-    };
-    for (const [space, allowed] of Object.entries(features)) {
-      const uses = recipesWith(
-        await connect({ secret: secretFor({ right: "write", allow: { [space]: [""] } }) }),
-        space,
-      );
-      for (const feature of Object.values(features).flat()) {
-        const code = await uses[feature]?.().then(() => "done", codeOfError);
-        assert.is(code, allowed.includes(feature) ? "done" : "FORBIDDEN", `${feature} with ${space}`);
-      }
-    }
-  }));
-
-test("of several commands that are sent together, only those fail that the secret does not allow", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    await start("n1");
-    const limited = await connect({ secret: secretFor({ right: "write", allow: { keys: ["a/"] } }) });
-    await limited.put("a/0", "0");
+    const user = await connect({ accessToken: tokenFor("ann", { keys: ["a/"] }) });
+    await user.get("a/0");
     const keys = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
-    const codes = await Promise.all(keys.map((key) => limited.put(key, "1").then(() => "done", codeOfError)));
+    const codes = await Promise.all(keys.map((key) => outcomeOf(user.get(key))));
     assert.equal(codes, ["done", "done", "FORBIDDEN", "done", "FORBIDDEN", "done"]);
-    const reads = await Promise.all(keys.map((key) => limited.get(key).then(() => "done", codeOfError)));
-    assert.equal(reads, codes);
   }));
 
 test("a client without a secret, or with another one, learns why it can't connect", () =>
@@ -189,7 +97,7 @@ test("a client whose token expires connects again with a new one, and no call fa
       return admin.accessToken({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 200 });
     };
     const client = await connect({ accessToken: secret });
-    for (let i = 0; tokens < 4; i++) await client.put("a", `${i}`);
+    while (tokens < 4) await client.get("a");
   }));
 
 test("a client that fetches tokens stays connected while the secret of the cluster is replaced, also with long tokens", () =>
@@ -201,12 +109,12 @@ test("a client that fetches tokens stays connected while the secret of the clust
       deriveSecret(parseSecret(issuer), { right: "write", allow: { keys: names } });
     let node = await start("n1");
     const client = await connect({ accessToken: secret, timeoutMs: 60_000 });
-    await client.put(names[0] ?? "", "1");
+    await client.get(names[0] ?? "");
     for (const secrets of [[SECRET, next], [next, SECRET], [next]]) {
       await node.close();
       issuer = secrets[0] ?? "";
       node = await start("n1", { secret: secrets });
-      await client.put(names[0] ?? "", "2");
+      await client.get(names[0] ?? "");
     }
     assert.throws(() =>
       deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),
@@ -252,8 +160,6 @@ test("a process that other hosts can reach does not start without a secret", () 
     assert.is(await codeOf(start("n1", { secret: [], host: "0.0.0.0" })), "SECRET_REQUIRED");
     await start("n1", { secret: [], host: "0.0.0.0", insecure: true });
   }));
-
-const codeOfError = (error: { code?: string }): string => error.code ?? `${error}`;
 
 const LONG = { timeoutMs: 60_000 };
 

@@ -96,7 +96,7 @@ test("a node in a thread calls the functions of its program, and its client need
     secret: [createSecret()],
     insecure: true, // A token needs no TLS then.
     onEvent: (event) => events.add(event),
-    authenticate: async (token) => (token === "valid" ? { right: "read", allow: "all" } : null),
+    authenticate: async (token) => (token === "valid" ? { right: "read", allow: { keys: ["a"] } } : null),
   });
   await node.client.put("a", "1", LONG);
   await events.when("its election", ({ type }) => type === "leader-elected");

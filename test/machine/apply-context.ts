@@ -6,7 +6,6 @@ import { UNLIMITED } from "../../src/machine/quota.ts";
 /** The context of a command that sets no timer and has no lease. */
 export const CONTEXT: ApplyContext = {
   caller: null,
-  account: null,
   index: 0,
   position: 0,
   loggedAt: 0,

@@ -126,8 +126,8 @@ test("a snapshot has the leases, and fires their attachments in the same order",
 
 test("a revocation ends what the secret has attached, also if other secrets have used the lease", async () => {
   const fixture = new Fixture();
-  const sendAs = (account: string, secretId: string, ...commands: LeaseCommand[]): void => {
-    fixture.principal = { caller: account, account, secretIds: [secretId] };
+  const sendAs = (caller: string, secretId: string, ...commands: LeaseCommand[]): void => {
+    fixture.principal = { caller, secretIds: [secretId] };
     fixture.send(...commands);
   };
   sendAs("bob", "bob", open("a"), open("c"), call("c", 1, "of-bob"));

@@ -3,7 +3,6 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { Charges } from "../../src/machine/charges.ts";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";
 import { OverQuota, ReplicaQuota, readQuota, writeQuota } from "../../src/machine/quota.ts";
 import { ByteReader, ByteWriter } from "../../src/platform/codec/bytes.ts";
@@ -17,13 +16,11 @@ const NONE = new DeferredSizes(() => undefined);
 
 /** A state that consists of the sizes of its names, such as "queues/mail". */
 class Fixture {
-  readonly charges = new Charges();
   readonly sizes = new Map<string, number>();
   readonly quota = new ReplicaQuota({
     usedBytes: () => this.#sum(""),
     timers: () => NONE,
     attachments: () => NONE,
-    charges: () => this.charges,
   });
 
   constructor() {

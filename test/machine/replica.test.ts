@@ -301,7 +301,7 @@ test("a batch of a revoked secret is not applied, also in the session of another
   const fixture = new Fixture();
   const session = fixture.open();
   const send = (first: number, ...secretIds: string[]): string | undefined => {
-    const principal = { caller: "ann", account: "ann", secretIds };
+    const principal = { caller: "ann", secretIds };
     return fixture.apply({ type: "commands", session, floor: first, first, commands: [call("a")], principal })?.type;
   };
   fixture.apply({ type: "revoke-secret", id: "parent" });

@@ -12,7 +12,6 @@ import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine.ts";
 import type { NewJob } from "../../src/features/queue/producers.ts";
-import { otherKeysOf } from "../../src/features/queue/records.ts";
 import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { plainCopy } from "../../src/machine/typed/draft.ts";
@@ -45,7 +44,7 @@ const BOUNDS = { maxItems: 1e6, maxBytes: 1e9 };
 const jobOf = (id: string) => ({ id: id.padStart(16, "x"), data: id.padEnd(20), delayMs: 0 });
 const push = (i: number, options: Partial<NewJob> = {}, queue = "mail"): Uint8Array => {
   const job = { ...jobOf(`${i}`), ...options };
-  return call(queues, "push", { queue, ...job, ...BOUNDS, otherKeys: otherKeysOf(queue, [job]) });
+  return call(queues, "push", { queue, ...job, ...BOUNDS });
 };
 const childOf = (id: string) => ({ ...jobOf(id), ...BOUNDS, queue: "mail", parent: -1, isOptional: false });
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);

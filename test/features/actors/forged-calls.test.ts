@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import { CallOrder } from "../../../src/features/actors/call-order.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
-import type { ActorCall, CallMessage } from "../../../src/features/actors/messages.ts";
+import { type ActorCall, type CallMessage, FROM_THIS_PROCESS } from "../../../src/features/actors/messages.ts";
 import { RemoteCalls } from "../../../src/features/actors/remote-calls.ts";
 import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
 import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/state.ts";
@@ -153,10 +153,10 @@ test("a host does not watch the owners of types that a user invents", () =>
     assert.not(requests.includes("placement"));
   }));
 
-const USER_CALL: ActorCall = { ...CALL, name: "room/eve", caller: "eve", account: "eve" };
+const USER_CALL: ActorCall = { ...CALL, name: "room/eve", ...FROM_THIS_PROCESS, caller: "eve", user: "eve" };
 const READ_ANSWER = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
-test("a large call counts for the share of its user while it waits, even after a small attempt has replaced it", () =>
+test("a large call counts toward the limit of its user while it waits, even after a small attempt has replaced it", () =>
   withForger(["room/eve"], async ({ server, send }) => {
     const padding = new Uint8Array(1_000_000);
     for (let number = 1; number <= 12; number++) {
@@ -168,32 +168,33 @@ test("a large call counts for the share of its user while it waits, even after a
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 8);
   }));
 
-test("the streams of a user have one share of the time, whenever they have begun", async () => {
+test("the streams of a user count toward one rate, whenever they have begun", async () => {
   const calls: ActorCall[] = [];
-  const remote = new RemoteCalls(realEnvironment.clock, async (call) => {
+  const remote = new RemoteCalls(realEnvironment, async (call) => {
     calls.push(call);
     return READ_ANSWER;
   });
-  await remote.handle(USER_CALL, 0);
+  const forwarded = { ...USER_CALL, replyTo: "", body: new Uint8Array(), quotaBytes: 0 };
+  await remote.handle(USER_CALL, forwarded);
   await sleep(GENERATION_MS);
-  await remote.handle(USER_CALL, 0);
-  calls[0]?.time?.charge(500);
-  assert.ok((calls[1]?.time?.waitMs ?? 0) > 0);
+  await remote.handle(USER_CALL, forwarded);
+  for (let i = 0; i < 2; i++) calls[0]?.usage?.addTime(250);
+  assert.ok((calls[1]?.usage?.waitMs ?? 0) > 0);
 });
 
 test("a host forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
   const order = new CallOrder(realEnvironment.clock);
   const actor = Symbol();
-  const run = (account: string, lane: string, number: number): boolean => {
+  const run = (user: string, lane: string, number: number): boolean => {
     const place = [number, 0, number === 1 ? null : `${lane}.${number - 1}`] as const;
-    const call = { ...USER_CALL, account, lane, number, place };
+    const call = { ...USER_CALL, user, lane, number, place };
     return order.accept(actor, call)?.end(call, READ_ANSWER) !== undefined;
   };
   const lanes = [..."abcdefghijklmnopqrst"];
   for (const lane of lanes) for (let number = 1; number <= 500; number++) run("eve", lane, number);
   run("ann", "z", 1);
   await sleep(1_000);
-  assert.equal([lanes.filter((lane) => run("eve", lane, 501)).length, run("ann", "z", 2)], [8, true]);
+  assert.equal([lanes.filter((lane) => run("eve", lane, 501)).length, run("ann", "z", 2)], [9, true]);
 });
 
 test.run();

@@ -240,7 +240,7 @@ test("a host that has forgotten a repeated call still does not run its first att
       attempt,
       sinceMs,
       timer: null,
-      account: null,
+      user: null,
     } as ActorCall);
   for (let number = 0; number <= MAX_REPEATED; number++) await handle(number, 2);
   assert.equal(await handle(0, 1), { type: "done", result, isSaved: true });

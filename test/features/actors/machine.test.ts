@@ -48,7 +48,6 @@ const releaseMoving = (machine: Machine, host: string): number => {
 };
 const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRequest => ({
   name: "room/lobby",
-  account: null,
   token: ownerOf(machine, "lobby").token,
   revision: 0,
   saveId: 1,
@@ -353,7 +352,7 @@ test("old calls are forgotten without a save, which may be rejected for the quot
   assert.is(machine.timers, 0, "without calls, nothing is written");
 });
 
-test("a list has only the actors whose names begin with its prefix, which the key of the caller allows", () => {
+test("a list has only the actors whose names begin with its prefix", () => {
   const machine = newMachine();
   save(machine, []);
   const list = (prefix: string) => machine.query("list", { name: prefix, slot: slotOf("lobby"), skip: 0 }).ids;

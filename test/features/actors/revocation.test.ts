@@ -50,8 +50,11 @@ const ALLOW = { actors: ["room/1"] };
 /** Revoking the id "eve" ends each of them. */
 const SECRETS = {
   "a token": tokenFor("eve", ALLOW),
-  "a derived token": deriveSecret(parseSecret(tokenFor("eve", ALLOW)), { right: "write", id: "child", allow: ALLOW }),
-  "an unlimited secret": secretFor({ right: "write", id: "eve" }),
+  "a token from a derived secret": deriveSecret(parseSecret(secretFor({ right: "write", id: "eve" })), {
+    id: "child",
+    allow: ALLOW,
+  }),
+  "a derived secret": secretFor({ right: "write", id: "eve" }),
 };
 
 /** The actors run in a process that is not a node. `other` has another token of the same user. */
@@ -63,7 +66,7 @@ const withHost = (
   withSecureCluster(nodes, async ({ peers, start, connect }) => {
     await Promise.all(Object.keys(peers).map((id) => start(id)));
     await connect({ secret: SECRET, actors: [room] });
-    const other = await connect({ secret: secretFor({ right: "write", subject: "eve", allow: ALLOW }) });
+    const other = await connect({ accessToken: tokenFor("eve", ALLOW, { id: "other" }) });
     steps = 0;
     await body({ admin: await connect({ secret: SECRET }), eve: await connect({ secret }), other });
   });

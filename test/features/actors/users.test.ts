@@ -10,8 +10,9 @@ import type { CallMessage, Messenger } from "../../../src/features/actors/messag
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { ANSWERS } from "../../../src/transport/protocol/topics.ts";
+import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../platform/codec/prototype-keys.ts";
 import { eventually } from "../../support/network.ts";
-import { outcomeOf, type SecureCluster, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { outcomeOf, type SecureCluster, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -58,9 +59,9 @@ interface Scene {
   user(subject: string, ...names: string[]): Promise<Client>;
 }
 
-const withRooms = (body: (scene: Scene) => Promise<void>, quotaBytes?: number): Promise<void> =>
+const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
   withSecureCluster(1, async (cluster) => {
-    const { client: server } = await cluster.start("n1", { actors: [room], ...(quotaBytes && { quotaBytes }) });
+    const { client: server } = await cluster.start("n1", { actors: [room] });
     await server.actor(room, "first").read();
     await body({
       cluster,
@@ -96,7 +97,7 @@ test("a token for one room can call it and hear it, and no room whose name begin
 
 test("a method gets the actor and the caller that the leader has verified, whatever the message states", () =>
   withRooms(async ({ server, user }) => {
-    const stated = { name: "room/other", caller: "bob", account: null, replyTo: "1.1" };
+    const stated = { name: "room/other", caller: "bob", user: null, replyTo: "1.1" };
     const forger = await createForger(await user("ann", "room/1"), (call) => ({ ...call, ...stated }));
     await forger.get(room, "1", {}).say("hello");
     await server.actor(room, "1").say("welcome");
@@ -106,13 +107,13 @@ test("a method gets the actor and the caller that the leader has verified, whate
   }));
 
 test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
-  withRooms(async ({ cluster, user }) => {
+  withRooms(async ({ cluster, server, user }) => {
     const eve = await cluster.connect({ accessToken: tokenFor("eve", { actors: ["room/"], topics: [""] }) });
     const ann = await user("ann", "room/1");
     const [overheard, heard]: [unknown[], unknown[]] = [[], []];
     await eve.messenger.listen({ kind: "answer", topic: ANSWERS }, (answer) => overheard.push(answer));
     await ann.actor(room, "1").subscribe((line) => heard.push(line));
-    await eve.publish("room/1", Uint8Array.of(0));
+    await server.publish("room/1", Uint8Array.of(0));
     await ann.actor(room, "1").say("hello");
     assert.equal([overheard, heard], [[], ["hello"]]);
     await eve.actor(room, "1").read();
@@ -181,6 +182,37 @@ test("a method gets the output of its schema, and does not run if the arguments 
     assert.equal((await lobby.read()).lines, ["ann: hello"]);
   }));
 
+test("no method or stream starts with a user's arguments that could change a prototype, but a program can pass them", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    let runs = 0;
+    const form = defineActor({
+      name: "form",
+      state: () => ({}),
+      methods: {
+        submit: (_, _title: string, _value: unknown) => ++runs,
+        async *follow(_, _value: unknown) {
+          yield ++runs;
+        },
+      },
+    });
+    await start("n1", { actors: [form] });
+    const user = await connect({ accessToken: tokenFor("eve", { actors: ["form/"] }) });
+    const program = await connect({ secret: secretFor({ right: "write", subject: "shop" }) });
+    const send = async (client: Client, value: unknown): Promise<unknown[]> => {
+      runs = 0;
+      const one = client.actor(form, "1");
+      const read = async (): Promise<void> => {
+        for await (const _ of one.follow(value));
+      };
+      return [await outcomeOf(one.submit("title", value)), await outcomeOf(read()), runs];
+    };
+    for (const value of POLLUTING_VALUES) {
+      assert.equal(await send(user, value), ["INVALID_ARGUMENT", "INVALID_ARGUMENT", 0]);
+      assert.equal(await send(program, value), ["done", "done", 2]);
+    }
+    for (const value of HARMLESS_VALUES) assert.equal(await send(user, value), ["done", "done", 2]);
+  }));
+
 test("a user gets the text of a rejection, and of no other error", () =>
   withRooms(async ({ server, user }) => {
     const textOf = (call: Promise<unknown>) => call.catch((error) => `${error.code} ${error.message}`);
@@ -235,31 +267,15 @@ test("a caller ignores invalid answers of a host, and a status an invalid status
     await host.close();
   }));
 
-test("a secret with the verb host runs actors, and one that may call all of them does not", () =>
+test("a derived secret runs actors, and a token that may call all of them does not", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1");
     await connect({ accessToken: tokenFor("eve", { actors: [""] }), actors: [room] });
     assert.is(await outcomeOf(client.actor(room, "1").read()), "TIMEOUT");
-    await connect({ accessToken: tokenFor("worker", { actors: { host: [""] } }), actors: [room] });
+    await connect({ secret: secretFor({ right: "write", subject: "worker" }), actors: [room] });
     await client.actor(room, "1").closeOther("2");
     assert.is((await client.actor(room, "2").read()).closedBy, "worker");
   }));
-
-test("a user who has filled its share with actors can't grow them, and others in the same room go on", () =>
-  withRooms(
-    async ({ user }) => {
-      const [eve, ann] = [await user("eve", "room/"), await user("ann", "room/")];
-      const text = "x".repeat(50_000);
-      let filled = 0;
-      while ((await outcomeOf(eve.actor(room, `${filled}`).say(text))) === "done") filled++;
-      assert.ok(filled > 1 && filled < 10, `${filled} rooms`);
-      const textOf = (one: typeof eve): string => (one === eve ? text.repeat(2) : "hello");
-      const calls = [eve, ann, eve, ann, eve, ann].map((one) => one.actor(room, "0").say(textOf(one)));
-      const outcomes = await Promise.all(calls.map(outcomeOf));
-      assert.equal(outcomes, Array.from({ length: 3 }, () => ["QUOTA_EXCEEDED", "done"]).flat());
-    },
-    4 * 1024 * 1024,
-  ));
 
 test("a user's calls can't fill the queue of a room that others call", () =>
   withRooms(async ({ server, user }) => {
@@ -269,7 +285,7 @@ test("a user's calls can't fill the queue of a room that others call", () =>
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
   }));
 
-test("a user's small calls with large answers get only a share of the host's time", () =>
+test("a user's small calls with large answers get only a part of the host's time", () =>
   withRooms(async ({ server, user }) => {
     await server.actor(room, "1").say("x".repeat(500_000));
     const [eve, ann] = [await user("eve", "room/1"), await user("ann", "room/1")];

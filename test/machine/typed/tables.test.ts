@@ -86,7 +86,6 @@ test("the quota sees the largest name that grows, with its size before, and no r
     history.put("small", { id: "1", text: "x".repeat(5_000) });
     assert.is(state.largestShare(), null);
     for (const name of ["small", "large", "shrinks"]) put(name, "1", 200);
-    assert.equal(Object.fromEntries(state.growthByName()), { small: 190, large: 100, shrinks: -800 });
     assert.equal(state.largestShare(), { name: "large", bytes });
   });
 });

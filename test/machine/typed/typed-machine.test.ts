@@ -90,7 +90,6 @@ class Fixture {
     };
     return {
       caller: null,
-      account: null,
       index: ++this.index,
       position,
       loggedAt: 1_000 * this.index,
@@ -732,7 +731,6 @@ test("a new version loses a schema or another option only on purpose, and gets t
     state: () => ({ cents: 0 }),
     commands: { add: (state, cents: number) => (state.cents += cents) },
     args: { add: v.number() },
-    access: { add: "write" },
     changes: defineChanges<number>(),
     timerCommands: ["add"],
   });
@@ -745,7 +743,7 @@ test("a new version loses a schema or another option only on purpose, and gets t
   });
   // @ts-expect-error: version 1 has no euros
   defineMachine({ ...from, version: 2, upgrade: { from, state: (old: { euros: number }) => ({ cents: old.euros }) } });
-  for (const option of ["args", "access", "changes", "timerCommands"] as const) {
+  for (const option of ["args", "changes", "timerCommands"] as const) {
     const { [option]: _, ...rest } = next;
     assert.throws(() => defineMachine(rest as never), new RegExp(`has lost .* on purpose with \`${option}: `));
     defineMachine({ ...rest, [option]: option === "args" ? { add: undefined } : undefined } as never);
@@ -771,6 +769,10 @@ test("invalid definitions are rejected", () => {
     /older version of itself/,
   );
   assert.throws(() => new Fixture(bank, bank), /the same name/);
+});
+
+test("a machine can't have the name of the key-value store", () => {
+  assert.throws(() => defineMachine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test.run();

@@ -7,6 +7,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import {
+  decodeFromUser,
   decodeUntrusted,
   decodeValue,
   encodeValue,
@@ -17,6 +18,7 @@ import { cpuMs } from "../../support/cpu-time.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid } from "./invalid-bytes.ts";
 import { formatValue, plainValue } from "./plain-values.ts";
+import { HARMLESS_VALUES, POLLUTING_VALUES } from "./prototype-keys.ts";
 
 const test = suite("codec: value codec");
 
@@ -333,6 +335,19 @@ test("untrusted Maps and Sets can have 16,384 numbers or 1,024 bigints as keys, 
   assertInvalid(decodeUntrusted, encodeValue(setOf(16_385, Number)));
   assertInvalid(decodeUntrusted, encodeValue(setOf(1_025, BigInt)));
   assert.is((decodeValue(encodeValue(setOf(50_000, Number))) as Set<unknown>).size, 50_000, "decodeValue has no limit");
+});
+
+test("the keys __proto__ and constructor.prototype are rejected at any depth, but only in a value from a user", () => {
+  for (const bytes of POLLUTING_VALUES.map((value) => encodeValue(value))) {
+    assert.throws(() => decodeFromUser(bytes), /must not have the keys/);
+    assert.equal(encodeValue(decodeUntrusted(bytes)), bytes);
+  }
+});
+
+test("a value from a user can have the keys constructor and prototype apart, and __proto__ as text", () => {
+  for (const bytes of HARMLESS_VALUES.map((value) => encodeValue(value))) {
+    assert.equal(encodeValue(decodeFromUser(bytes)), bytes);
+  }
 });
 
 test.run();

@@ -7,7 +7,6 @@ import { defineChanges, defineMachine, realEnvironment, type StateMachine } from
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import type { Grant } from "../../../src/platform/security/rights.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
 import { startDirectory } from "../../../src/server/directory/index.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
@@ -22,7 +21,7 @@ import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: client secrets");
@@ -169,14 +168,17 @@ class Register implements StateMachine {
   }
 }
 
-const limited = (allow: Grant["allow"] = {}): string => secretFor({ right: "write", allow });
-
-test("a secret that is limited to a prefix can't use a state machine of bytes, whatever secrets it states", () =>
+test("a token can't use a state machine of bytes, whatever keys it states", () =>
   withSecureCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1", { machine: new Register() });
     await client.command(Uint8Array.of(7));
-    const node = cluster.ref(cluster.system(limited({ keys: ["a/"], locks: [""] })), "n1");
-    for (const changes of [{ keys: ["a/"] }, { keys: [] }, { keys: ["a/"], machine: "locks" }]) {
+    const node = cluster.ref(cluster.system(tokenFor("eve", { keys: ["a/"] })), "n1");
+    for (const changes of [
+      { keys: ["a/"] },
+      { keys: [] },
+      { keys: ["a/"], type: "query", name: "get" } as const,
+      { keys: ["a/"], machine: "locks" },
+    ]) {
       const query = target({ type: "bytes", name: "", ...changes });
       const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
       const answer = await node.ask({ ...options, queries: encodeList([query]) }, ASK).catch(() => null);
@@ -194,7 +196,7 @@ test("the key-value store rejects a command whose rights were checked for anothe
   assert.not.equal([...store.snapshot()], empty);
 });
 
-test("a limited secret can't request the changes of everything by a call without secrets", () =>
+test("a token can't request the changes of a machine by a call without keys", () =>
   withSecureCluster(1, async (cluster) => {
     const notes = defineMachine({
       name: "notes",
@@ -205,7 +207,7 @@ test("a limited secret can't request the changes of everything by a call without
     });
     const { client } = await cluster.start("n1", { machines: [notes] });
     await client.machine(notes).emit("hidden");
-    const node = cluster.ref(cluster.system(limited({ notes: ["a/"] })), "n1");
+    const node = cluster.ref(cluster.system(tokenFor("eve", { keys: [""], actors: [""] })), "n1");
     const changes = writeTarget(new ByteWriter(), { type: "changes", machine: "notes", name: "emit", keys: [] });
     const query = changes.u8(0).u53(1).u32(100).finish();
     const answer = await node.ask({ type: "poll", id: 1, waitMs: 100, query }, ASK).catch(() => null);
@@ -213,10 +215,11 @@ test("a limited secret can't request the changes of everything by a call without
     assert.not(Buffer.from(result ?? []).includes("hidden"));
   }));
 
-test("an admin secret that is limited to the key-value store can't read all machines by a backup", () =>
+test("a token that is derived from an admin secret can't read all machines by a backup", () =>
   withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
-    const node = cluster.ref(cluster.system(secretFor({ right: "admin", allow: { keys: [""] } })), "n1");
+    const admin = await cluster.connect({ secret: secretFor({ right: "admin" }) });
+    const node = cluster.ref(cluster.system(admin.accessToken({ allow: { keys: [""] }, expiresInMs: 600_000 })), "n1");
     const messages: NodeMessage[] = [{ type: "take-snapshot" }, { type: "read-snapshot", index: 1, offset: 0 }];
     for (const message of messages) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
   }));

@@ -5,7 +5,7 @@ import { hasCode } from "../../../src/platform/errors.ts";
 import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
 import type { Authenticator, Exchange, Verifier } from "../../../src/platform/security/authenticator.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { type Identity, UNRESTRICTED } from "../../../src/platform/security/rights.ts";
+import { type Identity, type SecretGrant, UNRESTRICTED } from "../../../src/platform/security/rights.ts";
 import { createSecret, deriveBytes, deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import {
   SecretAuthenticator,
@@ -68,7 +68,7 @@ async function rejects(code: string, handshake: Promise<unknown>): Promise<void>
 }
 
 const rename = (bytes: Uint8Array): Uint8Array => Buffer.from(Buffer.from(bytes).toString().replace(/[eo]r/, "x"));
-const derived = (grant: Parameters<typeof deriveSecret>[1]): string =>
+const derived = (grant: Omit<SecretGrant, "allow">): string =>
   deriveSecret(parseSecret(SECRET), { allow: "all", ...grant });
 
 test("the secret of the cluster gives all rights, and a derived secret those of its grants", async () => {
@@ -84,7 +84,7 @@ test("a grant can't add rights to those of the secret from which it was derived"
 });
 
 test("a secret whose holder has added another subject is rejected", async () => {
-  const own = parseSecret(derived({ right: "read", subject: "eve", allow: { keys: ["a"] } }));
+  const own = parseSecret(derived({ right: "read", subject: "eve" }));
   const shakeHandsAs = (subject: string): Promise<Identity> => {
     const added = JSON.stringify({ right: "read", subject, allow: "all" });
     const secret = { ...own, grants: [...own.grants, added], bytes: deriveBytes(own.bytes, [added]) };
@@ -93,6 +93,16 @@ test("a secret whose holder has added another subject is rejected", async () => 
   assert.is((await shakeHandsAs("eve")).caller, "eve");
   await rejects("WRONG_SECRET", shakeHandsAs("ann"));
   assert.throws(() => deriveSecret(own, { right: "read", subject: "ann" }), /another subject/);
+});
+
+test("a token whose holder has added a grant is rejected", async () => {
+  const own = parseSecret(deriveSecret(parseSecret(SECRET), { id: "eve", allow: { keys: ["a"] } }));
+  for (const grant of [{ right: "write", allow: "all" }, { allow: { keys: [""] } }, { subject: "ann" }] as const) {
+    const added = JSON.stringify(grant);
+    const secret = { ...own, grants: [...own.grants, added], bytes: deriveBytes(own.bytes, [added]) };
+    await rejects("WRONG_SECRET", shakeHands(new SecretAuthenticator({ secrets: [secret] }), withSecrets([SECRET])));
+    assert.throws(() => deriveSecret(own, grant), /Nothing can be derived from a token/);
+  }
 });
 
 test("a process with the secret of another cluster is rejected on both sides", async () => {

@@ -8,7 +8,7 @@ import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { findPageDenial } from "../../../src/platform/security/page-access.ts";
 import type { Right } from "../../../src/platform/security/rights.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: rights of pages");
@@ -25,10 +25,8 @@ const statusFor = (required: Right, authorization?: string): Promise<number> =>
 test("a page requires a secret of the cluster, as bearer token, with the right of the page", async () => {
   const reader = secretFor({ right: "read" });
   assert.is(await statusFor("read", `Bearer ${reader}`), 200);
-  assert.is(await statusFor("read", `Bearer ${secretFor({ right: "read", allow: { metrics: [""] } })}`), 200);
-  assert.is(await statusFor("read", `Bearer ${secretFor({ right: "read", allow: { keys: [""] } })}`), 403);
+  assert.is(await statusFor("read", `Bearer ${tokenFor("ann", { keys: [""] })}`), 403);
   assert.is(await statusFor("admin", `Bearer ${secretFor({ right: "admin" })}`), 200);
-  assert.is(await statusFor("admin", `Bearer ${secretFor({ right: "admin", allow: { metrics: [""] } })}`), 403);
   assert.is(await statusFor("write", `Bearer ${reader}`), 403);
   assert.is(await statusFor("read"), 401);
   assert.is(await statusFor("read", `Basic ${reader}`), 401);

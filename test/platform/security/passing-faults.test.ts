@@ -260,7 +260,7 @@ test.virtual(
     }
     process.off("warning", onWarning);
     assert.equal(receivers, [0, 1]);
-    assert.match(warnings.join(), /A subscription is paused .* for "news" of "topics"/);
+    assert.match(warnings.join(), /A subscription is paused .* subscribing to the topic "news"/);
   },
 );
 

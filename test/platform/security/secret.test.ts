@@ -26,18 +26,18 @@ test("a derived secret has the public half of the authority, and the cluster can
   assert.equal(Buffer.from(derived.bytes), deriveBytes(cluster.parent, derived.grants));
 });
 
-test("a secret that is derived from a derived secret has the limits of both", () => {
-  const writer = deriveSecret(parseSecret(createSecret()), { right: "write", id: "shop" });
+test("a token that is derived from a derived secret has the limits of both", () => {
+  const writer = deriveSecret(parseSecret(createSecret()), { right: "write", id: "shop", allow: "all" });
   const reader = deriveSecret(parseSecret(writer), { right: "read", id: "report", allow: { keys: ["carts/"] } });
   assert.equal(grantsOf(reader), [
-    { right: "write", id: "shop" },
+    { right: "write", id: "shop", allow: "all" },
     { right: "read", id: "report", allow: { keys: ["carts/"] } },
   ]);
 });
 
 test("secrets can be derived from each other eight times", () => {
   let secret = createSecret();
-  for (let i = 0; i < 8; i++) secret = deriveSecret(parseSecret(secret), { right: "read" });
+  for (let i = 0; i < 8; i++) secret = deriveSecret(parseSecret(secret), { right: "read", allow: "all" });
   assert.throws(() => deriveSecret(parseSecret(secret), { right: "read" }), /8 times/);
 });
 

@@ -8,6 +8,7 @@ import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
 import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
+import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { afterTest, virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -319,17 +320,27 @@ test("an advance waits for a handler up to maxWaitMs, and then warns; a slower h
   );
 });
 
-test("a token expires, also for a new connection, and its client loses its lock", async () => {
+test("a token expires, also for a new connection", async () => {
   await using cluster = await testCluster({ nodes: 1, secret: createSecret(), startAt: Date.UTC(2021, 0, 1) });
-  const accessToken = cluster.client.accessToken({ allow: { keys: ["a"], locks: ["door"] }, expiresInMs: HOUR });
+  const accessToken = cluster.client.accessToken({ allow: { keys: ["a"] }, expiresInMs: HOUR });
   const ann = await cluster.connect({ accessToken });
-  await ann.lock("door");
   await cluster.advanceTime(HOUR - SECOND);
-  await ann.put("a", "1");
+  await ann.get("a");
+  await cluster.advanceTime(HOUR);
+  assert.is(await codeOf(ann.get("a")), "SECRET_EXPIRED");
+  assert.is(await codeOf((await cluster.connect({ accessToken })).get("a")), "SECRET_EXPIRED");
+});
+
+test("a derived secret expires, and its client loses its lock", async () => {
+  const startAt = Date.UTC(2021, 0, 1);
+  await using cluster = await testCluster({ nodes: 1, secret: SECRET, startAt });
+  const worker = await cluster.connect({ secret: secretFor({ right: "write", expiresAt: startAt + HOUR }) });
+  await worker.lock("door");
+  await cluster.advanceTime(HOUR / 2);
+  await worker.put("a", "1");
   await cluster.advanceTime(HOUR);
   assert.ok(await cluster.client.tryLock("door"));
-  assert.is(await codeOf(ann.put("a", "2")), "SECRET_EXPIRED");
-  assert.is(await codeOf((await cluster.connect({ accessToken })).get("a")), "SECRET_EXPIRED");
+  assert.is(await codeOf(worker.put("a", "2")), "SECRET_EXPIRED");
 });
 
 test("wrong arguments, overlapping calls and a closed cluster are errors", async () => {

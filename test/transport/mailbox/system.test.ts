@@ -199,7 +199,6 @@ test("a message that the actor can't decode is answered with BAD_MESSAGE, and th
     const wrong: Protocol<{ eat: string }, never> = {
       message,
       rightOf: () => "none",
-      scopesOf: () => [],
       answer: NO_ANSWER,
     };
     const other = caller.system.ref(`${home.url}/actor`, wrong);
@@ -231,7 +230,6 @@ test("an answer larger than the largest message fails with ANSWER_TOO_LARGE, and
 const blob: Protocol<string, number> = {
   message: packed(v.string()),
   rightOf: () => "none",
-  scopesOf: () => [],
   answer: packed(v.number()),
 };
 

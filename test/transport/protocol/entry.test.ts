@@ -84,7 +84,7 @@ test("decoded payloads equal the encoded ones", () =>
 test("a client can't name the sender of its batch", () => {
   const batch = { type: "commands", session: 1, secret: "", floor: 1, first: 1, commands: [Uint8Array.of(1)] } as const;
   assert.equal(decodeClientBatch(encodePayload(batch)), batch);
-  const principal = { caller: "ann", account: null, secretIds: [] };
+  const principal = { caller: "ann", secretIds: [] };
   assertInvalid(decodeClientBatch, encodePayload({ ...batch, principal }));
   assert.is(decodeClientBatch(encodePayload({ type: "compare" })), null);
 });

@@ -1,0 +1,43 @@
+/** The one-way calls of actors in a replica whose quota is used up. */
+
+// @deno-in-full @bun-in-full
+
+import * as assert from "uvu/assert";
+import { actors } from "../../../src/features/actors/machine.ts";
+import { decodeSlots, slotOf } from "../../../src/features/actors/state.ts";
+import { outcomeOf, withSecureCluster } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+
+const test = virtualSuite("actors: quota");
+
+const MiB = 1024 * 1024;
+const ARGS = new Uint8Array(20_000);
+
+test("a receiver can run the one-way calls that have filled the share of their sender's type", () =>
+  withSecureCluster(1, async ({ start }) => {
+    const { client } = await start("n1", { quotaBytes: 8 * MiB });
+    const machine = client.machine(actors);
+    const lease = await client.lease();
+    await machine.join({ host: "h", types: [{ name: "room", version: 1, prefer: null }], zone: null }, { lease });
+    const slots = decodeSlots(await machine.placement({ name: "room/" }));
+    const actor = { version: 1, state: new Uint8Array(1), timers: [] };
+    const requestOf = (id: string, revision: number) => ({
+      name: `room/${id}`,
+      token: slots[slotOf(id)]?.token ?? 0,
+      revision,
+      saveId: revision,
+      timeMs: 0,
+      actor,
+      results: [],
+    });
+    let sent = 0;
+    const send = () => outcomeOf(machine.save({ ...requestOf("a", sent), sent: [["room/b", "m", ARGS]] }));
+    while (sent * ARGS.byteLength < 7 * MiB && (await send()) === "done") sent++;
+    assert.is(await send(), "QUOTA_EXCEEDED");
+    const taken = await machine.takeCalls({ host: "h", maxActors: 256 });
+    const receipts = taken.actors.flat().map(({ id }) => ({ id, failures: 0, repeatMs: null }));
+    await machine.save({ ...requestOf("b", 0), receipts });
+    assert.is(await send(), "done");
+  }));
+
+test.run();
