@@ -70,6 +70,11 @@ const MAX_RESULT_BYTES = 256 * 1024;
 const MAX_UNSAVED_BYTES = 256 * 1024;
 /** Returns the approximate size of a call in a save, without its result. */
 const sizeOfAttempt = ({ lane, root = "" }: CallAttempt): number => 100 + textBytes(lane) + textBytes(root);
+/**
+ * The work that is counted for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
+ * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
+ */
+const REJECTED_SAVE_MS = 250;
 const OVERTAKEN_MESSAGE =
   "The call has changed nothing. Its answer was lost, and it can't run again after later calls. Make a new call.";
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
@@ -269,7 +274,9 @@ export class ActorStore {
         try {
           await this.#save(ended);
         } catch (error) {
-          const code = error instanceof Rejection ? error.code : null;
+          const { code, details: lane } = error instanceof Rejection ? error : { code: null, details: null };
+          if (code === "REPEATED")
+            ended.find(({ call }) => call?.lane === lane)?.call?.usage?.addTime(REJECTED_SAVE_MS);
           const isLost = this.#owner.isLost() || code === "LOST" || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
           // `REPEATED` and `REVOKED` may concern only one call of the save, so all callers are asked to send their
           // calls again.
