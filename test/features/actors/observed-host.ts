@@ -1,0 +1,87 @@
+/** A host whose saves a test can see and delay, and which gets calls of many users without a connection for each. */
+
+import { Actors } from "../../../src/features/actors/client.ts";
+import type { AnyActor } from "../../../src/features/actors/definition.ts";
+import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
+import type { ActorAnswer, AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
+import { decodeSlots, slotOf } from "../../../src/features/actors/state.ts";
+import type { Client } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import type { Forwarded } from "../../../src/transport/protocol/topics.ts";
+import { eventually } from "../../support/network.ts";
+import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+
+export const QUOTA_BYTES = 64 * 1024 * 1024;
+
+export interface ObservedHost {
+  /** A client with the secret of the cluster. Its calls reach the host through the leader. */
+  readonly program: Client;
+  readonly saves: SaveRequest[];
+  /** The kinds of the host's warnings. */
+  readonly warnings: Set<string>;
+  /** The host sends each save only after this function has finished. */
+  beforeSave(request: SaveRequest): unknown;
+  connectUser(subject: string): Promise<Client>;
+  /** Passes one attempt of a user's call to the actor with the id "1", as the leader does. */
+  call(user: string, method: string, fields?: Partial<CallMessage>): Promise<ActorAnswer>;
+}
+
+export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost) => Promise<void>): Promise<void> =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const { client: program } = await start("n1", { quotaBytes: QUOTA_BYTES });
+    const machine = program.machine(actors);
+    const replies = new Map<string, (answer: ActorAnswer) => void>();
+    let forward = (_: Forwarded): void => {};
+    let token = 0;
+    const host: ObservedHost = {
+      program,
+      saves: [],
+      warnings: new Set(),
+      beforeSave: () => {},
+      connectUser: (subject) => connect({ accessToken: tokenFor(subject, { actors: [""] }) }),
+      call: (user, method, fields) =>
+        new Promise((resolve) => {
+          const lane = `lane-${replies.size}`;
+          replies.set(lane, resolve);
+          const message: CallMessage = {
+            ...{ kind: "call", lane, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
+            ...{ method, args: encodeValue([]), token, timeoutMs: 30_000, chain: [], traceparent: null, ...fields },
+          };
+          const sender = { user, caller: user, secretIds: [user], replyTo: lane };
+          forward({ ...sender, name: `${definition.name}/1`, quotaBytes: QUOTA_BYTES, body: encodeValue(message) });
+        }),
+    };
+    const messenger: Messenger = {
+      listen(channel, onMessage, options) {
+        if (channel.kind === "call") forward = onMessage as typeof forward;
+        return program.messenger.listen(channel, onMessage, options);
+      },
+      async send(route, message, options) {
+        const reply = replies.get(route.topic);
+        reply?.((message as AnswerMessage).answer);
+        return reply === undefined ? program.messenger.send(route, message, options) : 1;
+      },
+    };
+    const save = async (request: SaveRequest): Promise<number> => {
+      host.saves.push(request);
+      await host.beforeSave(request);
+      return machine.save(request);
+    };
+    const observed = { ...machine, save };
+    const running = new Actors({
+      environment: { ...(await createClientEnvironment({})), warn: (kind) => void host.warnings.add(kind) },
+      messenger,
+      leases: program.leases,
+      definitions: [definition],
+      zone: null,
+      machine: () => observed,
+    });
+    await eventually("the start of the host", async () => (await program.actors.status()).length === 1);
+    token = decodeSlots(await machine.placement({ name: `${definition.name}/` }))[slotOf("1")]?.token ?? 0;
+    try {
+      await body(host);
+    } finally {
+      await running.close();
+    }
+  });

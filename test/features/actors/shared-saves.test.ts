@@ -1,0 +1,108 @@
+/** The calls of different users to one actor, which its host saves together. */
+
+// @deno-in-full
+
+import * as assert from "uvu/assert";
+import { defineActor } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { outcomeOf } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { withObservedHost } from "./observed-host.ts";
+
+const test = virtualSuite("actors: shared saves");
+
+const SAVE_MS = 100;
+let runs = 0;
+const room = defineActor({
+  name: "room",
+  state: () => ({ lines: [] as string[], count: 0 }),
+  methods: {
+    say({ state, caller }, number: number) {
+      runs++;
+      return state.lines.push(`${caller} ${number}`) - 1;
+    },
+    add: ({ state }) => ++state.count,
+    read: ({ state }) => state,
+  },
+});
+
+test("the calls of different users and of the program that end during a save share the next save", () =>
+  withObservedHost(room, async (host) => {
+    const users = await Promise.all(["ann", "bob", "cat", "dan"].map(host.connectUser));
+    const rooms = [...users, host.program].map((client) => client.actor(room, "1"));
+    for (const one of rooms) await one.read();
+    host.beforeSave = () => sleep(SAVE_MS);
+    assert.equal((await Promise.all(rooms.map((one) => one.add()))).sort(), [1, 2, 3, 4, 5]);
+    assert.equal(
+      host.saves.map(({ results }) => results.length),
+      [1, 4],
+    );
+  }));
+
+test("if a user is revoked during a shared save, each call of the others takes effect once, and in order", () =>
+  withObservedHost(room, async (host) => {
+    const roomOf = async (subject: string) => (await host.connectUser(subject)).actor(room, "1");
+    const own = host.program.actor(room, "1");
+    const [eve, others] = [await roomOf("eve"), { ann: await roomOf("ann"), bob: await roomOf("bob"), null: own }];
+    for (const one of [eve, ...Object.values(others)]) await one.read();
+    host.beforeSave = ({ secretIds }) =>
+      secretIds?.includes("eve") ? host.program.cluster.revokeSecret("eve") : sleep(SAVE_MS);
+    const first = own.add();
+    await sleep(SAVE_MS / 4);
+    const numbers = [1, 2, 3];
+    void outcomeOf(eve.say(1));
+    const positions = await Promise.all(
+      Object.values(others).map((one) => Promise.all(numbers.map((number) => one.say(number)))),
+    );
+    assert.equal(host.saves[1]?.secretIds?.toSorted(), ["ann", "bob", "eve"]);
+    const { lines, count } = await own.read();
+    assert.equal([await first, count, lines.length], [1, 1, 9]);
+    for (const [i, caller] of Object.keys(others).entries()) {
+      const expected = numbers.map((number) => `${caller} ${number}`);
+      assert.equal(
+        lines.filter((line) => line.startsWith(caller)),
+        expected,
+      );
+      assert.equal(
+        positions[i]?.map((position) => lines[position]),
+        expected,
+      );
+    }
+  }));
+
+test("a user who forges calls whose saves are rejected is slowed down, so that few methods of others run again", () =>
+  withObservedHost(room, async (host) => {
+    const ann = (await host.connectUser("ann")).actor(room, "1");
+    host.beforeSave = () => sleep(20);
+    runs = 0;
+    let isAttacking = true;
+    const attack = async (): Promise<void> => {
+      for (let lane = 0; isAttacking && lane < 1_000; lane++) {
+        for (const number of [2, 1]) void host.call("eve", "add", { lane: `${lane}`, number });
+        await sleep(10);
+      }
+    };
+    const attacking = attack();
+    for (let i = 0; i < 100; i++) assert.is(await ann.say(i), i);
+    isAttacking = false;
+    await attacking;
+    assert.ok(runs <= 105, `${runs} runs of 100 calls`);
+  }));
+
+test.virtual.slow("thousands of users with the longest subjects on one actor do not make a save too large", () =>
+  withObservedHost(room, async (host) => {
+    host.beforeSave = () => sleep(SAVE_MS);
+    const subjects = Array.from({ length: 2_000 }, (_, i) => `${i}`.padEnd(200, "€"));
+    const answers = await Promise.all(subjects.map((subject) => host.call(subject, "add", { lane: "€".repeat(64) })));
+    assert.equal([...new Set(answers.map(({ type }) => type))], ["done"]);
+    assert.is((await host.program.actor(room, "1").read()).count, subjects.length);
+    const largestBytes = Math.max(...host.saves.map((save) => encodeValue(save).byteLength));
+    assert.ok(
+      largestBytes < 512 * 1024 && host.saves.length < 50,
+      `${host.saves.length} saves, up to ${largestBytes} bytes`,
+    );
+  }),
+);
+
+test.run();

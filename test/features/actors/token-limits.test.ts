@@ -1,0 +1,94 @@
+/** The limits that a host applies to one user, and to all users together. The program's own calls are exempt. */
+
+// @deno-in-full
+
+import * as assert from "uvu/assert";
+import type { ActorAnswer } from "../../../src/features/actors/messages.ts";
+import { defineActor } from "../../../src/index.ts";
+import { type Maximum, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { QUOTA_BYTES, withObservedHost } from "./observed-host.ts";
+
+const test = virtualSuite("actors: limits of tokens");
+
+const RESULT_BYTES = 128 * 1024;
+const room = defineActor({
+  name: "room",
+  state: () => ({ count: 0 }),
+  maxCloseMs: 100,
+  interleave: ["wait", "follow"],
+  methods: {
+    add: ({ state }) => ++state.count,
+    addWithLargeResult: ({ state }) => new Uint8Array(RESULT_BYTES).fill(++state.count),
+    wait: () => sleep(3_000),
+    async *follow() {
+      yield "item";
+    },
+  },
+});
+
+function describe(answer: ActorAnswer): string {
+  if (answer.type === "failed") return answer.error.code;
+  return "isStream" in answer ? "stream" : answer.type;
+}
+
+const distinct = (answers: readonly ActorAnswer[]): string[] => [...new Set(answers.map(describe))];
+
+for (const scope of ["subject", "all"] as const) {
+  const isAll = scope === "all";
+  const users = isAll ? "all users together" : "one user";
+  const testWithManyCalls = isAll ? test.virtual.slow : test;
+  /** Returns the subjects of as many calls as reach a limit. The first subject is "0". */
+  const subjectsFor = (max: Maximum, perCall = 1): string[] =>
+    Array.from({ length: max[scope] / perCall }, (_, i) => (isAll ? `${i}` : "0"));
+
+  testWithManyCalls(`the open calls of ${users} are limited until they end, and the program can still call`, () =>
+    withObservedHost(room, async ({ program, call }) => {
+      const open = subjectsFor(TOKEN_LIMITS.calls).map((subject) => call(subject, "wait"));
+      await program.actor(room, "1", { timeoutMs: 2_000 }).add();
+      assert.is(describe(await call("0", "add")), "moved");
+      assert.is(describe(await call("ann", "add")), isAll ? "moved" : "done");
+      assert.equal(distinct(await Promise.all(open)), ["done"]);
+      assert.is(describe(await call("0", "add")), "done");
+    }),
+  );
+
+  testWithManyCalls(`the streams of ${users} are limited until they end, and the program can still open one`, () =>
+    withObservedHost(room, async ({ program, call }) => {
+      for (const subjects = subjectsFor(TOKEN_LIMITS.streams); subjects.length > 0; ) {
+        const opening = subjects.splice(0, TOKEN_LIMITS.calls.all).map((subject) => call(subject, "follow"));
+        assert.equal(distinct(await Promise.all(opening)), ["stream"]);
+      }
+      assert.is(describe(await call("0", "follow")), "BUSY");
+      assert.is(describe(await call("ann", "follow")), isAll ? "BUSY" : "stream");
+      const items: string[] = [];
+      for await (const item of program.actor(room, "1").follow()) items.push(item);
+      assert.equal(items, ["item"]);
+      await sleep(15_000); // The host ends streams that have no reader.
+      assert.is(describe(await call("0", "follow")), "stream");
+    }),
+  );
+
+  test(`the results that ${users} can save in a minute are limited, and the program can still save its results`, () =>
+    withObservedHost(room, async ({ program, call, connectUser, warnings }) => {
+      const subjects = subjectsFor(TOKEN_LIMITS.resultBytes(QUOTA_BYTES), RESULT_BYTES);
+      for (const subject of subjects) assert.is(describe(await call(subject, "addWithLargeResult")), "done");
+      const waiting = (await connectUser("0")).actor(room, "1", { timeoutMs: 90_000 }).add();
+      await sleep(1_000);
+      assert.is(describe(await call("ann", "wait")), isAll ? "moved" : "done");
+      assert.equal([...warnings], ["token-limits"]);
+      assert.is((await program.actor(room, "1").addWithLargeResult())[0], subjects.length + 1);
+      assert.is(await waiting, subjects.length + 2);
+    }));
+}
+
+test("a user who sends many calls at once can't save much more than its limit of results", () =>
+  withObservedHost(room, async ({ call }) => {
+    const answers = await Promise.all(Array.from({ length: 50 }, () => call("eve", "addWithLargeResult")));
+    const savedBytes = answers.filter(({ type }) => type === "done").length * RESULT_BYTES;
+    const { subject: maxBytes } = TOKEN_LIMITS.resultBytes(QUOTA_BYTES);
+    assert.ok(savedBytes >= maxBytes && savedBytes <= 2 * maxBytes, `${savedBytes} bytes`);
+  }));
+
+test.run();
