@@ -40,7 +40,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       actor: { version: 1, state: bytes, previous: bytes, timers: [timer] },
       timeMs: 1,
       results: [[call, bytes]],
-      account: "ann",
       sent: [["room/b", "m", bytes]],
       receipts: [],
     },

@@ -153,14 +153,14 @@ test.real("a member whose host loses its power leaves within 8 seconds", async (
   assert.ok((await programs.until(() => lobby.members.length === 0)) <= 8_100);
 });
 
-test("a message has at most 1 MiB, and 32,768 objects and properties", async () => {
+test("a message has at most 1 MiB, and 16,384 numbers as keys", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
-  const objects = (length: number): object[] => Array.from({ length }, (_, i) => ({ text: `message ${i}` }));
+  const numbers = (length: number): Set<number> => new Set(Array.from({ length }, (_, i) => i));
   await client.publish("lobby", "x".repeat(MiB - 16));
   assert.is(await codeOf(client.publish("lobby", "x".repeat(MiB))), "TOO_LARGE");
-  await client.publish("lobby", objects(15_000));
-  assert.is(await codeOf(client.publish("lobby", objects(16_385))), "INVALID_ARGUMENT");
+  await client.publish("lobby", numbers(16_384));
+  assert.is(await codeOf(client.publish("lobby", numbers(16_385))), "INVALID_ARGUMENT");
 });
 
 test("every feature accepts a name of 512 characters, and none of 513", async () => {

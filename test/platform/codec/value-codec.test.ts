@@ -350,4 +350,11 @@ test("a value from a user can have the keys constructor and prototype apart, and
   }
 });
 
+test("a value from a user has at most 32,768 objects and properties, and a value from a program can have more", () => {
+  const objects = (length: number) => encodeValue(Array.from({ length }, (_, i) => ({ text: `message ${i}` })));
+  decodeFromUser(objects(15_000));
+  assert.throws(() => decodeFromUser(objects(16_385)), /at most 32768 objects/);
+  decodeUntrusted(objects(16_385));
+});
+
 test.run();
