@@ -195,7 +195,7 @@ export class KeyValueMachine implements NamedMachine {
       case "changes":
         return encodeChanges(this.#state.changes.read(feedQueryOf(query)));
       case undefined:
-        // Answers an invalid query with revision 0, because the caller's right to this space has not been checked.
+        // Answers an invalid query with revision 0, so that it reveals nothing.
         return encodePage({ entries: [], more: false, revision: 0 });
     }
   }
@@ -280,7 +280,7 @@ export class KeyValueMachine implements NamedMachine {
     return this.#revision;
   }
 
-  /** Makes all changes of a transaction, or none. The quota charges their total growth to the key that grows most. */
+  /** Makes all changes of a transaction, or none. The quota counts their total growth for the key that grows most. */
   #putAll(
     writes: readonly Write[],
     entries: PlanContext["entries"],

@@ -47,7 +47,7 @@ export interface AdvancedCluster {
   readonly clock: TestClock;
   /** The `nowMs` of the most recent kill, restart, partition or repair of the network. */
   getFaultMs(): number;
-  /** Whether a client was created with a secret of its own. */
+  /** Whether a client was created with `secret` or `accessToken`, which can both hold a secret that expires. */
   readonly hasOwnSecrets: boolean;
   /** Returns the replica of the leader; without a leader, that of any running node. Null if no node runs. */
   findReplica(): { readonly replica: Replica; readonly isLeader: boolean } | null;

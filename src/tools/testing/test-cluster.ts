@@ -303,7 +303,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const urls = { directories: [getUrl(DIRECTORY)], nodes: members.map(({ url }) => url) };
     const hasCredentials = given.accessToken !== undefined || given.secret !== undefined;
     if (hasCredentials && secret === NO_SECRET) throw new ConclaveError("SECRET_REQUIRED", WITHOUT_SECRET);
-    hasOwnSecrets ||= given.secret !== undefined;
+    hasOwnSecrets ||= hasCredentials;
     const credentials = hasCredentials || secret === NO_SECRET ? {} : { secret };
     const client = await connect({ ttlMs: options.ttlMs, ...given, ...credentials, ...urls, environment });
     clients.push(client);
