@@ -18,13 +18,15 @@ import { sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import type { OutboxRow, OutboxTable } from "./outbox.ts";
+import type { OutboxRow, OutboxTable, RowMark } from "./outbox.ts";
 
 /** The pause after the table had nothing to move. It doubles each time that happens again. */
 const MIN_POLL_MS = 10;
 const MAX_POLL_MS = 1_000;
 /** The shortest time between two attempts to add to a full queue, because each attempt writes a job to the log. */
 const RETRY_MS = 200;
+/** The time after which these attempts are interrupted, so that many full queues do not hold up the other queues. */
+const MAX_RETRYING_MS = 200;
 /**
  * The first command adds one job to a queue, and each further command adds this many times as many jobs as the previous
  * command. A full queue then rejects only a small command.
@@ -32,12 +34,27 @@ const RETRY_MS = 200;
 const GROWTH = 8;
 const MAX_REASON_LENGTH = 1_000;
 
+/** The rows of one page that were added to their queues, and the rows that could not be added. */
+interface PageResult {
+  readonly receipts: string[];
+  readonly marks: RowMark[];
+}
+
+interface CheckedRow {
+  readonly row: OutboxRow;
+  readonly job: OutboxJob;
+}
+
 export class Mover {
   readonly #table: OutboxTable;
   readonly #machine: ClientOf<typeof queues>;
   readonly #clock: Clock;
   #wake = new AbortController();
   #retryAtMs = Number.NEGATIVE_INFINITY;
+  /** The name of the queue after which the attempts to add to full queues continue. */
+  #retryAfter = "";
+  /** Whether the current turn has changed something, so that there might be more to do. */
+  #hasProgress = false;
   /**
    * The round of receipts that the queues' machine is in: see `receipts.ts`. Null if it is unknown, or if rows that
    * were already moved might be left in the table.
@@ -60,7 +77,9 @@ export class Mover {
     for (let pauseMs = MAX_POLL_MS; !signal.aborted; ) {
       this.#wake = new AbortController();
       try {
-        if (await this.#visitQueues(signal)) pauseMs = 0;
+        this.#hasProgress = false;
+        await this.#runTurn(signal);
+        if (this.#hasProgress) pauseMs = 0;
         else pauseMs = Math.min(Math.max(2 * pauseMs, MIN_POLL_MS), MAX_POLL_MS);
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
@@ -72,67 +91,83 @@ export class Mover {
     }
   }
 
-  /** Gives each queue a turn. Returns true if there might be more to do. */
-  async #visitQueues(signal: AbortSignal): Promise<boolean> {
-    const isRetry = this.#clock.nowMs() >= this.#retryAtMs;
-    if (isRetry) this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
-    let hasProgress = false;
-    for (let after = ""; ; ) {
+  /** Visits each queue that has room, and some or all of the full queues. */
+  async #runTurn(signal: AbortSignal): Promise<void> {
+    if (this.#clock.nowMs() >= this.#retryAtMs) {
+      const after = this.#retryAfter;
+      this.#retryAfter = await this.#visitQueues(after, true, signal);
+      this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
+      if (after === "" && this.#retryAfter === "") return;
+    }
+    await this.#visitQueues("", false, signal);
+  }
+
+  /** Visits the queues whose names follow `start`. Returns the last visited name if it is interrupted, otherwise "". */
+  async #visitQueues(start: string, isRetry: boolean, signal: AbortSignal): Promise<string> {
+    const endMs = isRetry ? this.#clock.nowMs() + MAX_RETRYING_MS : Number.POSITIVE_INFINITY;
+    for (let after = start; ; ) {
       const round = this.#round; // `#round` must be read before the rows are read.
-      const rows = await this.#table.read(after, isRetry, signal);
-      if (rows.length === 0) return hasProgress;
+      const { rows, hasMore } = await this.#table.read(after, isRetry, signal);
+      const last = rows.at(-1);
+      if (last === undefined) return "";
       if (round === null) {
         await this.#settle([], signal);
         continue;
       }
-      const byQueue = new Map<string, OutboxJob[]>();
-      for (const row of rows) {
-        after = row.queue;
-        try {
-          const job = toOutboxJob(row);
-          if (byQueue.get(row.queue)?.push(job) === undefined) byQueue.set(row.queue, [job]);
-        } catch (error) {
-          await this.#mark(row, "rejected", error, signal);
-          hasProgress = true;
-        }
-      }
-      const added = await Promise.all(
-        [...byQueue].map(([queue, jobs]) => this.#push(queue, round, jobs, rows, signal)),
-      );
-      const receipts = added.flat();
-      if (receipts.length > 0) await this.#settle(receipts, signal);
-      hasProgress ||= receipts.length > 0 || this.#round === null;
+      await this.#movePage(rows, round, signal);
+      if (!hasMore) return "";
+      after = last.queue;
+      if (this.#clock.nowMs() >= endMs) return after;
     }
   }
 
-  /** Adds jobs in their order, until the queue rejects some. Returns the receipts of those that are added. */
+  async #movePage(rows: readonly OutboxRow[], round: number, signal: AbortSignal): Promise<void> {
+    const result: PageResult = { receipts: [], marks: [] };
+    const byQueue = new Map<string, CheckedRow[]>();
+    for (const row of rows) {
+      try {
+        const checked = { row, job: toOutboxJob(row) };
+        if (byQueue.get(row.queue)?.push(checked) === undefined) byQueue.set(row.queue, [checked]);
+      } catch (error) {
+        this.#report(row, "rejected", error, result);
+      }
+    }
+    await Promise.all([...byQueue].map(([queue, all]) => this.#push(queue, round, all, result, signal)));
+    const { receipts, marks } = result;
+    if (receipts.length > 0) await this.#settle(receipts, signal);
+    if (marks.length > 0) await this.#table.mark(marks, signal);
+    this.#hasProgress ||= receipts.length > 0 || marks.length > 0 || this.#round === null;
+  }
+
+  /** Adds jobs in their order, until the queue rejects some. Throws only if the cluster is not available. */
   async #push(
     queue: string,
     round: number,
-    all: OutboxJob[],
-    rows: OutboxRow[],
+    all: readonly CheckedRow[],
+    result: PageResult,
     signal: AbortSignal,
-  ): Promise<string[]> {
-    const receipts: string[] = [];
-    for (let count = 1; receipts.length < all.length; count *= GROWTH) {
-      const jobs = all.slice(receipts.length, receipts.length + count);
+  ): Promise<void> {
+    for (let done = 0, count = 1; done < all.length; ) {
+      const batch = all.slice(done, done + count);
+      const rows = batch.map(({ job }) => job);
       try {
-        if (await translateRejections(this.#machine.pushFromOutbox({ queue, round, rows: jobs }, { signal }))) {
-          receipts.push(...jobs.map(({ receipt }) => receipt));
-          continue;
+        if (!(await translateRejections(this.#machine.pushFromOutbox({ queue, round, rows }, { signal })))) {
+          this.#round = null;
+          return;
         }
-        this.#round = null;
+        result.receipts.push(...rows.map(({ receipt }) => receipt));
+        done += count;
+        count *= GROWTH;
       } catch (error) {
-        const isInvalid = hasCode(error, "TOO_LARGE", "INVALID_ARGUMENT");
-        if (!isInvalid && !hasCode(error, "BUSY", "QUOTA_EXCEEDED")) throw error;
+        if (hasCode(error, "ABORTED", "CLOSED") || (isRetryable(error) && !hasCode(error, "BUSY"))) throw error;
+        // After an unexpected error, the row waits, because the cause might not be the row.
+        const state = hasCode(error, "TOO_LARGE", "INVALID_ARGUMENT") ? "rejected" : "waiting";
         // Marks a row only if it was sent alone, because any of several jobs might be the cause. At a later turn, the
         // job at fault is first in its queue, and so is sent alone.
-        const row = rows.find(({ receipt }) => jobs.length === 1 && receipt === jobs[0]?.receipt);
-        if (row !== undefined) await this.#mark(row, isInvalid ? "rejected" : "waiting", error, signal);
+        if (batch.length === 1) for (const { row } of batch) this.#report(row, state, error, result);
+        return;
       }
-      break;
     }
-    return receipts;
   }
 
   /**
@@ -147,10 +182,10 @@ export class Mover {
     } while (receipts.length > 0);
   }
 
-  async #mark(row: OutboxRow, state: "waiting" | "rejected", error: unknown, signal: AbortSignal): Promise<void> {
+  #report(row: OutboxRow, state: RowMark["state"], error: unknown, { marks }: PageResult): void {
     const { name } = this.#table;
     const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
-    if (row.state !== state) await this.#table.mark(row.receipt, state, reason, signal);
+    if (row.state !== state) marks.push({ receipt: row.receipt, state, reason });
     if (state === "waiting") {
       warn("outbox-waiting", `Jobs for the queue "${row.queue}" wait in ${name} until there is room.`, reason);
     } else {

@@ -1,6 +1,7 @@
 /**
  * The table `outbox`, and its SQL. Transactions of the program insert jobs, and `mover.ts` moves the jobs into their
- * queues.
+ * queues. An `INSERT` can set every column except `bytes`, so the statements rely only on the table's constraints. For
+ * example, positions can repeat.
  */
 
 import { closedError } from "../../client/errors.ts";
@@ -38,6 +39,19 @@ export interface OutboxRow {
   readonly state: RowState;
   /** The time since it was inserted. */
   readonly ageMs: number;
+}
+
+export interface OutboxPage {
+  readonly rows: readonly OutboxRow[];
+  /** Whether a limit has ended the page, so that further queues might have rows. */
+  readonly hasMore: boolean;
+}
+
+/** Says why a row stays in the table. */
+export interface RowMark {
+  readonly receipt: string;
+  readonly state: Exclude<RowState, "new">;
+  readonly reason: string;
 }
 
 /** The methods with a signal throw as `Connection.run` does. */
@@ -92,25 +106,29 @@ export class OutboxTable implements Outbox {
    *
    * @param isRetry whether to return the first row of a queue that is `waiting`. Otherwise such a queue is skipped
    */
-  async read(after: string, isRetry: boolean, signal: AbortSignal): Promise<OutboxRow[]> {
+  async read(after: string, isRetry: boolean, signal: AbortSignal): Promise<OutboxPage> {
     const open = `FROM ${this.name} WHERE ${IS_OPEN}`;
-    const first = `SELECT queue, state ${open} AND queue > previous.queue ORDER BY queue, position LIMIT 1`;
+    const first = `SELECT queue, state ${open} AND queue > previous.queue ORDER BY ${ORDER} LIMIT 1`;
     const text = `
       WITH RECURSIVE heads AS (
         SELECT $1::text COLLATE "C" AS queue, NULL AS state WHERE NOT pg_is_in_recovery()
         UNION ALL SELECT head.* FROM heads previous, LATERAL (${first}) head
       ), jobs AS (
         SELECT job.* FROM heads, LATERAL (
-          SELECT * ${open} AND queue = heads.queue ORDER BY position
+          SELECT * ${open} AND queue = heads.queue ORDER BY ${ORDER}
           LIMIT CASE heads.state WHEN 'new' THEN ${MAX_ROWS} WHEN 'waiting' THEN $2::int ELSE 0 END
         ) job LIMIT ${MAX_ROWS}
       )
       SELECT receipt, queue, id, data::text, encode(encoded, 'base64') AS encoded, options::text, state,
-        (extract(epoch FROM clock_timestamp()) - extract(epoch FROM created_at)) * 1000 AS age_ms
-      FROM (SELECT *, sum(bytes) OVER (ORDER BY queue, position) AS total FROM jobs) counted
-      WHERE total = bytes OR total <= ${MAX_BYTES} ORDER BY queue, position`;
-    const rows = await this.#connection.run(signal, (query) => query(text, [after, Number(isRetry)]));
-    return rows.map((row) => ({
+        (extract(epoch FROM clock_timestamp()) - extract(epoch FROM created_at)) * 1000 AS age_ms, has_more
+      FROM (
+        SELECT *, sum(bytes) OVER (ORDER BY ${ORDER}) AS total,
+          (count(*) OVER () = ${MAX_ROWS} OR sum(bytes) OVER () > ${MAX_BYTES})::int AS has_more
+        FROM jobs
+      ) counted
+      WHERE total = bytes OR total <= ${MAX_BYTES} ORDER BY ${ORDER}`;
+    const found = await this.#connection.run(signal, (query) => query(text, [after, Number(isRetry)]));
+    const rows = found.map((row) => ({
       receipt: String(row["receipt"]),
       queue: String(row["queue"]),
       id: String(row["id"]),
@@ -119,6 +137,7 @@ export class OutboxTable implements Outbox {
       state: row["state"] as RowState,
       ageMs: Number(row["age_ms"]),
     }));
+    return { rows, hasMore: Number(found[0]?.["has_more"]) === 1 };
   }
 
   /**
@@ -134,12 +153,16 @@ export class OutboxTable implements Outbox {
     await this.#connection.run(signal, (query) => query(text, [uuids]));
   }
 
-  /** Records why a row is still there. */
-  async mark(receipt: string, state: RowState, reason: string, signal: AbortSignal): Promise<void> {
-    const text = `UPDATE ${this.name} SET state = $2, reason = $3 WHERE receipt = $1 AND ${LIMIT_WAIT}`;
+  async mark(marks: readonly RowMark[], signal: AbortSignal): Promise<void> {
+    const text = `
+      UPDATE ${this.name} SET state = ($2::text[])[array_position($1::uuid[], receipt)],
+        reason = ($3::text[])[array_position($1::uuid[], receipt)]
+      WHERE receipt = ANY ($1::uuid[]) AND ${LIMIT_WAIT}`;
     // Replaces unusual characters, because the reason might quote the row, and PostgreSQL rejects the character 0 and
     // characters that its encoding lacks.
-    await this.#connection.run(signal, (query) => query(text, [receipt, state, reason.replace(/[^ -~]/g, "?")]));
+    const reasons = marks.map(({ reason }) => reason.replace(/[^ -~]/g, "?"));
+    const values = [marks.map(({ receipt }) => receipt), marks.map(({ state }) => state), reasons];
+    await this.#connection.run(signal, (query) => query(text, values));
   }
 
   /**
@@ -156,6 +179,8 @@ export class OutboxTable implements Outbox {
 }
 
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
+/** No two rows are equal in this order, because `receipt` is the primary key. */
+const ORDER = "queue, position, receipt";
 const IS_OPEN = "state <> 'rejected'";
 /** Limits the wait for a row, so that an operator's open transaction on that row does not hold up the connection. */
 const LIMIT_WAIT = "set_config('lock_timeout', '100ms', true) IS NOT NULL";
@@ -165,6 +190,9 @@ const RANDOM = "md5(random()::text || clock_timestamp()::text || pg_backend_pid(
 /**
  * A row is identified by a random `receipt`, and not by its `position`, because positions start again in a new or
  * emptied table.
+ *
+ * The constraints keep out each row that would make a read fail: a huge row, or text that has no equivalent in UTF-8,
+ * which is possible in a database with another encoding.
  *
  * PostgreSQL commits transactions that notify one after the other, which would slow the program down. So among
  * overlapping transactions only the first notifies, and the mover finds the other jobs by polling.
@@ -185,9 +213,14 @@ export const createOutbox = (s: string): string => `
       octet_length(id) + octet_length(options::text) + coalesce(octet_length(encoded), octet_length(data::text), 0)
     ) STORED CONSTRAINT job_is_at_most_1_mib CHECK (
       coalesce(octet_length(encoded), octet_length(data::text), 0) <= ${MAX_DATA_BYTES + 16_384} AND bytes <= ${3 * MAX_DATA_BYTES}
+    ),
+    CONSTRAINT job_has_data_or_encoded CHECK (data IS NULL OR encoded IS NULL),
+    CONSTRAINT job_is_unicode CHECK (
+      getdatabaseencoding() = 'UTF8' OR convert_from(convert_to(queue, 'UTF8'), 'UTF8') = queue
+        AND convert_to(concat_ws(' ', id, data, options), 'UTF8') IS NOT NULL
     )
   );
-  CREATE INDEX ON ${s}.outbox (queue, position) WHERE ${IS_OPEN};
+  CREATE INDEX ON ${s}.outbox (${ORDER}) WHERE ${IS_OPEN};
   CREATE INDEX ON ${s}.outbox (id);
   CREATE OR REPLACE FUNCTION ${s}.wake_mover() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     IF pg_try_advisory_xact_lock(TG_RELID::int, 0) THEN PERFORM pg_notify(TG_TABLE_SCHEMA, 'outbox'); END IF;

@@ -159,4 +159,27 @@ test("a client without the storage in PostgreSQL rejects the option, and names t
   assert.match(await queue.push(1, { transaction }).catch(String), "storage: postgres(url)");
 });
 
+test("a new job does not wait until all full queues were tried again, and each full queue gets its turn", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const database = new OutboxDatabase();
+  const insert = async (names: readonly string[]): Promise<void> => {
+    const transaction = database.begin();
+    const rows = names.map((queue, i) => ({ queue, id: `${i}`, data: "1", options: '{"maxItems": 1}' }));
+    await transaction.query("", [JSON.stringify(rows)]);
+    transaction.commit();
+  };
+  const ended = new AbortController();
+  startMover(database, cluster.client, ended.signal, (execute) => sleep(300).then(execute));
+  await insert(Array.from({ length: 240 }, (_, i) => `full ${i % 120}`));
+  while (database.rows.some(({ state }) => state !== "waiting")) await sleep(100);
+  for (const name of ["x", "y"]) {
+    const before = database.reads;
+    await insert([name]);
+    await cluster.client.queue(name).take();
+    assert.ok(database.reads - before <= 3, `${database.reads - before} reads`);
+  }
+  for (let i = 0; i < 2; i++) await (await cluster.client.queue("full 99").take()).ack();
+  ended.abort();
+});
+
 test.run();

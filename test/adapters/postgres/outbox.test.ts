@@ -6,8 +6,11 @@ import { readFileSync } from "node:fs";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { ROW_OPTIONS } from "../../../src/features/queue/options.ts";
 import { type ChildJob, connect, join, type Queue, type StorageOptions } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
+import { encodeBase64 } from "../../../src/platform/runtime/http.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
@@ -32,8 +35,8 @@ const slow = (name: string, body: () => Promise<void>): void =>
 
 type Use = (transaction: object) => Promise<unknown>;
 
-async function start(options: Omit<StorageOptions, "storage"> = {}) {
-  const { url } = await getServer();
+async function start(options: Omit<StorageOptions, "storage"> = {}, database = "postgres") {
+  const url = (await getServer()).url.replace(/postgres$/, database);
   const schema = `s${++schemas}`;
   const storage = postgres(url, { schema });
   const node = await join({ storage, ...options });
@@ -300,5 +303,105 @@ slow(
     await whenLeft("");
   },
 );
+
+const CHILD = {
+  id: "c",
+  queue: "c",
+  data: "1",
+  delayMs: 0,
+  maxItems: 999,
+  maxBytes: 2 ** 32,
+  parent: -1,
+  isOptional: false,
+};
+const LARGE_CHILD = { ...CHILD, data: new Uint8Array(1_000_000) };
+const ODD_FLOWS = [
+  0,
+  "x",
+  [null],
+  new Map(),
+  [CHILD, CHILD],
+  [{ ...CHILD, parent: 7 }],
+  [{ ...CHILD, extra: 1n }],
+  [LARGE_CHILD, { ...CHILD, id: "d", data: new Uint8Array(1_040_000) }],
+  Array.from({ length: 499 }, (_, i) => ({ ...CHILD, id: `${i}`, parent: i - 1 })),
+];
+const ODD_JSON = [
+  '"\\u0000"',
+  '"\\ud800"',
+  "1e999",
+  "-1e999",
+  "0.5",
+  "null",
+  "[]",
+  '""',
+  '{"__proto__": {"id": 1}}',
+  '{"id": "\\ud800", "ttlMs": 1e999}',
+  '{"toString": 1}',
+];
+const DEEP_JSON = "(repeat('[', 5000) || repeat(']', 5000))::json";
+
+/** SQL expressions for each column that an `INSERT` can set. */
+const ODD_VALUES: Record<string, readonly string[]> = {
+  "position, data": ["1", "-9223372036854775808", "9223372036854775807"].map(
+    (at) => `${at}, to_json(repeat('x', 250000))`,
+  ),
+  id: ["repeat(chr(128512), 512)", "'__proto__'"],
+  data: [...ODD_JSON.map((json) => `'${json}'`), DEEP_JSON, "to_json(repeat('x', 1060000))"],
+  encoded: ["''", "'\\xffffffffff'"],
+  created_at: ["'infinity'", "'-infinity'", "'294276-01-01'", "'4713-01-01 BC'"],
+  "state, reason": ["'waiting', repeat('x', 5000000)"],
+  options: [
+    DEEP_JSON,
+    ...ODD_JSON.map((json) => `'${json}'`),
+    ...Object.keys(ROW_OPTIONS).flatMap((name) => ODD_JSON.map((json) => `'{"${name}": ${json}}'`)),
+    ...ODD_FLOWS.map((flow) => `'{"descendants": "${encodeBase64(encodeValue(flow))}"}'`),
+  ],
+};
+
+slow("rows with odd values in any column are added or rejected with a reason, and hold up no other job", async () => {
+  const { client, sql } = await start();
+  for (const [columns, all] of Object.entries(ODD_VALUES)) {
+    const rows = all.flatMap((values) => [`('mails', ${values})`, `('mails', ${values})`]);
+    await sql(`INSERT INTO conclave.outbox (queue, ${columns}) OVERRIDING SYSTEM VALUE VALUES ${rows.join()}`);
+  }
+  await sql(
+    "INSERT INTO conclave.outbox (queue) VALUES (chr(1)), (chr(65279)), (repeat(chr(1114111), 512)), ('__proto__')",
+  );
+  await sql("INSERT INTO conclave.outbox (queue, id) VALUES ('mails', 'valid'), ('other', 'valid')");
+  const open = "SELECT FROM conclave.outbox WHERE state <> 'rejected' OR reason IS NULL";
+  await eventually("only rejected rows", async () => (await sql(open)).length === 0);
+  for (const name of ["mails", "other"]) assert.ok(await client.queue(name).getJob("valid"));
+});
+
+const CHECK_VIOLATION = "23514";
+
+slow("the table rejects a huge row, whichever columns it has", async () => {
+  const { sql } = await start();
+  const huge = "to_json(repeat('x', 4000000))";
+  for (const values of [`${huge}, NULL, '{}'`, `${huge}, '', '{}'`, `NULL, '', ${huge}`]) {
+    const inserted = sql(`INSERT INTO conclave.outbox (queue, data, encoded, options) VALUES ('a', ${values})`);
+    assert.is(await inserted.catch(({ code }) => code), CHECK_VIOLATION);
+  }
+});
+
+for (const encoding of ["SQL_ASCII", "WIN1252"]) {
+  slow(`in a database with the encoding ${encoding}, the table rejects text that can't be read as UTF-8`, async () => {
+    await (await getServer()).sql(`CREATE DATABASE "${encoding}" ENCODING '${encoding}' TEMPLATE template0`);
+    const { client, sql } = await start({}, encoding);
+    const insert = (values: string) => sql(`INSERT INTO conclave.outbox (queue, id, data, options) VALUES (${values})`);
+    const [text, json] = ["chr(129)", "to_json(chr(129))"];
+    for (const values of [
+      `${text}, 'a', '1', '{}'`,
+      `'a', ${text}, '1', '{}'`,
+      `'a', 'a', ${json}, '{}'`,
+      `'a', 'a', '1', ${json}`,
+    ]) {
+      assert.match(await insert(values).then(String, messageOf), "UTF8");
+    }
+    await insert(`'ü', 'ü', '"ü"', '{}'`);
+    assert.is((await client.queue("ü").take()).data, "ü");
+  });
+}
 
 test.run();

@@ -41,7 +41,9 @@ export class OutboxDatabase extends MemoryDatabase {
     const [a, b] = values;
     const open = this.rows.filter(({ state }) => state !== "rejected");
     if (text.includes("DELETE")) this.rows = this.rows.filter(({ receipt }) => !(a as string[]).includes(receipt));
-    if (text.includes("UPDATE")) for (const row of this.rows) if (row.receipt === a) row.state = b;
+    if (text.includes("UPDATE")) {
+      for (const row of this.rows) row.state = (b as string[])[(a as string[]).indexOf(row.receipt)] ?? row.state;
+    }
     if (!text.includes("RECURSIVE")) return [];
     this.reads++;
     const names = [...new Set(open.map(({ queue }) => queue))].filter((name) => name > String(a)).sort();
@@ -50,6 +52,8 @@ export class OutboxDatabase extends MemoryDatabase {
       return rows[0]?.state === "waiting" ? rows.slice(0, Number(b)) : rows;
     });
     // With its own id, the queue would drop a second copy of a job that still waits, and hide the mistake.
-    return found.slice(0, MAX_ROWS).map((row) => ({ ...row, id: `${row.id} ${this.reads}` }));
+    return found
+      .slice(0, MAX_ROWS)
+      .map((row) => ({ ...row, id: `${row.id} ${this.reads}`, has_more: found.length >= MAX_ROWS }));
   }
 }
