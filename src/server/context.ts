@@ -63,6 +63,8 @@ export interface NodeResources {
   readonly discovery: DiscoveryResources | null;
   /** Null unless the storage is shared, such as a database, so that another process can take it over. */
   readonly shared: Pick<SharedStorage, "confirm"> | null;
+  /** Calls `run` if this node still has the lock of its data directory. Otherwise stops the node. */
+  ifLocked(run: () => void): void;
   /** See `NodeOptions.hosting`. */
   readonly getHosting?: (() => Hosting) | undefined;
   /** See `NodeOptions.downtime`. */

@@ -2,12 +2,14 @@
 
 import type { Replica } from "../machine/index.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
-import type { Timer } from "../platform/runtime/environment.ts";
+import type { FolderLock, Timer } from "../platform/runtime/environment.ts";
 import { resolver as realResolver } from "../platform/runtime/resolver.ts";
 import { createRaft, type RaftConfig } from "../raft/index.ts";
 import {
+  checkLock,
   type IdentityFile,
   installNewClusterSnapshot,
+  lostLockError,
   RESERVE_BYTES,
   SnapshotStore,
   Wal,
@@ -85,7 +87,12 @@ interface ActorHolder {
 }
 
 /** Opens the log and the snapshots, and starts the actor with them. */
-export async function startRun(options: NodeOptions, identity: IdentityFile, restarts: Restarts): Promise<NodeRun> {
+export async function startRun(
+  options: NodeOptions,
+  identity: IdentityFile,
+  restarts: Restarts,
+  lock: FolderLock,
+): Promise<NodeRun> {
   const { environment, dataDir, limits, onEvent } = options;
   const { disk, clock } = environment;
   const holder: ActorHolder = { node: null, topics: null };
@@ -97,6 +104,7 @@ export async function startRun(options: NodeOptions, identity: IdentityFile, res
   const walOptions = {
     salt: identity.salt,
     reserveBytes: disk.isAppendOnly ? 0 : RESERVE_BYTES,
+    mayHaveOtherWriter: options.shared === undefined && !lock.hasSeenOwnerEnd,
     maxSegmentBytes: limits.maxSegmentBytes,
     clock,
     onFull: (isFull: boolean) => {
@@ -107,7 +115,7 @@ export async function startRun(options: NodeOptions, identity: IdentityFile, res
   const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(undoFirstStart(identity));
   try {
     await identity.markLogCreated();
-    return await startActor({ ...options, restarts }, identity, store, wal, recovery, holder);
+    return await startActor({ ...options, restarts, lock }, identity, store, wal, recovery, holder);
   } catch (error) {
     await wal.close();
     throw error;
@@ -115,7 +123,7 @@ export async function startRun(options: NodeOptions, identity: IdentityFile, res
 }
 
 async function startActor(
-  options: NodeOptions & { readonly restarts: Restarts },
+  options: NodeOptions & { readonly restarts: Restarts; readonly lock: FolderLock },
   identity: IdentityFile,
   store: SnapshotStore,
   wal: Wal,
@@ -156,6 +164,7 @@ async function startActor(
   });
 
   let hasFailed = false;
+  let isClosed = false;
   let fileWatch: Timer | null = null;
   /**
    * Stops the node, and reports the error to the program.
@@ -258,6 +267,11 @@ async function startActor(
     hasJoinOption: (options.joinUrls ?? []).length > 0,
     discovery: discovery === undefined ? null : { ...discovery, resolver },
     shared,
+    ifLocked: (run: () => void) =>
+      void checkLock(options.lock, async (isHeld) => {
+        if (isHeld) run();
+        else if (!isClosed) onFatal(lostLockError(options.dataDir));
+      }),
     getHosting: hosting && (() => withProcesses(hosting, system.getProcesses())),
     downtime: options.downtime,
     processes: options.processes,
@@ -311,6 +325,7 @@ async function startActor(
     replica,
     stop,
     close: async () => {
+      isClosed = true;
       fileWatch?.cancel();
       await node.prepareToStop();
       stop();

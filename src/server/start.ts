@@ -5,7 +5,7 @@
 import type { ConclaveError } from "../platform/errors.ts";
 import { sleep } from "../platform/runtime/abort.ts";
 import type { Disk, FolderLock } from "../platform/runtime/environment.ts";
-import { IdentityFile, toDiskError, waitForDescriptors } from "../storage/index.ts";
+import { fenceDisk, IdentityFile, toDiskError, waitForDescriptors } from "../storage/index.ts";
 import { harmless, normalUrl } from "../transport/mailbox/index.ts";
 import { createClusterId } from "../transport/protocol/cluster-id.ts";
 import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cluster.ts";
@@ -38,7 +38,9 @@ export interface StartedNode extends RunningNode {
 export async function startNode(given: NodeOptions): Promise<StartedNode> {
   const onEvent = harmless(given.onEvent);
   let isRunning = false;
-  const disk = waitForDescriptors(given.shared?.disk ?? given.environment.disk, {
+  const givenDisk = given.shared?.disk ?? given.environment.disk;
+  const lock = await lockFolder(givenDisk, given.dataDir);
+  const disk = waitForDescriptors(fenceDisk(givenDisk, lock, given.dataDir), {
     clock: given.environment.clock,
     canWait: () => isRunning,
     onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
@@ -49,7 +51,6 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
   let options: NodeOptions = { ...given, environment: { ...given.environment, disk }, onEvent, onFatal };
   const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
   const { clock, random } = environment;
-  const lock = await lockFolder(disk, folder);
   try {
     if (options.checkData !== undefined) await options.checkData(disk, folder);
     if (confirmation !== undefined) await checkForceNewCluster(disk, folder, id, confirmation);
@@ -82,7 +83,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
       if (isClosed) return;
       restart ??= change()
         .then(async () => {
-          running = await startRun(options, identity, restarts);
+          running = await startRun(options, identity, restarts, lock);
           if (isLeaving) void running.leave();
         })
         .catch(options.onFatal)
@@ -123,7 +124,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
           onEvent(await forceNewCluster(options, identity, own.url, running.replica));
         }),
     };
-    let running = await startRun(options, identity, restarts);
+    let running = await startRun(options, identity, restarts, lock);
     isRunning = true;
     const leave = async (): Promise<void> => {
       isLeaving = true;

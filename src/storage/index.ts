@@ -31,6 +31,7 @@ export {
   writeBackupFile,
 } from "./backup-file.ts";
 export { waitForDescriptors } from "./descriptors.ts";
+export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
 export { DAMAGE_ADVICE, isNotFoundError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
 export {

@@ -4,14 +4,15 @@
  * data.
  */
 
-import type { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Environment, Timer } from "../platform/runtime/environment.ts";
 import { isNotFoundError, missingFileError } from "./files.ts";
 
 const CHECK_INTERVAL_MS = 2_000;
 
 /**
- * Checks a data directory until the timer is cancelled, or `onMissing` is called with `DATA_CORRUPT`.
+ * Checks a data directory until the timer is cancelled, or `onMissing` is called with `DATA_CORRUPT`, or with
+ * the `DATA_LOCKED` of `fenced-disk.ts`.
  *
  * @param getNeeded returns the names of the files that a restart needs now
  */
@@ -28,10 +29,12 @@ export function watchForMissingFiles(
    */
   const check = async (suspects: readonly string[]): Promise<void> => {
     // A missing folder means that all files are missing. Any other error says nothing about the files.
-    const names = await disk
-      .list(folder)
-      .catch((error: unknown): string[] | null => (isNotFoundError(error) ? [] : null));
+    const names = await disk.list(folder).catch((error: unknown): string[] | ConclaveError | null => {
+      if (hasCode(error, "DATA_LOCKED")) return error;
+      return isNotFoundError(error) ? [] : null;
+    });
     if (timer === null) return;
+    if (names instanceof ConclaveError) return onMissing(names);
     const missing = names === null ? [] : getNeeded().filter((name) => !names.includes(name));
     const confirmed = missing.find((name) => suspects.includes(name));
     if (confirmed === undefined) timer = clock.setTimer(CHECK_INTERVAL_MS, () => void check(missing));

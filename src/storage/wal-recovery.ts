@@ -12,7 +12,7 @@
  */
 
 import type { DiskFile } from "../platform/runtime/environment.ts";
-import { type DataFolder, missingFileError } from "./files.ts";
+import { type DataFolder, isNoSpaceError, missingFileError, replaceFile } from "./files.ts";
 import {
   decodeRecords,
   decodeSegmentHeader,
@@ -66,6 +66,23 @@ export async function recoverLog(data: DataFolder, handler: LogHandler): Promise
   const { file, scan } = newest;
   const needsEndFrame = (scan.frames.at(-1)?.body.byteLength ?? 0) > 0;
   return { index, file, tornBytes: scan.tornBytes, needsEndFrame };
+}
+
+/**
+ * Replaces the newest segment by a copy, if the log was not closed. An earlier process that still has the segment open
+ * then writes into a deleted file, and not over the frames of this process. Skips the copy on a full disk, because the
+ * node has to start there too.
+ */
+export async function detachNewestSegment({ disk, folder }: DataFolder, log: RecoveredLog): Promise<RecoveredLog> {
+  const { file, index, needsEndFrame } = log;
+  if (file === null || !needsEndFrame) return log;
+  const path = segmentPath(folder, index.newestSegment);
+  const content = await file.read(0, index.end).finally(() => file.close());
+  await replaceFile(disk, path, content).catch(async (error: unknown) => {
+    if (!isNoSpaceError(error)) throw error;
+    await disk.syncFolder(folder); // The copy might have been renamed already.
+  });
+  return { ...log, file: await disk.open(path, "existing") };
 }
 
 /** Deletes an unfinished segment, closes its file and returns null. For any other segment, the file stays open. */

@@ -34,7 +34,7 @@ import {
 } from "./wal-format.ts";
 import type { WalIndex } from "./wal-index.ts";
 import { readEntries } from "./wal-read.ts";
-import { type RecoveredLog, recoverLog } from "./wal-recovery.ts";
+import { detachNewestSegment, type RecoveredLog, recoverLog } from "./wal-recovery.ts";
 
 export interface WalOptions {
   /** A segment that has reached this size is followed by a new one. */
@@ -47,6 +47,8 @@ export interface WalOptions {
   /** The salt of the checksums: differs between nodes, and is the same at every start of a node. */
   readonly salt: number;
   readonly clock: Pick<Clock, "nowMs" | "setTimer">;
+  /** Whether an earlier process might still have the log open. Default: false. */
+  readonly mayHaveOtherWriter?: boolean;
   /** Called when appends start to wait for disk space, and when they no longer do. */
   readonly onFull?: (isFull: boolean) => void;
 }
@@ -115,7 +117,9 @@ export class Wal {
   static async open(disk: Disk, folder: string, options: WalOptions, handler: LogHandler): Promise<Wal> {
     const data = { disk, folder, salt: options.salt };
     const what = `The log in ${folder} can't be opened`;
-    const recovered = await recoverLog(data, handler).catch((error: unknown) => {
+    const recovering = recoverLog(data, handler);
+    const ready = options.mayHaveOtherWriter ? recovering.then((log) => detachNewestSegment(data, log)) : recovering;
+    const recovered = await ready.catch((error: unknown) => {
       throw toDiskError(error, what);
     });
     const wal = new Wal(data, options, recovered);
@@ -151,7 +155,7 @@ export class Wal {
    *
    * @throws ConclaveError `DISK_FAILED`, also for every later call: after a failed flush, the content of the disk is
    * uncertain. `DATA_CORRUPT` if another program has deleted the log. `DISK_FULL` if the log is closed before there is
-   * space. `CLOSED`. RangeError if an entry would leave a gap
+   * space. `DATA_LOCKED` if the lock is lost. `CLOSED`. RangeError if an entry would leave a gap
    */
   append(batch: Batch): Promise<void> {
     if (this.#failure !== null) return Promise.reject(this.#failure);
@@ -202,10 +206,7 @@ export class Wal {
     await this.#flushing;
     await this.#compacting.catch(() => {});
     try {
-      if (isUsable && hasCode(this.#failure, "CLOSED")) {
-        if (this.#needsEndFrame) await this.#writeEndFrame();
-        if (this.#file !== null) await this.#releaseReserved(this.#file);
-      }
+      if (isUsable && hasCode(this.#failure, "CLOSED")) await this.#finishSegment();
       await this.#pendingSegment?.close();
       await this.#file?.close();
     } catch (error) {
@@ -228,7 +229,7 @@ export class Wal {
       } catch (error) {
         const path = segmentPath(this.#data.folder, this.#index.newestSegment);
         const failure = toWriteError(error, path);
-        if (failure !== error) this.#failure = failure;
+        if (failure.code !== "DISK_FULL") this.#failure = failure;
         for (const append of [...group, ...this.#pendingAppends]) append.reject(failure);
         this.#pendingAppends = [];
       }
@@ -276,6 +277,16 @@ export class Wal {
         resolve();
       };
     });
+  }
+
+  /** Leaves the segment as it is if the lock is lost, because the segment might belong to another process now. */
+  async #finishSegment(): Promise<void> {
+    try {
+      if (this.#needsEndFrame) await this.#writeEndFrame();
+      if (this.#file !== null) await this.#releaseReserved(this.#file);
+    } catch (error) {
+      if (!hasCode(error, "DATA_LOCKED")) throw error;
+    }
   }
 
   async #writeEndFrame(): Promise<void> {
@@ -382,7 +393,7 @@ export class Wal {
 }
 
 function toWriteError(error: unknown, path: string): ConclaveError {
-  if (hasCode(error, "DISK_FULL")) return error;
+  if (hasCode(error, "DISK_FULL", "DATA_LOCKED")) return error;
   return isNotFoundError(error) ? missingFileError(path) : diskFailed(`A write to ${path} failed`, error);
 }
 

@@ -1,5 +1,6 @@
 /** The node of one host sees that a process has ended. `short-lived.test.ts` simulates the same with many faults. */
 
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import * as fs from "node:fs";
 import * as path from "node:path";
@@ -10,7 +11,7 @@ import { FolderProcesses, registerProcess } from "../../src/join/one-host/proces
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
 import { eventually } from "../support/network.ts";
-import { IS_WINDOWS, NO_SIGNALS } from "../support/platform.ts";
+import { IS_WINDOWS, NO_SHELL, NO_SIGNALS } from "../support/platform.ts";
 import { afterTest, suite } from "../support/suite.ts";
 
 const test = suite("join: ended processes");
@@ -91,7 +92,7 @@ test.slow("the lock of a worker thread is free when the thread is terminated", a
   await node.client.lock("report");
 });
 
-test("deleted and incomplete files prove nothing, and go away when they are old", async () => {
+test("deleted and incomplete files prove nothing, and incomplete files go away when they are old", async () => {
   const folder = createFolder();
   const ends = await Promise.all(["runs", "socket", "file"].map((id) => registerProcess(folder, id)));
   if (!IS_WINDOWS) fs.rmSync(path.join(folder, "live.socket.socket"));
@@ -103,13 +104,24 @@ test("deleted and incomplete files prove nothing, and go away when they are old"
     assert.equal([[...watch.ended], listFiles(folder)], [[], before]);
     for (const name of before) fs.utimesSync(path.join(folder, name), 1, 1);
     await watch.look();
-    const kept = IS_WINDOWS ? ["live.runs", "live.socket"] : ["live.runs", "live.runs.socket"];
+    const kept = IS_WINDOWS ? ["live.runs", "live.socket"] : ["live.runs", "live.runs.socket", "live.socket"];
     assert.equal([[...watch.ended], listFiles(folder).sort()], [[], kept]);
   } finally {
     watch.close();
     await Promise.all(ends.map((end) => end()));
   }
   assert.equal(listFiles(folder), []);
+});
+
+test.skipIf(NO_SHELL)("a copy of a socket does not prove that its process has ended", async () => {
+  const folder = createFolder();
+  const end = await registerProcess(folder, "runs");
+  execFileSync("cp", ["-a", folder, `${folder}-copy`]);
+  const watch = new FolderProcesses(`${folder}-copy`);
+  await watch.look();
+  watch.close();
+  await end();
+  assert.equal([...watch.ended], []);
 });
 
 test.run();

@@ -2,6 +2,7 @@
 
 // @own-process: it changes NODE_ENV, and listens for process warnings.
 
+import { execSync } from "node:child_process";
 import { EventEmitter, once } from "node:events";
 import * as fs from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
@@ -496,5 +497,29 @@ test.skipIf(NO_SIGNALS).slow("the program of the front page counts on after Ctrl
     await Promise.all(all.map((running) => running.kill("SIGKILL")));
   }
 });
+
+const CLEAN_UPS = {
+  "the sockets were deleted": "find . -type s -delete",
+  "the lock files were deleted": "find . -name lock -delete",
+  "the sockets and the lock files were deleted": "find . -name 'lock*' -delete -o -type s -delete",
+  "the folder was replaced by a copy": "mv one-host old && cp -a old one-host",
+};
+
+for (const [name, script] of Object.entries(CLEAN_UPS)) {
+  for (const thread of [false, true]) {
+    test.skipIf(NO_SIGNALS).slow(`after ${name}, two processes share one node (thread: ${thread})`, async () => {
+      const dataDir = createFolder();
+      await using first = await joinSeparately(dataDir, { thread });
+      await first.client.lock("held", { ttlMs: 3_600_000 });
+      execSync(script, { cwd: dataDir });
+      await using second = await joinSeparately(dataDir, { thread });
+      await second.client.put("k", "new", LONG_TIMEOUT);
+      assert.is((await first.client.get("k", LONG_TIMEOUT))?.value, "new");
+      assert.is(await second.client.tryLock("held"), null);
+      assert.is.not(first.isLeader, second.isLeader);
+      await first.close();
+    });
+  }
+}
 
 test.run();

@@ -95,6 +95,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     hasJoinOption: options.joinUrls !== undefined,
     discovery: null,
     shared: null,
+    ifLocked: (run: () => void) => run(),
     raft,
     replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
     records: new OutcomeRecords(),

@@ -41,4 +41,33 @@ for (const prefix of ["identity", "wal-", "snapshot-"]) {
     ));
 }
 
+for (const call of ["put", "get"] as const) {
+  test(`a node that has lost its lock answers no ${call}, and changes no file`, ({ disk }) =>
+    withNodes(1, async (cluster) => {
+      const client = await cluster.client();
+      await client.put("k", "1");
+      await sleep(100);
+      const readAll = (): Uint8Array[] => disk.paths().map((path) => disk.bytesOf(path));
+      const before = readAll();
+      disk.deleteLock(`${cluster.folder}/n1`);
+
+      const options = { timeoutMs: 500 };
+      assert.is.not(
+        await codeOf(call === "put" ? client.put("k", "2", options) : client.get("k", options)),
+        "resolved",
+      );
+      assert.is(cluster.fatal.all[0]?.error.code, "DATA_LOCKED");
+      await cluster.stop("n1");
+      assert.equal(readAll(), before);
+    }));
+}
+
+test("an idle node stops within seconds after its lock was deleted", ({ disk }) =>
+  withNodes(1, async (cluster) => {
+    await sleep(10_000);
+    disk.deleteLock(`${cluster.folder}/n1`);
+    await sleep(2_100);
+    assert.is(cluster.fatal.all[0]?.error.code, "DATA_LOCKED");
+  }));
+
 test.run();

@@ -68,9 +68,9 @@ export class TableDisk implements Disk {
   /** Does nothing, because each change of a name is already durable. */
   async syncFolder(): Promise<void> {}
 
-  /** Does nothing, because the holder of the epoch already has the lock. */
+  /** Does nothing, because the holder of the epoch already has the lock, and the database checks each write. */
   async lock(): Promise<FolderLock> {
-    return { release: async () => {} };
+    return { hasSeenOwnerEnd: false, isHeld: () => true, release: async () => {} };
   }
 
   async list(): Promise<string[]> {

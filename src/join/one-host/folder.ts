@@ -23,7 +23,7 @@ import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { createSecurity } from "../../platform/security/create-security.ts";
 import { createSecret } from "../../platform/security/secret.ts";
-import { isNotFoundError, toDiskError } from "../../storage/index.ts";
+import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index.ts";
 import { findSharedFolder } from "../data-dir.ts";
 import { environmentOf } from "../environment.ts";
 import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
@@ -151,6 +151,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       let offer: SecretOffer;
       const publish = async (url: string): Promise<void> => {
         const address: Address = { url, offer, owner: idOf(lock.owner), networkNamespace: await getNetworkNamespace() };
+        if (!(await lock.isHeld())) throw lostLockError(this.path);
         await fsp.writeFile(path.join(this.path, "address"), JSON.stringify(address), { mode: 0o600 });
       };
       return {

@@ -17,7 +17,7 @@ import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../plat
 import { retryWhileInUse } from "../../platform/runtime/folders.ts";
 import type { ProcessWatch } from "../../server/options.ts";
 
-const FILE = /^live\.([\w-]+)(?:\.socket|\.new)?$/;
+const FILE = /^live\.([\w-]+)(?:\.socket|\.listen)?$/;
 /**
  * Incomplete registrations are deleted at this age. Younger files might belong to a process that is still registering.
  */
@@ -30,14 +30,8 @@ const RECHECK_MS = 20;
 
 const fileOf = (folder: string, id: string): string => path.join(folder, `live.${id}`);
 const socketOf = (id: string): string => `live.${id}.socket`;
-const newSocketOf = (id: string): string => `live.${id}.new`;
-const filesOf = (folder: string, id: string): string[] => [
-  fileOf(folder, id),
-  ...[socketOf(id), newSocketOf(id)].map((name) => path.join(folder, name)),
-];
-
-/** On Windows, the socket is a named pipe, which has no file. */
-const hasSocketFile = ({ socket }: Owner): boolean => socket !== null && process.platform !== "win32";
+const filesOf = (folder: string, id: string): string[] =>
+  ["", ".socket", ".listen"].map((suffix) => fileOf(folder, id) + suffix);
 
 async function removeFiles(folder: string, id: string): Promise<void> {
   for (const file of filesOf(folder, id)) await retryWhileInUse(() => fsp.rm(file, { force: true })).catch(() => {});
@@ -48,20 +42,10 @@ async function removeFiles(folder: string, id: string): Promise<void> {
  * because a process can use the node even if it lacks the permission or the disk space to register.
  */
 export async function registerProcess(folder: string, id: string): Promise<() => Promise<void>> {
-  const claim = await claimOwnership(folder, newSocketOf(id)).catch(() => null);
+  const claim = await claimOwnership(folder, socketOf(id)).catch(() => null);
   if (claim === null) return async () => {};
-  await writeOwner(folder, id, claim.owner).catch(() => {});
+  await fsp.writeFile(fileOf(folder, id), JSON.stringify(claim.owner)).catch(() => {});
   return () => removeFiles(folder, id).then(() => claim.end().catch(() => {}));
-}
-
-/**
- * Renames the socket, and writes the file that describes its owner. Without the renaming, a worker thread would delete
- * its socket file when it ends, and the node needs that file as proof of the end.
- */
-async function writeOwner(folder: string, id: string, owner: Owner): Promise<void> {
-  const isRenamed = hasSocketFile(owner);
-  if (isRenamed) await fsp.rename(path.join(folder, newSocketOf(id)), path.join(folder, socketOf(id)));
-  await fsp.writeFile(fileOf(folder, id), JSON.stringify(isRenamed ? { ...owner, socket: socketOf(id) } : owner));
 }
 
 export class FolderProcesses implements ProcessWatch {
@@ -121,8 +105,7 @@ export class FolderProcesses implements ProcessWatch {
     const owner = await this.#read(id);
     const state = owner === null ? "unknown" : await ownerState(this.#folder, owner).catch(() => "unknown");
     if (state === "running") return owner;
-    // `ownerState` also returns "dead" if the socket file was merely deleted, so check that the files still exist.
-    if (state === "dead" && owner !== null && (await this.#hasFiles(id, owner))) {
+    if (state === "dead") {
       this.ended.add(id);
       this.onEnd();
     } else await this.#removeIfOld(id);
@@ -136,11 +119,6 @@ export class FolderProcesses implements ProcessWatch {
     } catch {
       return null;
     }
-  }
-
-  async #hasFiles(id: string, owner: Owner): Promise<boolean> {
-    const [file, socket] = await this.#statFiles(id);
-    return file != null && (socket != null || !hasSocketFile(owner));
   }
 
   async #removeIfOld(id: string): Promise<void> {

@@ -1,6 +1,7 @@
 /** The data and the functions that the program's thread and the node's thread offer each other. */
 
 import type { Config } from "../../platform/config/index.ts";
+import type { LockFile } from "../../platform/runtime/data-lock.ts";
 import type { thisProcess } from "../../platform/runtime/network.ts";
 import type { SentError } from "../../platform/runtime/thread/bridge.ts";
 import type { SocketEnd, SocketFunctions } from "../../platform/runtime/thread/sockets.ts";
@@ -38,7 +39,7 @@ export type ProgramFunctions = SocketFunctions & {
    * Locks the data directory. The program's thread holds the lock, so that it can release the lock even if the node's
    * thread crashes.
    */
-  lock(folder: string): Promise<void>;
+  lock(folder: string): Promise<LockFile>;
   fail(error: SentError): void;
   warn(text: string, options: object): void;
   trace(context: TraceContexts["conclave.apply"], error: SentError | undefined): void;

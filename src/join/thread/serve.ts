@@ -4,7 +4,7 @@ import process from "node:process";
 import { parentPort, workerData } from "node:worker_threads";
 import type { NodeStatus } from "../../client.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
-import { directDisk } from "../../platform/runtime/direct-disk.ts";
+import { directDisk, toDirectLock } from "../../platform/runtime/direct-disk.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { Loopback } from "../../platform/runtime/loopback.ts";
 import { ownPorts, thisProcess } from "../../platform/runtime/network.ts";
@@ -45,7 +45,7 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
     const { hooks, config, secrets, memoryBytes } = data;
     const functions = data.functions.map((name) => [name, (...args: unknown[]) => askProgram("call", name, args)]);
     const options = { ...data.options, ...Object.fromEntries(functions) };
-    const lock: Disk["lock"] = (folder) => bridge.ask("lock", folder).then(() => ({ release: async () => {} }));
+    const lock: Disk["lock"] = async (folder) => toDirectLock(await bridge.ask("lock", folder), async () => {});
     const real = environmentOf(options, config, (path) => secrets.get(path) ?? "");
     const environment = { ...real, disk: { ...directDisk, lock }, memoryBytes };
     const onFatal = (error: Error): void => {

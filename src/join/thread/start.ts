@@ -6,7 +6,8 @@ import type { Worker } from "node:worker_threads";
 import type { NodeStatus } from "../../client.ts";
 import { portOf } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import type { FolderLock, Network } from "../../platform/runtime/environment.ts";
+import { type DataLock, lockFolder } from "../../platform/runtime/data-lock.ts";
+import type { Network } from "../../platform/runtime/environment.ts";
 import { addressOf } from "../../platform/runtime/loopback.ts";
 import { ownPorts, thisProcess } from "../../platform/runtime/network.ts";
 import { Bridge, decodeError } from "../../platform/runtime/thread/bridge.ts";
@@ -111,10 +112,10 @@ async function startNodeIn(
   given: EmbeddedNodeOptions,
   status: SharedJson<NodeStatus>,
 ): Promise<EmbeddedNode | Obstacle> {
-  const { disk, network } = given.environment;
+  const { network } = given.environment;
   const bridge = new Bridge<ThreadFunctions>(worker);
   const sockets = new ThreadSockets(bridge);
-  let lock: Promise<FolderLock> | undefined;
+  let lock: Promise<DataLock> | undefined;
   let hasEnded = false;
   let cause: unknown = "it has exited";
   worker.on("error", (error) => {
@@ -140,8 +141,8 @@ async function startNodeIn(
       ...getCallbacks(given),
       loaded: resolve,
       lock: async (folder) => {
-        lock = disk.lock(folder);
-        await lock;
+        lock = lockFolder(folder);
+        return (await lock).lockFile;
       },
     };
     worker.on("message", bridge.serve(functions));

@@ -8,6 +8,8 @@
  * process id decides.
  *
  * An owner counts as dead only with proof. A check that is not permitted, as on Deno, or that fails, proves nothing.
+ * Nor does a socket file that is missing or is a copy, because any program can delete or copy files. The process id
+ * then decides too.
  */
 
 import { Buffer } from "node:buffer";
@@ -30,6 +32,12 @@ export interface Owner {
   readonly started: string;
   /** The name of the owner's socket in the data directory; null if the file system has no sockets. */
   readonly socket: string | null;
+  /** The inode number of the socket's file; "" if the socket has no file. */
+  readonly socketInode: string;
+  /** The id that Linux chooses at each boot; "" if it is unknown. */
+  readonly bootId: string;
+  /** Identifies the kernel and the PID namespace in which `pid` is valid; "" if they are unknown. */
+  readonly pidScope: string;
   /**
    * Identifies the kernel, and the mount or PID namespace, of the owner. A process with another scope might be unable
    * to see the owner although it runs.
@@ -70,6 +78,15 @@ export const getHostName = (): string => (isPermitted({ name: "sys", kind: "host
 const readSystemFile = async (file: string): Promise<string> =>
   isPermitted({ name: "read", path: file }) ? fsp.readFile(file, "utf8").catch(() => "") : "";
 
+const readBootId = async (): Promise<string> => (await readSystemFile("/proc/sys/kernel/random/boot_id")).trim();
+
+/** Returns the inode number of a file; "" if the file can't be found. */
+export const readInode = (file: string): Promise<string> =>
+  fsp.lstat(file, { bigint: true }).then(
+    ({ ino }) => String(ino),
+    () => "",
+  );
+
 /**
  * Checks Deno's permissions for the lock. Without them, a node would start once, but could not restart after a crash.
  *
@@ -85,7 +102,7 @@ export function requireLockPermissions(): void {
 /**
  * Makes this process, or worker thread, the owner of a folder until `end` is called.
  *
- * @param socket the name of the socket to create
+ * @param socket the name of the socket to create, which ends with ".socket"
  * @throws ConclaveError `PERMISSION_DENIED`
  */
 export async function claimOwnership(
@@ -95,12 +112,15 @@ export async function claimOwnership(
   requireLockPermissions();
   ownStart ??= processStart(process.pid);
   const waiting = new Set<net.Socket>();
-  const server = await withSocketAddress(folder, socket, (address) => listen(address, waiting)).catch(() => null);
+  const server = await createSocket(folder, socket, waiting).catch(() => null);
   const owner: Owner = {
     host: getHostName(),
     pid: process.pid,
     started: await ownStart,
     socket: server === null ? null : socket,
+    socketInode: await readInode(path.join(folder, socket)),
+    bootId: await readBootId(),
+    pidScope: await scopeOf(folder, false),
     scope: await scopeOf(folder, server !== null),
     isLocal: server !== null && (await isLocal(folder)),
   };
@@ -122,16 +142,48 @@ export async function claimOwnership(
   return { owner, end };
 }
 
-/** Returns "unknown" if this host can't determine whether the owner of a folder runs. */
-export async function ownerState(folder: string, owner: Owner): Promise<State> {
-  const { socket, scope } = owner;
+/**
+ * Listens under another name, and then renames the socket. Otherwise the runtime would delete the file when the process
+ * or worker thread ends, and that file is the proof of the end.
+ */
+async function createSocket(folder: string, name: string, waiting: Set<net.Socket>): Promise<net.Server> {
+  // Both names have the same length, so either both fit into an address, or neither.
+  const draft = process.platform === "win32" ? name : name.replace(/socket$/, "listen");
+  const server = await withSocketAddress(folder, draft, (address) => listen(address, waiting));
+  try {
+    if (draft !== name) await fsp.rename(path.join(folder, draft), path.join(folder, name));
+    return server;
+  } catch (error) {
+    server.close();
+    throw error;
+  }
+}
+
+/**
+ * Returns "unknown" if this host can't determine whether the owner of a folder runs.
+ *
+ * @param isCopy the lock file is a copy, as in a restored folder. Its owner has no claim to the copy, and counts as dead
+ * unless its socket answers
+ */
+export async function ownerState(folder: string, owner: Owner, isCopy = false): Promise<State> {
+  const { socket, scope, pidScope, bootId } = owner;
   const isInScope = scope !== "" && scope === (await scopeOf(folder, socket !== null));
   if (socket === null) return isInScope ? processState(owner) : "unknown";
   const answer = await withSocketAddress(folder, socket, connect).catch((): State => "unknown");
-  const state = answer !== "refused" ? answer : (await mayBeOverloaded(owner)) ? "running" : "dead";
-  if (state !== "dead" || isInScope) return state;
-  return owner.isLocal && (await isLocal(folder)) ? "dead" : "unknown";
+  if (answer !== "refused") return answer;
+  if (await hasOriginalSocket(path.join(folder, socket), owner)) {
+    if (await mayBeOverloaded(owner)) return "running";
+  } else if (!isCopy) {
+    if (pidScope !== "" && pidScope === (await scopeOf(folder, false))) return processState(owner);
+    const ownBootId = await readBootId();
+    if (bootId === "" || ownBootId === "" || bootId === ownBootId) return "unknown";
+  }
+  return isInScope || (owner.isLocal && (await isLocal(folder))) ? "dead" : "unknown";
 }
+
+/** Always true on Windows, where no other program can delete or copy a named pipe. */
+const hasOriginalSocket = async (file: string, { socketInode }: Owner): Promise<boolean> =>
+  process.platform === "win32" || (socketInode !== "" && socketInode === (await readInode(file)));
 
 /**
  * Whether the owner might still be running although it has refused a connection. macOS and Bun also refuse connections
@@ -170,13 +222,13 @@ export async function waitForOwner(folder: string, { socket }: Owner, signal: Ab
  */
 async function scopeOf(folder: string, hasSocket: boolean): Promise<string> {
   if (process.platform === "win32") return getHostName(); // Named pipes belong to the host, not to a drive.
-  const kernel = (await readSystemFile("/proc/sys/kernel/random/boot_id")) || getHostName();
+  const kernel = (await readBootId()) || getHostName();
   if (kernel === "") return "";
-  if (hasSocket) return `${kernel.trim()} ${(await fsp.stat(folder)).dev}`;
+  if (hasSocket) return `${kernel} ${(await fsp.stat(folder)).dev}`;
   if (process.platform !== "linux") return kernel;
   if (!isPermitted({ name: "read", path: "/proc" })) return "";
   return fsp.readlink("/proc/self/ns/pid").then(
-    (namespace) => `${kernel.trim()} ${namespace}`,
+    (namespace) => `${kernel} ${namespace}`,
     () => "",
   );
 }
@@ -245,7 +297,7 @@ const listen = (address: string, waiting: Set<net.Socket>): Promise<net.Server> 
 /** The state of the owner for each error of a connection. */
 const STATES: Readonly<Record<string, State | "refused">> = {
   ECONNREFUSED: "refused",
-  ENOENT: "dead",
+  ENOENT: "refused",
   EACCES: "unknown",
   EPERM: "unknown",
 };

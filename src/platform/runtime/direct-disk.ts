@@ -5,8 +5,9 @@
 
 import * as fs from "node:fs";
 import { standardClock } from "./clock.ts";
+import { isLockFile, type LockFile, lockFolder } from "./data-lock.ts";
 import { checkSameFile, disk, EXACT, fileOf, openHandle, writeAll } from "./disk.ts";
-import type { Disk, DiskFile, OpenMode } from "./environment.ts";
+import type { Disk, DiskFile, FolderLock, OpenMode } from "./environment.ts";
 
 /** Smaller writes and flushes use the main thread: they take less time than waking a thread of the pool. */
 const MAX_DIRECT_BYTES = 64 * 1024;
@@ -86,5 +87,20 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
   };
 }
 
+/** Returns a lock that checks its file without the thread pool. */
+export function toDirectLock(lockFile: LockFile, release: () => Promise<void>): FolderLock {
+  const isHeld = (): boolean => {
+    try {
+      return isLockFile(fs.statSync(lockFile.file, EXACT), lockFile);
+    } catch {
+      return false;
+    }
+  };
+  return { hasSeenOwnerEnd: lockFile.hasSeenOwnerEnd, isHeld, release };
+}
+
+const lock: Disk["lock"] = (folder) =>
+  lockFolder(folder).then(({ lockFile, release }) => toDirectLock(lockFile, release));
+
 /** Like `disk`, but small writes and flushes do without the thread pool while the disk is fast. */
-export const directDisk: Disk = { ...disk, open };
+export const directDisk: Disk = { ...disk, open, lock };

@@ -280,6 +280,13 @@ export interface Disk {
 }
 
 export interface FolderLock {
+  /**
+   * Whether the previous owner has certainly ended. False if the folder had no lock: the previous owner might have
+   * released its lock, but another program might also have deleted that lock.
+   */
+  readonly hasSeenOwnerEnd: boolean;
+  /** Returns false if another program has deleted, moved or replaced the lock or its folder. Never rejects. */
+  isHeld(): boolean | Promise<boolean>;
   release(): Promise<void>;
 }
 

@@ -177,7 +177,8 @@ export class MemoryDisk implements Disk {
   #changes: UnsyncedChange[] = [];
   #nameChanges: NameChange[] = [];
   #faults: Fault[] = [];
-  readonly #locked = new Set<string>();
+  readonly #locks = new Map<string, FolderLock>();
+  #hasDeletedLock = false;
   readonly #gates = new Map<DiskOperation, { readonly open: Promise<void>; readonly reached: () => void }>();
 
   constructor(folders: readonly string[] = []) {
@@ -355,9 +356,20 @@ export class MemoryDisk implements Disk {
   async lock(given: string): Promise<FolderLock> {
     const path = normalize(given);
     if (!this.#folders.has(path)) throw systemError("ENOENT", path);
-    if (this.#locked.has(path)) throw new ConclaveError("DATA_LOCKED", `${path} is locked.`);
-    this.#locked.add(path);
-    return { release: async () => void this.#locked.delete(path) };
+    if (this.#locks.has(path)) throw new ConclaveError("DATA_LOCKED", `${path} is locked.`);
+    const lock: FolderLock = {
+      hasSeenOwnerEnd: !this.#hasDeletedLock,
+      isHeld: () => this.#locks.get(path) === lock,
+      release: async () => void (lock.isHeld() && this.#locks.delete(path)),
+    };
+    this.#locks.set(path, lock);
+    return lock;
+  }
+
+  /** Deletes the lock of a folder while its owner runs, as a clean-up job might. */
+  deleteLock(path: string): void {
+    this.#locks.delete(normalize(path));
+    this.#hasDeletedLock = true;
   }
 
   #inode(path: string): Inode {

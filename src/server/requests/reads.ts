@@ -155,7 +155,7 @@ export class Reads {
     this.#submitted.set(ticket, read);
     const submit = (): void => this.#context.submit({ type: "read", ticket, canUseLease });
     const { shared } = this.#context;
-    if (shared === null) submit();
+    if (shared === null) this.#context.ifLocked(submit);
     else shared.confirm().then(submit, () => this.handleOutcomes([{ ticket, rejection: "not-leader" }]));
   }
 

@@ -387,4 +387,49 @@ test("a missing folder can't be locked", async () => {
   assert.is(await codeOf(lockFolder(path.join(await fresh(), "missing"))), "ENOENT");
 });
 
+async function deleteSocket(folder: string): Promise<void> {
+  await fs.rm(path.join(folder, JSON.parse(await fs.readFile(path.join(folder, "lock"), "utf8")).socket));
+}
+
+test.skipIf(HAS_PIPES)(
+  "after its socket was deleted, a lock can be taken over only when its owner has ended",
+  async () => {
+    const folder = await fresh();
+    const { child } = await startHolder(folder);
+    await deleteSocket(folder);
+    assert.is(await codeOf(lockFolder(folder)), "DATA_LOCKED");
+    await end(child, "SIGKILL");
+    assert.ok((await lockFolder(folder)).hasSeenOwnerEnd);
+  },
+);
+
+test.skipIf(process.platform === "linux" ? null : "only Linux has containers")(
+  "after its socket was deleted, the lock of another container can be taken over only after a reboot",
+  async () => {
+    const folder = await fresh();
+    await lockFolder(folder);
+    await deleteSocket(folder);
+    await changeOwner(folder, { pid: 2 ** 30, pidScope: "another PID namespace" });
+    assert.match(await lockFolder(folder).then(String, String), "can't determine whether that still runs");
+    await changeOwner(folder, { bootId: "an earlier boot", scope: "an earlier boot", isLocal: true });
+    assert.is(await codeOf(lockFolder(folder)), "resolved");
+  },
+);
+
+test.skipIf(HAS_PIPES)("a copy of a locked folder can be locked, and the original stays locked", async () => {
+  const [folder, copy] = [await fresh(), await fresh()];
+  const lock = await lockFolder(folder);
+  await fs.copyFile(path.join(folder, "lock"), path.join(copy, "lock"));
+  assert.equal([(await lockFolder(copy)).hasSeenOwnerEnd, await lock.isHeld()], [false, true]);
+});
+
+test("a lock is no longer held after its file was deleted, also when the next owner has a file of that name", async () => {
+  const folder = await fresh();
+  const first = await lockFolder(folder);
+  await fs.rm(path.join(folder, "lock"));
+  assert.not(await first.isHeld());
+  const second = await lockFolder(folder);
+  assert.equal([await first.isHeld(), await second.isHeld(), second.hasSeenOwnerEnd], [false, true, false]);
+});
+
 test.run();
