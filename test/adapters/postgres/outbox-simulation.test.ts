@@ -172,7 +172,7 @@ test("a new job does not wait until all full queues were tried again, and each f
   startMover(database, cluster.client, ended.signal, (execute) => sleep(300).then(execute));
   await insert(Array.from({ length: 240 }, (_, i) => `full ${i % 120}`));
   while (database.rows.some(({ state }) => state !== "waiting")) await sleep(100);
-  for (const name of ["x", "y"]) {
+  for (const name of ["z", "y", "x"]) {
     const before = database.reads;
     await insert([name]);
     await cluster.client.queue(name).take();
