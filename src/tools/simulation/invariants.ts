@@ -129,11 +129,11 @@ export const INVARIANTS = {
     "A restored or forced cluster uses no revision or token again, and no watch continues in it without an error.",
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
-  "access-limited": "A process can do only what its secret allows, and nothing after the secret was revoked.",
-  "work-bounded":
-    "The work that a client with a limited secret has caused stays within the program's limits, and ends.",
+  "access-limited": "A process can do only what its secret or token allows, and nothing after that was revoked.",
+  "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
+  "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
   "secrets-kept":
-    "A process with a limited secret receives no data from outside its scope, and no internal error text.",
+    "A process with a token receives no data from outside the names that it allows, and no internal error text.",
 
   // State machines of users
   "drafts-exact": "A command does to the state what it would do to plain objects, arrays, Maps and Sets.",

@@ -162,7 +162,8 @@ class Simulation {
     this.#workload = workload;
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
     const hasSecrets = settings.hasSecrets || workload.needsSecrets === true;
-    const context = { ...settings, hasSecrets, scheduler, network, report, prng: prng.fork() };
+    const limits = { ...settings.limits, ...workload.limits };
+    const context = { ...settings, hasSecrets, limits, scheduler, network, report, prng: prng.fork() };
     const idle = new IdlePeriods(scheduler, settings.idleShare * DEFAULT_EVENTS);
     this.#idle = idle;
     this.#cluster = new SimulatedCluster(context, {

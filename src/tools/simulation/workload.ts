@@ -6,6 +6,7 @@ import type { CallOptions, Client } from "../../client.ts";
 import type { AnyActor } from "../../features/actors/definition.ts";
 import type { StateMachine } from "../../machine/index.ts";
 import type { AnyMachine } from "../../machine/typed/definition.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
 import type { Count } from "./coverage.ts";
 import type { Prng } from "./engine/prng.ts";
@@ -74,6 +75,8 @@ export interface Workload {
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
+  /** @internal Replaces some limits of the nodes. */
+  readonly limits?: Partial<Limits> | undefined;
   /** @internal True if the processes need secrets, whatever the seed picks. */
   readonly needsSecrets?: boolean;
   /** The names of the features that this run uses. */
@@ -116,7 +119,7 @@ export interface WorkloadContext {
   /** The rate of the fastest clock that a node can have; 1 is accurate. */
   readonly fastestClock: number;
   /** @internal */
-  readonly timeline: Pick<Timeline, "find" | "renewedAt">;
+  readonly timeline: Pick<Timeline, "find" | "renewedAt" | "onPayload">;
   /** @internal Whether the log has a committed `record-outcomes` or `adopt-state` entry that covers this index. */
   isRecorded(index: number): boolean;
   /**

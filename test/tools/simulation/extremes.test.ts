@@ -1,4 +1,4 @@
-/** The adversary has extreme values for every argument. Here they also reach the commands that its token does not allow. */
+/** The adversary has extreme values for every argument. */
 
 // @node-only
 

@@ -48,7 +48,6 @@ const compacted = (firstRevision: number): ConclaveError =>
 
 const createContext = (index: number): ApplyContext => ({
   caller: null,
-  account: null,
   index,
   position: 0,
   loggedAt: 0,

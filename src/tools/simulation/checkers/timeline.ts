@@ -5,7 +5,7 @@
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
-import { decodePayload, timesOf } from "../../../transport/protocol/entry.ts";
+import { decodePayload, type Payload, timesOf } from "../../../transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -36,6 +36,8 @@ const MESSAGE_DELAY_MS = 500;
 const ROUNDING_MS = 3;
 
 export class Timeline {
+  /** Called for each payload that a leader appends, even if it is never committed. */
+  onPayload: (payload: Payload) => void = () => {};
   readonly #rates: ClockRates;
   readonly #nowMs: () => number;
   readonly #report: ReportViolation;
@@ -93,6 +95,7 @@ export class Timeline {
     const times = timesOf(payload);
     if (times === null) return;
     const decoded = decodePayload(payload);
+    this.onPayload(decoded);
     // Replicas ignore the times in these entries.
     if (decoded.type === "record-outcomes" || decoded.type === "adopt-state") return;
     const atMs = process.virtualTimeOf(times.clockMs);

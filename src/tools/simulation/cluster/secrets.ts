@@ -1,5 +1,6 @@
 /** The secrets of simulated clusters. There is no TLS: the network is simulated, too. */
 
+import type { Grant, SecretGrant } from "../../../platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../../platform/security/secret.ts";
 import { SecretAuthenticator } from "../../../platform/security/secret-authenticator.ts";
 import type { Security } from "../../../platform/security/security.ts";
@@ -27,6 +28,11 @@ export function createClientSecurity(text: string): Security {
   };
 }
 
+/** The grant of a secret or token. It must have an `id`, because a random default would make the run unrepeatable. */
+export type SimulatedGrant = (Grant | SecretGrant) & { readonly id: string };
+
+export const createSecretWith = (grant: SimulatedGrant): string => deriveSecret(SECRET, grant);
+
 export const CLIENT_SECURITY: Security = createClientSecurity(
-  deriveSecret(SECRET, { right: "admin", id: "clients", allow: "all" }),
+  createSecretWith({ right: "admin", id: "clients", allow: "all" }),
 );

@@ -152,6 +152,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), getMachines())),
     work: usesKeyValue ? keyValue.work : work,
     needsSecrets: workloads.some((workload) => workload.needsSecrets),
+    limits: workloads[0]?.limits,
     quotaOf: (node) => workloads[0]?.quotaOf?.(node),
     probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],

@@ -1,7 +1,8 @@
-/** Mutants of the rights and the shares of limited secrets. */
+/** Mutants of the rights of secrets, and of the rights and limits of tokens. */
 
 import type { Mutant } from "./mutant.ts";
 
+const TOKEN_ACCESS = "server/requests/token-access.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
 /** Replicas have to read snapshots. */
 const RESTARTS = {
@@ -13,67 +14,256 @@ const RESTARTS = {
 
 export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
-    name: "name-allows-longer-names",
-    rule: "A name in `allow` is exact, unless it ends with a slash.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [
-      {
-        file: "platform/security/rights.ts",
-        find: "if (isPrefix(pattern) && name.startsWith(pattern))",
-        replace: "if (name.startsWith(pattern))",
-      },
-    ],
-  },
-  {
-    name: "verb-ignored",
-    rule: "A secret allows a name only for the verbs that it has for it.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [
-      {
-        file: "platform/security/rights.ts",
-        find: "verbs.length === 0 || verbs.includes(verb)",
-        replace: "true",
-      },
-    ],
-  },
-  {
-    name: "undeclared-call-trusts-key",
-    rule: "A command or query that declares no access needs the whole machine.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [
-      {
-        file: "machine/typed/access.ts",
-        find: "access[declared] : undefined;",
-        replace: 'access[declared] : "write";',
-      },
-    ],
-  },
-  {
-    name: "derived-secret-widens",
-    rule: "A derived secret allows no more than the secrets from which it is derived.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [
-      {
-        file: "platform/security/rights.ts",
-        find: "grants.every((grant) => allows(grant, scope))",
-        replace: "grants.some((grant) => allows(grant, scope))",
-      },
-    ],
-  },
-  {
-    name: "forged-subject-accepted",
-    rule: "A node rejects a secret that names a subject which its parent does not allow.",
+    name: "stranger-admitted",
+    rule: "A node rejects a process without a secret.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
       {
         file: "platform/security/secret-authenticator.ts",
-        find: "const forged = findForgedSubject(grants);",
-        replace: "const forged = null;",
+        find: 'throw new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");',
+        replace: 'return { ...identityOf([]), right: "none" };',
+      },
+    ],
+  },
+  {
+    name: "forged-grant-accepted",
+    rule: "A node rejects a token whose grant was changed.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "platform/security/secret-authenticator.ts", find: "if (!isProven) throw", replace: "if (false) throw" },
+    ],
+  },
+  {
+    name: "expired-secret-accepted",
+    rule: "A node rejects a secret or token that has expired.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "platform/security/secret-authenticator.ts", find: "identity.expiresAt <= timeMs()", replace: "false" },
+    ],
+  },
+  {
+    name: "token-derives-token",
+    rule: "Nothing can be derived from a token.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "platform/security/grant.ts", find: "grants.some(({ names }) => names !== null)", replace: "false" },
+    ],
+  },
+  {
+    name: "derived-secret-widens",
+    rule: "A derived secret has no higher right than the secrets from which it is derived.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "log-protected"],
+    edits: [{ file: "platform/security/grant.ts", find: "RIGHTS.find(", replace: "RIGHTS.findLast(" }],
+  },
+  {
+    name: "forged-subject-accepted",
+    rule: "A node rejects a secret that names another subject than its parent.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "platform/security/grant.ts", find: ".size <= 1", replace: ".size <= 2" }],
+  },
+  {
+    name: "reader-opens-session",
+    rule: "A secret that only reads adds nothing to the log.",
+    ...ADVERSARY,
+    caughtBy: ["log-protected"],
+    edits: [{ file: "transport/protocol/node.ts", find: '"open-session": "write"', replace: '"open-session": "read"' }],
+  },
+  {
+    name: "reader-calls-actor",
+    rule: "A secret or token that only reads can't call actors.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "transport/protocol/topics.ts", find: 'call: "write"', replace: 'call: "read"' }],
+  },
+  {
+    name: "token-opens-session",
+    rule: "A token adds nothing to the log.",
+    ...ADVERSARY,
+    caughtBy: ["log-protected"],
+    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "open-session":' }],
+  },
+  {
+    name: "token-sends-commands",
+    rule: "A token can't send commands.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "commands":' }],
+  },
+  {
+    name: "token-keeps-session",
+    rule: "A token can't keep a session open.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "keep-session":' }],
+  },
+  {
+    name: "token-renews-lease",
+    rule: "A token can't renew a lease.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "log-protected"],
+    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "renew-lease":' }],
+  },
+  {
+    name: "token-publishes",
+    rule: "A token can't publish.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: TOKEN_ACCESS, find: 'case "unsubscribe":', replace: 'case "unsubscribe": case "publish":' }],
+  },
+  {
+    name: "user-can-host",
+    rule: "A token can't subscribe to the calls of actors.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [
+      { file: TOKEN_ACCESS, find: 'case "unsubscribe":', replace: 'case "unsubscribe": case "subscribe-calls":' },
+    ],
+  },
+  {
+    name: "token-queries-machines",
+    rule: "A token can't read locks, queues or other machines.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [
+      {
+        file: TOKEN_ACCESS,
+        find: "!== ACTORS) return NOT_FOR_TOKENS",
+        replace: '!== ACTORS) return findMissingName(token, "readKey", key)',
+      },
+    ],
+  },
+  {
+    name: "token-loads-actor",
+    rule: "A token can't read the saved state of an actor.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: TOKEN_ACCESS, find: 'name === "generation"', replace: '(name === "generation" || name === "load")' },
+    ],
+  },
+  {
+    name: "last-query-decides",
+    rule: "A token must allow every query in a message.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [{ file: TOKEN_ACCESS, find: "denial ?? findQueryDenial", replace: "findQueryDenial" }],
+  },
+  {
+    name: "watch-unchecked",
+    rule: "A token must allow the query of a watch.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [{ file: TOKEN_ACCESS, find: "findQueryDenial(message.query, token)", replace: "null" }],
+  },
+  {
+    name: "name-allows-longer-names",
+    rule: "A name in `allow` is exact, unless it ends with a slash.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [{ file: TOKEN_ACCESS, find: "allowed === name ||", replace: "name.startsWith(allowed) ||" }],
+  },
+  {
+    name: "key-allows-prefix",
+    rule: "Listing and watching need a name in `allow` that ends with a slash.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [{ file: TOKEN_ACCESS, find: "=> coversPrefix(allowed, key)", replace: "=> key.startsWith(allowed)" }],
+  },
+  {
+    name: "key-allows-topic",
+    rule: "A token can subscribe only to the names in `allow.topics`.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [{ file: TOKEN_ACCESS, find: '"subscribeToTopic", topic', replace: '"readKey", topic' }],
+  },
+  {
+    name: "caller-gets-broadcasts",
+    rule: "A token that can only call an actor gets none of its broadcasts.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited", "secrets-kept"],
+    edits: [{ file: TOKEN_ACCESS, find: '"subscribeToActor", topic', replace: '"callActor", topic' }],
+  },
+  {
+    name: "subscriber-calls-actor",
+    rule: "A token that can only subscribe to an actor can't call it.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: TOKEN_ACCESS,
+        find: '"callActor", topic)',
+        replace: '"callActor", topic) && findMissingName(token, "subscribeToActor", topic)',
+      },
+    ],
+  },
+  {
+    name: "proto-key-accepted",
+    rule: "No method gets the key `__proto__` from a token.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "platform/codec/value-codec.ts",
+        find: 'key === "__proto__" || (key === "prototype"',
+        replace: '(key === "prototype"',
+      },
+    ],
+  },
+  {
+    name: "prototype-key-accepted",
+    rule: "No method gets the keys `constructor.prototype` from a token.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "platform/codec/value-codec.ts",
+        find: "rejectPrototypeKeys(item, key);",
+        replace: "rejectPrototypeKeys(item);",
+      },
+    ],
+  },
+  {
+    name: "user-takes-room-of-all",
+    rule: "One subject gets only a part of what all tokens can use.",
+    ...ADVERSARY,
+    caughtBy: ["floods-contained"],
+    edits: [
+      {
+        file: "platform/security/token-limits.ts",
+        find: "(this.#used.get(subject) ?? 0) < factor * this.#max.subject && ",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "tokens-take-all-connections",
+    rule: "All tokens together leave connections for the program.",
+    ...ADVERSARY,
+    caughtBy: ["floods-contained"],
+    edits: [
+      {
+        file: "platform/security/token-limits.ts",
+        find: "partOf(maxConnections, 100)",
+        replace: "({ ...partOf(maxConnections, 100), all: Infinity })",
+      },
+    ],
+  },
+  {
+    name: "tokens-take-all-watches",
+    rule: "All tokens together leave watches for the program.",
+    ...ADVERSARY,
+    caughtBy: ["floods-contained"],
+    edits: [
+      {
+        file: "platform/security/token-limits.ts",
+        find: "partOf(maxWatches, 500)",
+        replace: "({ ...partOf(maxWatches, 500), all: Infinity })",
       },
     ],
   },
@@ -128,27 +318,27 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "features/actors/host.ts",
-        find: "{ ...message, name, caller, account, secretIds, receivedAtMs }",
-        replace: "{ caller, ...message, name, account, secretIds, receivedAtMs }",
+        find: "{ ...message, name, caller, user, secretIds, receivedAtMs,",
+        replace: "{ caller, ...message, name, user, secretIds, receivedAtMs,",
       },
     ],
   },
   {
-    name: "lanes-shared-by-accounts",
-    rule: "Each account has lanes of its own, so it can't get the saved results of others.",
+    name: "lanes-shared-by-users",
+    rule: "Each user has lanes of its own, so it can't get the saved results of others.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "{ ...call, lane, root, place, chain: [],",
-        replace: "{ ...call, root, place, chain: [],",
+        find: "{ ...call, lane, root",
+        replace: "{ ...call, root",
       },
     ],
   },
   {
-    name: "limited-call-runs-again",
-    rule: "All attempts of a caller with a limited secret have one lane, so that its call takes effect once.",
+    name: "user-call-runs-again",
+    rule: "All attempts of a caller with a token have one lane, so that its call takes effect once.",
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
@@ -162,14 +352,14 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "chain-of-user-trusted",
-    rule: "A caller with a limited secret can't pose as an actor, which may call private methods.",
+    rule: "A caller with a token can't pose as an actor, which may call private methods.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "place, chain: [], timer: null,",
-        replace: "place, timer: null,",
+        find: "place, chain: [], timer: null",
+        replace: "place, timer: null",
       },
     ],
   },
@@ -188,28 +378,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "user-can-host",
-    rule: "Only a secret with the verb `host` gets the calls of actors.",
-    ...ADVERSARY,
-    caughtBy: ["secrets-kept"],
-    edits: [
-      {
-        file: "transport/protocol/topics.ts",
-        find: '"subscribe-calls": { right: "write", scope: [ACTORS, HOSTING] },',
-        replace: '"subscribe-calls": { right: "write" },',
-      },
-    ],
-  },
-  {
-    name: "list-ignores-prefix",
-    rule: "A list of actors has only those with the prefix that the secret allows.",
-    ...ADVERSARY,
-    caughtBy: ["secrets-kept"],
-    edits: [{ file: "features/actors/machine.ts", find: "if (!id.startsWith(prefix)) continue;", replace: "" }],
-  },
-  {
     name: "internal-error-sent",
-    rule: "A caller with a limited secret gets no internal error texts.",
+    rule: "A caller with a token gets no internal error texts.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [
@@ -221,77 +391,11 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "account-takes-all-bytes",
-    rule: "An account can store only its share of the quota.",
-    ...ADVERSARY,
-    caughtBy: ["quota-shared"],
-    edits: [
-      {
-        file: "machine/quota.ts",
-        find: "if (account !== null && !this.#hasRoom(account, bytes, usesReserve)) {",
-        replace: "if (false) {",
-      },
-    ],
-  },
-  {
-    name: "users-see-lock-processes",
-    rule: "Only secrets with the verb `manage` can read which process holds a lock.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [{ file: "features/lock/machine.ts", find: ".map(({ token, value }) => ({ token, value }))", replace: "" }],
-  },
-  {
-    name: "account-takes-all-leases",
-    rule: "An account can open only its share of the leases.",
-    ...ADVERSARY,
-    caughtBy: ["calls-answered"],
-    edits: [{ file: "machine/leases.ts", find: " && this.#shares.roomOf(account, this.#maxLeases) > 0", replace: "" }],
-  },
-  {
-    name: "user-chooses-attempts",
-    rule: "The job of a limited secret gets no more attempts than its worker allows.",
-    ...ADVERSARY,
-    caughtBy: ["work-bounded"],
-    edits: [{ file: "features/queue/attempts.ts", find: " || (isLastOfTaker && isLimited(job))", replace: "" }],
-  },
-  {
-    name: "flow-leaves-scope",
-    rule: "A flow needs the verb `write` for each of its queues, whatever its `otherKeys` say.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [
-      {
-        file: "features/queue/producers.ts",
-        find: "needed.every((key, i) => key === otherKeys?.[i])",
-        replace: "needed.length <= (otherKeys?.length ?? 0)",
-      },
-    ],
-  },
-  {
-    name: "user-chooses-group",
-    rule: "A limited secret needs the verb `group` to add a job to a group.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [
-      {
-        file: "features/queue/machine.ts",
-        find: '{ verb: "group", name: key.replace(SEPARATOR, "/") }',
-        replace: '{ verb: "write", name: nameOf(key) }',
-      },
-    ],
-  },
-  {
     name: "longest-delay-fails",
     rule: "A timer accepts every delay that the arguments of a command allow.",
     ...ADVERSARY,
     caughtBy: ["no-unexpected-error"],
     edits: [{ file: "machine/deadlines.ts", find: "delayMs <= Number.MAX_SAFE_INTEGER", replace: "delayMs < 2 ** 52" }],
-  },
-  {
-    name: "snapshot-without-charges",
-    rule: "Snapshots contain the stored bytes of each account.",
-    ...RESTARTS,
-    edits: [{ file: "machine/replica.ts", find: "      this.#charges = charges;\n", replace: "" }],
   },
   {
     name: "snapshot-without-lease-holders",
@@ -307,7 +411,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       {
         file: "machine/replica-snapshot.ts",
         find: "newSession(0, reader.shortText(), readPrincipal(reader))",
-        replace: "newSession(0, reader.shortText(), { ...readPrincipal(reader), account: null, secretIds: [] })",
+        replace: "newSession(0, reader.shortText(), { ...readPrincipal(reader), secretIds: [] })",
       },
     ],
   },

@@ -132,8 +132,8 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/attempts.ts",
-        find: "=== 1 && rootAccountOf(call) === null",
-        replace: "=== 1 && call.account === null",
+        find: "=== 1 && !isCausedByUser(call)",
+        replace: "=== 1 && call.user === null",
       },
     ],
   },

@@ -41,7 +41,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine.ts",
-        find: "        saveCall(state, name, call, result, context);\n",
+        find: "        saveCall(state, name, call, result);\n",
         replace: "",
       },
     ],
@@ -69,7 +69,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine.ts",
-        find: '      if (status.type === "new") saveCall(state, name, call, null, context);\n',
+        find: '      if (status.type === "new") saveCall(state, name, call, null);\n',
         replace: "",
       },
     ],

@@ -304,8 +304,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/replica.ts",
-        find: "[this.#deadlines, this.#leases, this.#charges]",
-        replace: "[this.#leases, this.#charges]",
+        find: "[this.#deadlines, this.#leases]",
+        replace: "[this.#leases]",
       },
     ],
   },

@@ -1,149 +1,173 @@
 /**
- * An attacker: a process with a limited secret that sends raw messages, without the checks of the real client. Reports
- * a violation if the bytes that it receives contain confidential data.
+ * An attacker: a process that sends raw messages, without the checks of the real client. Reports a violation if a node
+ * accepts a message that the attacker's role does not allow, or sends confidential data to the attacker.
  */
 
+import type { AnswerMessage } from "../../../../features/actors/messages.ts";
 import { ByteWriter } from "../../../../platform/codec/bytes.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../../../platform/errors.ts";
+import { ConclaveError, type ErrorCode } from "../../../../platform/errors.ts";
 import type { Network } from "../../../../platform/runtime/environment.ts";
-import type { Grant, Principal } from "../../../../platform/security/rights.ts";
-import { deriveBytes, parseSecret } from "../../../../platform/security/secret.ts";
-import { SecretAuthenticator } from "../../../../platform/security/secret-authenticator.ts";
+import type { Principal } from "../../../../platform/security/rights.ts";
 import { ActorSystem, type Protocol } from "../../../../transport/mailbox/index.ts";
-import {
-  commandsIn,
-  decodeList,
-  encodeBatch,
-  encodeList,
-  withPrincipal,
-} from "../../../../transport/protocol/entry.ts";
-import { callsAmong } from "../../../../transport/protocol/leases.ts";
+import { encodeBatch, withPrincipal } from "../../../../transport/protocol/entry.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../../../transport/protocol/node.ts";
-import { decodeOutcomes, type Outcome } from "../../../../transport/protocol/outcome.ts";
 import {
   subscriberProtocol,
   TOPICS_ACTOR,
   type TopicRequest,
   topicsProtocol,
 } from "../../../../transport/protocol/topics.ts";
-import { CLUSTER } from "../../cluster/settings.ts";
+import { CLUSTER, getUrl } from "../../cluster/settings.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
 import { textOf } from "../features/feature.ts";
+import {
+  createActorCall,
+  createCommand,
+  createNodeMessage,
+  createTopicRequest,
+  type Knowledge,
+  mutateBytes,
+  NODE_TYPES,
+  TOPIC_TYPES,
+} from "./attacks.ts";
 import { SECRET } from "./names.ts";
-import type { ScopeChecker } from "./scope-checker.ts";
+import type { Role } from "./roles.ts";
 
-export interface AdversaryOptions {
-  readonly worker: Worker;
-  readonly checker: ScopeChecker;
-  readonly report: ReportViolation;
-  /** The limited access token that the adversary was given. */
-  readonly token: string;
-  /** An additional grant that the adversary appends to its token. It can ask for more than the token allows. */
-  readonly grant: Grant;
+export interface SendOptions {
+  /** The node that gets the message; the leader by default. */
+  readonly url?: string | undefined;
+  readonly timeoutMs?: number;
+  readonly isDamaged?: boolean;
+  /** Whether the message is sent without asking for an answer. */
+  readonly isTell?: boolean;
 }
 
 const TIMEOUT_MS = 1_000;
 const QUOTED_BYTES = 100;
+const MAX_MESSAGES = 32;
+const READS = ["queries", "queries", "poll"] as const;
+const SUBSCRIPTIONS = ["subscribe", "subscribe-broadcasts"] as const;
+/** The errors of a message that might not have reached a node, or whose answer is lost. */
+const UNDELIVERED: readonly ErrorCode[] = ["TIMEOUT", "UNREACHABLE", "CLOSED", "TOO_LARGE", "BUSY"];
 
-/** The methods return null if a message gets no answer, or an error. */
+/** The methods return the answer to their message, or the code of its error. */
 export class Adversary {
-  /** The most recent message of each type from the leader. */
-  readonly received = new Map<string, unknown>();
-  /** Changes each message before it is sent. */
-  mutate = (bytes: Uint8Array): Uint8Array => bytes;
-  /** The id of the adversary's session. Null if it has to open a new session. */
-  session: number | null = null;
+  readonly role: Role;
+  /** Whether a method of an actor has returned a result to the adversary. */
+  hasResult = false;
+  /** The id of the adversary's session. Undefined if it has to open a new session. */
+  session: number | undefined;
   #lastCommand = 0;
-  readonly #options: AdversaryOptions;
+  readonly #worker: Worker;
+  readonly #report: ReportViolation;
   readonly #system: ActorSystem;
 
-  constructor(options: AdversaryOptions) {
-    const { worker, report, token, grant } = options;
+  constructor(worker: Worker, role: Role, report: ReportViolation) {
     const { environment } = worker.process;
-    const given = parseSecret(token);
-    const text = JSON.stringify(grant);
-    const secret = { ...given, grants: [...given.grants, text], bytes: deriveBytes(given.parent, [text]) };
-    const security = { authenticator: new SecretAuthenticator({ secrets: [secret] }) };
-    this.#options = options;
+    const network = role.canReadAll ? environment.network : findingSecrets(environment.network, report);
+    this.role = role;
+    this.#worker = worker;
+    this.#report = report;
     this.#system = new ActorSystem({
-      environment: { ...environment, security, network: findingSecrets(environment.network, report) },
+      environment: { ...environment, security: role.createSecurity(), network },
       cluster: CLUSTER,
       name: "adversary",
     });
     this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
       for (const delivery of batch) {
-        if (delivery.type !== "message") continue;
-        const { type, value } = delivery.message;
-        if (type === "answer") this.received.set(type, decodeValue(value));
-        else this.received.set(type, value);
+        if (role.canReadAll || delivery.type !== "message" || delivery.message.type !== "answer") continue;
+        this.hasResult ||= (decodeValue(delivery.message.value) as Partial<AnswerMessage>).answer?.type === "done";
       }
     });
   }
 
-  /** @param url the node to ask; the leader by default */
-  ask(message: NodeMessage, url?: string): Promise<NodeAnswer | null> {
-    return this.#send(NODE_ACTOR, nodeProtocol, message, url);
+  /** Sends random messages of all kinds at once. */
+  async attack(knowledge: Knowledge): Promise<void> {
+    const { prng, nodes } = this.#worker;
+    const attacks: readonly ((options: SendOptions) => Promise<unknown>)[] = [
+      (options) => this.submit(createCommand(prng), options),
+      (options) => this.ask(createNodeMessage(prng, prng.pick(NODE_TYPES)), options),
+      (options) => this.ask(createNodeMessage(prng, prng.pick(READS)), options),
+      (options) => this.request(createTopicRequest(prng, prng.pick(TOPIC_TYPES), knowledge), options),
+      (options) => this.request(createTopicRequest(prng, prng.pick(SUBSCRIPTIONS), knowledge), options),
+      (options) => this.request(createActorCall(prng, knowledge), options),
+    ];
+    const url = prng.chance(0.2) ? getUrl(prng.pick(nodes)) : undefined;
+    const send = () => prng.pick(attacks)({ url, isDamaged: prng.chance(0.15), isTell: prng.chance(0.1) });
+    await Promise.all(Array.from({ length: 1 + prng.below(MAX_MESSAGES) }, send));
   }
 
-  request(request: TopicRequest): Promise<number | null> {
-    return this.#send(TOPICS_ACTOR, topicsProtocol, request);
+  ask(message: NodeMessage, options: SendOptions = {}): Promise<NodeAnswer | ErrorCode> {
+    return this.#send(NODE_ACTOR, nodeProtocol, this.role.allowsMessage, message, options);
   }
 
-  async query(query: Uint8Array): Promise<Uint8Array | null> {
-    const queries = encodeList([query]);
-    const answer = await this.ask({ type: "queries", consistency: "stale", anywhere: true, minIndex: 0, queries });
-    return answer?.type === "results" ? (decodeList(answer.results, 1)[0] ?? null) : null;
+  request(request: TopicRequest, options: SendOptions = {}): Promise<number | ErrorCode> {
+    return this.#send(TOPICS_ACTOR, topicsProtocol, this.role.allowsRequest, request, options);
   }
 
-  async openSession(): Promise<number | null> {
+  async openSession(): Promise<number | undefined> {
     const answer = await this.ask({ type: "open-session", secret: "" });
-    return answer?.type === "session" ? answer.session : null;
+    return typeof answer === "object" && answer.type === "session" ? answer.session : undefined;
   }
 
   /**
+   * Sends commands. If the adversary gets no session, it guesses the session of another client.
+   *
    * @param principal a forged identity. The adversary appends it to the batch, which only the leader is allowed to do.
    */
-  async submit(commands: readonly Uint8Array[], principal?: Principal): Promise<readonly Outcome[] | null> {
+  async submit(commands: readonly Uint8Array[], options: SendOptions = {}, principal?: Principal): Promise<void> {
     this.session ??= await this.openSession();
-    if (this.session === null) return null;
+    const session = this.session ?? this.#worker.prng.below(100);
     const first = this.#lastCommand + 1;
     this.#lastCommand += commands.length;
-    const batch = encodeBatch({ type: "commands", session: this.session, floor: first, first, commands });
-    const answer = await this.ask({ type: "commands", batch: withPrincipal(batch, principal) });
-    return answer?.type === "outcomes" ? decodeOutcomes(answer.outcomes) : null;
+    const batch = withPrincipal(encodeBatch({ type: "commands", session, floor: first, first, commands }), principal);
+    if ((await this.ask({ type: "commands", batch }, options)) === "SESSION_EXPIRED") this.session = undefined;
   }
 
   close(): Promise<void> {
     return this.#system.close();
   }
 
-  async #send<M, A>(actor: string, protocol: Protocol<M, A>, message: M, url?: string): Promise<A | null> {
-    const { worker, checker } = this.#options;
-    const address = url ?? worker.client.leader?.url;
-    if (address === undefined) return null;
+  async #send<M, A>(
+    actor: string,
+    protocol: Protocol<M, A>,
+    allows: (message: M) => boolean,
+    message: M,
+    { url = this.#worker.client.leader?.url, timeoutMs = TIMEOUT_MS, isDamaged, isTell }: SendOptions,
+  ): Promise<A | ErrorCode> {
+    if (url === undefined) return "UNREACHABLE";
     const writer = new ByteWriter();
     protocol.message.write(writer, message);
-    const bytes = this.mutate(writer.finish());
-    if (actor === NODE_ACTOR) for (const command of commandsOf(bytes)) checker.add(command);
+    const bytes = isDamaged ? mutateBytes(this.#worker.prng, writer.finish()) : writer.finish();
     const raw = { ...protocol, message: { ...protocol.message, write: (frame: ByteWriter) => void frame.raw(bytes) } };
+    const ref = this.#system.ref(`${url}/${actor}`, raw);
+    const isAllowed = (): boolean => allows(protocol.message.decode(bytes));
     try {
-      return await this.#system.ref(`${address}/${actor}`, raw).ask(message, { timeoutMs: TIMEOUT_MS });
+      if (isTell) return ref.tell(message) ? "TIMEOUT" : "UNREACHABLE";
+      const answer = await ref.ask(message, { timeoutMs });
+      this.#checkReply("an answer", bytes, isAllowed);
+      return answer;
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
-      if (error.code === "SESSION_EXPIRED") this.session = null;
-      return null;
+      if (!UNDELIVERED.includes(error.code)) this.#checkReply(error.code, bytes, isAllowed);
+      return error.code;
     }
   }
-}
 
-/** Returns the commands of machines in a message to a node; none if it is not a valid batch. */
-function commandsOf(bytes: Uint8Array): readonly Uint8Array[] {
-  try {
-    return callsAmong(commandsIn(bytes));
-  } catch {
-    return [];
+  /** @param isAllowed throws if the message is not valid */
+  #checkReply(reply: ErrorCode | "an answer", sent: Uint8Array, isAllowed: () => boolean): void {
+    const isExpected = (): boolean => {
+      try {
+        return reply === "BAD_MESSAGE" || reply === "FORBIDDEN" || isAllowed();
+      } catch {
+        return false;
+      }
+    };
+    if (this.role.canConnect && isExpected()) return;
+    const quoted = JSON.stringify(textOf(sent.subarray(0, QUOTED_BYTES)));
+    this.#report("access-limited", `${this.role.name} gets ${reply} for the message ${quoted}`);
   }
 }
 

@@ -8,7 +8,6 @@ import type { CallMessage } from "../../../../features/actors/messages.ts";
 import { callSchema } from "../../../../features/actors/remote-calls.ts";
 import { slotOf } from "../../../../features/actors/state.ts";
 import { requestSchema } from "../../../../features/actors/stream-messages.ts";
-import { COMMAND_ACCESS, QUERY_ACCESS } from "../../../../features/key-value/access.ts";
 import {
   type Command,
   encodeCommand,
@@ -19,25 +18,23 @@ import {
   MAX_TRANSACTION_LENGTH,
 } from "../../../../features/key-value/payloads.ts";
 import { RATE_LIMITS } from "../../../../features/key-value/spaces.ts";
-import { queues } from "../../../../features/queue/machine.ts";
-import type { NewJob } from "../../../../features/queue/producers.ts";
-import { otherKeysOf } from "../../../../features/queue/records.ts";
 import { FIELDS } from "../../../../features/rate-limit/machine.ts";
 import { type DeclaredSchema, fields } from "../../../../features/shared/arguments.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { ByteReader, ByteWriter } from "../../../../platform/codec/bytes.ts";
 import { decodeValue, encodeValue } from "../../../../platform/codec/value-codec.ts";
 import { MAX_TOPIC_LENGTH } from "../../../../platform/limits.ts";
+import { encodeBatch, encodeList } from "../../../../transport/protocol/entry.ts";
 import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../transport/protocol/leases.ts";
 import { encodeCall } from "../../../../transport/protocol/machine-calls.ts";
-import { NODE_RIGHTS, type NodeMessage } from "../../../../transport/protocol/node.ts";
+import { FIRST_RAFT_KIND, NODE_RIGHTS, type NodeMessage } from "../../../../transport/protocol/node.ts";
 import { readTarget, type Target, writeTarget } from "../../../../transport/protocol/target.ts";
-import { MAX_MEMBER_BYTES, TOPIC_REQUESTS, type TopicRequest } from "../../../../transport/protocol/topics.ts";
+import { MAX_MEMBER_BYTES, TOPIC_RIGHTS, type TopicRequest } from "../../../../transport/protocol/topics.ts";
 import type { Prng } from "../../engine/prng.ts";
 import { COUNTS, extremesOf } from "./extremes.ts";
-import { ADVERSARY, INBOX, idOf, MACHINES, NEWS, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
+import { ADVERSARY, INTRUDER, idOf, MACHINES, PUBLIC, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
 
-/** Facts that help the adversary to aim its messages. It is given more than its secret would allow it to read. */
+/** Facts that help the adversary to aim its messages. It is given more than its token would allow it to read. */
 export interface Knowledge {
   readonly term: number;
   readonly sinceMs: number;
@@ -46,7 +43,7 @@ export interface Knowledge {
   find(name: string): { readonly owner: string | null; readonly token: number } | undefined;
 }
 
-export const VALUE = "forged";
+const VALUE = "forged";
 const BYTES = encodeValue(VALUE);
 const TTL_MS = 500;
 const MUTATION_CHANCE = 0.15;
@@ -61,17 +58,36 @@ const LONGEST_ID = "a".repeat(64);
 type AllFields<Union> = Record<Union extends unknown ? keyof Union : never, unknown>;
 
 /** Returns either the usual value or one of the extremes. For fields that have no schema. */
-export const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
+const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
   prng.chance(EXTREME_CHANCE) ? prng.pick(extremes) : usual;
 
 const OWN_NAMES = [ADVERSARY, `${ADVERSARY}/`, `${ADVERSARY}/a`, `${ADVERSARY}/`.padEnd(MAX_TOPIC_LENGTH, "a")];
 const OTHER_NAMES = [
   ...VICTIMS.flatMap((name) => [name, name, `${name}/`, `${name}\0`, `${name}:election`]),
-  ...[NEWS, INBOX, INBOX, "", "user", "user/", `${ADVERSARY}\0`, `${ADVERSARY}:lock0`, `${ADVERSARY}/../10`],
+  ...[
+    ...Object.values(PUBLIC),
+    ...Object.values(PUBLIC),
+    "",
+    "other/",
+    "user",
+    "user/",
+    `${ADVERSARY}\0`,
+    `${ADVERSARY}:lock0`,
+    `${ADVERSARY}/../10`,
+  ],
 ];
 
 const pickName = (prng: Prng): string => prng.pick(prng.chance(0.4) ? OWN_NAMES : OTHER_NAMES);
 const keysOf = <Key extends string>(record: Readonly<Record<Key, unknown>>) => Object.keys(record) as Key[];
+
+export const NODE_TYPES = keysOf(NODE_RIGHTS);
+export const TOPIC_TYPES = keysOf(TOPIC_RIGHTS);
+/** These lists are made from records, so that the compiler demands each new operation. */
+const STORE_QUERIES = keysOf<KeyValueQuery["op"]>({ get: 0, list: 0, changes: 0 });
+const STORE_COMMANDS = keysOf<Command["op"]>({
+  ...{ put: 0, delete: 0, cas: 0, increment: 0, append: 0 },
+  ...{ transaction: 0, update: 0, deletePrefix: 0, deleteFirst: 0 },
+});
 
 const callsOf = (kind: "commands" | "queries") =>
   MACHINES.flatMap((one) =>
@@ -88,7 +104,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ host: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
     ...{ id: "a", ids: ["a"], isDiscarded: true, maxActors: 1 },
     ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0 },
-    ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [], account: null },
+    ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [] },
     ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
   },
   barriers: { owner: "a", parties: 2, departures: 0 },
@@ -130,7 +146,6 @@ function argsOf({ name: machine, key = "", args: schemas }: AnyMachine, name: st
     return result?.issues?.[0];
   };
   const args: Record<string, unknown> = { ...ARGS[machine], [key]: ADVERSARY };
-  if (machine === queues.name && name === "push") delete args["group"]; // It would need `otherKeys`.
   for (let issue = findIssue(args); issue !== undefined; issue = findIssue(args)) {
     const field = issue.path?.[0]?.key;
     if (field === undefined && findIssue(undefined) === undefined) return undefined;
@@ -159,43 +174,19 @@ export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string)
   return extremesOf(schema.source, `${machine.name}.${name}`)(prng, usual) as object;
 }
 
-/** Returns a command that adds a job with extreme options to the inbox. A worker can take the job at once. */
-export function createPush(prng: Prng, id: string): Uint8Array {
-  const job = { queue: INBOX, id, data: "null", delayMs: 0, maxItems: 1_000, maxBytes: 1_000_000 };
-  const args = { ...createExtremeArgs(prng, queues, "push"), ...job, ...WITHOUT_OTHER_KEYS };
-  return encodeCall(queues, { type: "command", name: "push", args });
-}
-
-const WITHOUT_OTHER_KEYS = { group: undefined, ordered: undefined, descendants: undefined, otherKeys: undefined };
-
-/** Returns a command that adds a flow in any queues and groups. Its `otherKeys` are sometimes incomplete, or forged. */
-export function createFlow(prng: Prng): Uint8Array {
-  const createJob = () => ({
-    ...{ id: `${prng.below(1_000)}`, data: "null", delayMs: 0, removeOnFail: { count: 0 } },
-    ...prng.pick([{}, {}, { group: prng.pick(["a", ADVERSARY]) }, { ordered: true }]),
-  });
-  const bounds = { maxItems: 100, maxBytes: 10_000 };
-  const descendants = Array.from({ length: prng.below(3) }, (_, i) => ({
-    ...{ ...createJob(), ...bounds, queue: prng.pick([ADVERSARY, INBOX, pickName(prng)]) },
-    ...{ parent: prng.below(i + 1) - 1, isOptional: prng.chance(0.3) },
-  }));
-  const [queue, job]: [string, NewJob] = [prng.pick([ADVERSARY, INBOX]), { ...createJob(), descendants }];
-  const needed = otherKeysOf(queue, [job]) ?? [];
-  const keys = prng.pick([needed, needed, [], needed.slice(0, -1), needed.map(() => ADVERSARY)]);
-  const otherKeys = keys.length > 0 ? keys : undefined;
-  const [name, jobs] = prng.pick([["push", job] as const, ["pushBulk", { jobs: [job] }] as const]);
-  const args = { ...bounds, ...jobs, queue, otherKeys };
-  return prng.chance(MUTATION_CHANCE)
-    ? withTarget({ type: "command", machine: queues.name, name, keys: [queue] }, args)
-    : encodeCall(queues, { type: "command", name, args });
-}
-
 /** Encodes a call with a given target. The keys in the target need not match the keys in the arguments. */
 const withTarget = (target: Target, args: unknown): Uint8Array =>
   writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
 
-/** Returns a batch for each command that has a schema, with extreme arguments and a name that the adversary owns. */
-export function createOwnCommands(prng: Prng, key: string): Uint8Array[][] {
+/** Returns each query of each machine, and the request for its changes, for a name that the token allows. */
+export const createAllQueries = (): Uint8Array[] => [
+  ...CALLS.query.map(([machine, name]) => encodeCall(machine, { type: "query", name, args: argsOf(machine, name) })),
+  ...MACHINES.map((one) => encodeCall(one, { type: "changes", topic: ADVERSARY, fromRevision: 0, limit: 1 })),
+  ...SPACES.map((space) => encodeQuery({ op: "get", key: ADVERSARY }, space)),
+];
+
+/** Returns a batch for each command that has a schema, with extreme arguments. */
+export function createAllCommands(prng: Prng, key: string): Uint8Array[][] {
   const id = "own";
   return CALLS.command
     .filter(([machine, name]) => machine.args?.[name] !== undefined)
@@ -210,7 +201,8 @@ export function createOwnCommands(prng: Prng, key: string): Uint8Array[][] {
 }
 
 /** Returns a command of any machine, which sometimes uses a lease. */
-export function createCommand(prng: Prng, lease: string): Uint8Array[] {
+export function createCommand(prng: Prng): Uint8Array[] {
+  const lease = `lease-${prng.below(3)}`;
   const call = mutateCall(prng, prng.chance(0.3) ? createStoreCommand(prng) : createCall(prng, "command"));
   if (prng.chance(0.5)) return [call];
   const id = prng.chance(MUTATION_CHANCE) ? prng.pick(["other", "grace period", "", LONGEST_ID]) : lease;
@@ -224,11 +216,11 @@ export function createCommand(prng: Prng, lease: string): Uint8Array[] {
 }
 
 /** Returns a query of any machine. */
-export function createQuery(prng: Prng): Uint8Array {
-  if (prng.chance(0.7)) return mutateCall(prng, createCall(prng, "query"));
+function createQuery(prng: Prng): Uint8Array {
+  if (prng.chance(0.5)) return mutateCall(prng, createCall(prng, "query"));
   const key = pickName(prng);
   const query = {
-    ...{ op: prng.pick(keysOf(QUERY_ACCESS)), key, prefix: key, after: vary(prng, "", OTHER_NAMES) },
+    ...{ op: prng.pick(STORE_QUERIES), key, prefix: key, after: vary(prng, "", OTHER_NAMES) },
     ...pickRange(prng),
   } satisfies AllFields<KeyValueQuery>;
   return mutateCall(prng, encodeQuery(query, pickSpace(prng)));
@@ -238,7 +230,7 @@ const pickRange = (prng: Prng) => ({ fromRevision: vary(prng, 1, COUNTS), limit:
 const pickSpace = (prng: Prng): string => (prng.chance(0.5) ? "" : prng.pick(SPACES));
 
 function createStoreCommand(prng: Prng): Uint8Array {
-  const op = prng.pick(keysOf(COMMAND_ACCESS));
+  const op = prng.pick(STORE_COMMANDS);
   const space = op === "update" ? vary(prng, RATE_LIMITS, SPACES) : pickSpace(prng);
   const key = pickName(prng) + (op === "update" ? `\0${prng.pick(["", "#", "#0", "-1", "ffffffff"])}` : "");
   if (op === "deletePrefix" || op === "deleteFirst") return encodeCommand({ op, prefix: key }, space);
@@ -300,23 +292,38 @@ export function mutateBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
   return prng.chance(0.2) ? bytes.slice(0, at) : bytes.with(at, (bytes[at] ?? 0) ^ (1 << prng.below(8)));
 }
 
-/** Returns a message to a node that carries no call. */
-export function createNodeMessage(prng: Prng): NodeMessage {
-  const type = prng.pick(keysOf(NODE_RIGHTS).filter((one) => !["commands", "queries", "poll"].includes(one)));
-  return {
-    ...{ type, id: type === "end-poll" ? vary(prng, 1, COUNTS) : "clients", packed: BYTES },
-    ...{ secret: vary(prng, "", [LONGEST_ID]), session: vary(prng, prng.below(100), COUNTS) },
-    ...{ after: 0, index: 0, offset: 0, agreedAt: 0, to: null, withDigest: false, isFull: true, machines: [] },
-    changes: [{ type: "remove", id: "n1" }],
-  } as NodeMessage;
+/** @param session the session for commands; a guess by default */
+export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session = prng.below(100)): NodeMessage {
+  const pickCount = (usual: number): number => vary(prng, usual, COUNTS);
+  switch (type) {
+    case "commands": {
+      const first = pickCount(1);
+      const numbers = { session: pickCount(session), first, floor: pickCount(first) };
+      return { type, batch: encodeBatch({ type, ...numbers, commands: createCommand(prng) }) };
+    }
+    case "queries": {
+      const allowed = encodeQuery({ op: "get", key: PUBLIC.key });
+      const queries = encodeList([allowed, allowed].toSpliced(prng.below(3), 0, createQuery(prng)));
+      const consistency = prng.pick(["linearizable", "lease", "stale"] as const);
+      return { type, consistency, anywhere: true, minIndex: prng.chance(0.1) ? pickCount(0) : 0, queries };
+    }
+    case "poll":
+      return { type, id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) };
+    default:
+      return {
+        ...{ type, id: type === "end-poll" ? pickCount(1) : INTRUDER, packed: Uint8Array.of(FIRST_RAFT_KIND) },
+        ...{ secret: vary(prng, INTRUDER, ["", LONGEST_ID]), session: pickCount(session) },
+        ...{ after: 0, index: 0, offset: 0, to: null, isFull: true, machines: [], name: INTRUDER, version: null },
+        changes: [{ type: "remove", id: "n1" }],
+      } as NodeMessage;
+  }
 }
 
 /**
  * Returns a request to the leader's topics. Some requests subscribe to the calls that a process with actors receives,
  * or answer another user's call.
  */
-export function createTopicRequest(prng: Prng, { term, find }: Knowledge): TopicRequest {
-  const type = prng.pick(keysOf(TOPIC_REQUESTS));
+export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { term, find }: Knowledge): TopicRequest {
   const host = find(prng.pick(VICTIMS))?.owner ?? "";
   const aimed = { "subscribe-calls": host, answer: `${term}.${prng.below(10)}` }[type as string];
   const id = prng.pick([host, host, "message", "call", "answer", "broadcast", "members", "", LONGEST_ID]);
@@ -349,18 +356,32 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
   const victim = prng.pick(VICTIMS);
   const { lane, number } = knowledge.victimCall;
   const claims = [
-    { caller: victim, account: prng.pick([victim, null]), replyTo: `${knowledge.term}.1` },
+    { caller: victim, user: prng.pick([victim, null]), replyTo: `${knowledge.term}.1` },
     { name: victim, token: knowledge.find(victim)?.token },
     { lane: prng.chance(0.5) ? lane : lane.replace(/^\d+:user\/(10|2)/, ""), number, attempt: 2 },
     { kind: prng.pick(["cancel", "abort"]) },
     { place: [2, 1, `${lane}.${number}`], root: `${lane}.${number}` },
     { chain: ["a.1"] },
+    { args: encodeValue([createPollution(prng)]) },
     { timer: { name: victim, id: "a", failures: 0 } },
   ].filter(() => prng.chance(0.3));
   const method = prng.pick(["say", "say", "read", "fail", "reset", "reset", "constructor"]);
   const changes = Object.assign({ method, lane: `${prng.below(1e6)}` }, ...claims);
   const request = callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
   return prng.chance(0.3) ? { ...request, value: varyCall(prng, decodeValue(request.value) as CallMessage) } : request;
+}
+
+/** Returns a value that changes a prototype if a program merges it into an object. */
+function createPollution(prng: Prng): unknown {
+  const value: object = JSON.parse(prng.pick(['{"__proto__":{"a":1}}', '{"constructor":{"prototype":{"a":1}}}']));
+  return prng.pick([
+    value,
+    [value],
+    { value },
+    new Set([value]),
+    new Map(Object.entries(value)),
+    new Map([[value, 1]]),
+  ]);
 }
 
 /**

@@ -1,10 +1,10 @@
-/** The names that the adversary and its victims own in every machine, and the program that they use. */
+/** The names that the adversary and its victims own, and the program that they use. */
 
 import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import { BUILT_IN_MACHINES } from "../../../../features/machines.ts";
 import { defineChanges, defineMachine } from "../../../../machine/typed/definition.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
-import { KEY_VALUE_STORE, TOPICS } from "../../../../platform/security/rights.ts";
+import type { Allow } from "../../../../platform/security/rights.ts";
 import type { ReportViolation } from "../../invariants.ts";
 
 /**
@@ -15,16 +15,13 @@ export const SECRET = "SECRET!";
 /** The subjects of the tokens. Each subject is also the name that its token allows, and the name of its actor. */
 export const ADVERSARY = "user/1";
 export const VICTIMS = ["user/10", "user/2"];
-/** A key that the adversary is only allowed to read. */
-export const NEWS = "news";
-/** A queue and a topic to which the adversary is only allowed to write. It must not add jobs with a group. */
-export const INBOX = "inbox";
+/** The id of the secrets and tokens that can't write. Their messages also use this text wherever they need an id. */
+export const INTRUDER = "intruder";
+/** Every token allows each of these names for one purpose. For example, the topic "news" is confidential. */
+export const PUBLIC = { key: "news", topic: "lobby", subscribedActor: "user/stage", calledActor: "user/inbox" };
 
-/**
- * Returns true if the name is the adversary's own, or a key or lock within it. On purpose, this does not use the code
- * that checks rights.
- */
-export const isOwn = (name: string): boolean => /^user\/1(\/|(:(lock|semaphore|election))?(\0|$))/.test(name);
+/** Whether a name is the adversary's own. On purpose, this does not use the code that checks tokens. */
+export const isOwn = (name: string): boolean => /^user\/1(\/|$)/.test(name);
 
 export const isSecret = (value: unknown): boolean => typeof value === "string" && value.includes(SECRET);
 
@@ -32,27 +29,20 @@ interface Named {
   readonly name: string;
 }
 
-/**
- * A user-defined machine with access rules. `clear` and `all` take the caller's key, but touch the data of all users.
- * They declare no `access`, so a limited secret must not be able to call them.
- */
+/** A user-defined machine, which no token can use. */
 export const vault = defineMachine({
   name: "vault",
   version: 1,
   state: () => ({ values: new Map<string, string>() }),
   key: "name",
-  access: { put: "write", get: "read", changes: "read" },
   changes: defineChanges<string>({ maxCount: 20 }),
   commands: {
     put({ values }, { name, value }: Named & { readonly value: string }, context) {
       values.set(name, value);
       context.emit(value, name);
-      return context.caller;
     },
-    clear: ({ values }, _: Named) => values.clear(),
   },
   queries: {
-    get: ({ values }, { name }: Named, { caller }) => ({ value: values.get(name), caller }),
     all: ({ values }, _: Named) => [...values],
   },
 });
@@ -60,16 +50,23 @@ export const vault = defineMachine({
 export const MACHINES = [...BUILT_IN_MACHINES, vault];
 export const SPACES = ["", ...MACHINES.flatMap((one) => ("create" in one ? one.name : []))];
 
-/** Returns the `allow` of a user: all verbs but `host`, for its own names. */
-export function allowFor(subject: string) {
+export function allowFor(subject: string): Allow {
   const own = [subject, `${subject}/`];
   return {
-    ...Object.fromEntries(MACHINES.map(({ name }) => [name, own])),
-    [KEY_VALUE_STORE]: { read: [NEWS], write: own },
-    [TOPICS]: { read: own, write: [...own, INBOX] },
-    queues: { write: [...own, INBOX], group: own, take: own, manage: own },
+    keys: [...own, PUBLIC.key],
+    topics: [...own, PUBLIC.topic],
+    actors: { read: [...own, PUBLIC.subscribedActor], write: [...own, PUBLIC.calledActor] },
   };
 }
+
+/** Returns a value as JSON, including the content of its Maps and Sets. */
+const describe = (value: unknown): string =>
+  JSON.stringify(value, (_, part: unknown) => {
+    if (part instanceof Map) return [Object.fromEntries([...part].filter(([key]) => typeof key === "string")), ...part];
+    return part instanceof Set ? [...part] : typeof part === "bigint" ? `${part}` : part;
+  });
+
+const PROTOTYPE_KEYS = /"__proto__":|"constructor":\{"prototype":/;
 
 export const USER_TYPE = "user";
 export const idOf = (name: string): string => name.slice(`${USER_TYPE}/`.length);
@@ -81,22 +78,23 @@ export const idOf = (name: string): string => name.slice(`${USER_TYPE}/`.length)
 export function createUser(report: ReportViolation) {
   const check = ({ id, caller }: ActorContext, text: unknown): void => {
     const name = `${USER_TYPE}/${id}`;
-    if (isSecret(text) ? text === `${SECRET} ${caller}` : caller === ADVERSARY && isOwn(name)) return;
-    report("access-limited", `${name} runs a call with ${JSON.stringify(text)} for the caller ${caller}`);
+    const isAllowed = caller === ADVERSARY && (isOwn(name) || name === PUBLIC.calledActor);
+    if (isSecret(text) ? text === `${SECRET} ${caller}` : isAllowed && !PROTOTYPE_KEYS.test(describe(text))) return;
+    report("access-limited", `${name} runs a call with ${describe(text)} for the caller ${caller}`);
   };
   return defineActor({
     name: USER_TYPE,
-    state: () => ({ calls: 0, text: "" }),
+    state: () => ({ calls: 0 }),
     methods: {
       say(context, text: string) {
         check(context, text);
-        context.state = { calls: context.state.calls + 1, text };
+        context.state.calls++;
         context.broadcast(text);
         return text;
       },
       read(context, text: string) {
         check(context, text);
-        return context.state.text;
+        return context.state.calls;
       },
       fail(): void {
         throw invalidArgument(`The ${SECRET} database is down.`);

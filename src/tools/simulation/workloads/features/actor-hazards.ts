@@ -1,6 +1,6 @@
 /**
  * Actors that behave badly. Their methods crash their host (the process that runs them), still run after their slot has
- * moved, or never return. A user with a limited token also sends the same call twice.
+ * moved, or never return. A user with a token also sends the same call twice.
  */
 
 import type { LeaseHandle } from "../../../../client/lease.ts";

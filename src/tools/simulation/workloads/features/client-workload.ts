@@ -1,5 +1,5 @@
 /**
- * Programs that connect, hold a lock and close their client. In runs with secrets, each has a limited secret, which is
+ * Programs that connect, hold a lock and close their client. In runs with secrets, each has its own secret, which is
  * sometimes revoked.
  */
 
@@ -7,7 +7,7 @@ import type { Client } from "../../../../client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
-import { connectWith, hasSecrets } from "./tokens.ts";
+import { CLIENT_GRANT, connectWith, hasSecrets } from "./tokens.ts";
 
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
@@ -17,21 +17,25 @@ const MAX_CLOSE_MS = 200;
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
   let created = 0;
 
-  const checkForbidden = async ({ prng }: Worker, own: Client, id: string): Promise<void> => {
+  /** Checks that the real client passes `FORBIDDEN` on to the program, for a token or for a secret that only reads. */
+  const checkForbidden = async (worker: Worker, id: string): Promise<void> => {
+    const { prng } = worker;
+    const grant = prng.pick([{ right: "read", allow: "all" }, { allow: { keys: [""], topics: [""] } }] as const);
+    const own = connectWith(worker, { ...grant, id }, TIMEOUT_MS);
     const calls = {
       put: () => own.put("other", ""),
-      get: () => own.get("other"),
       tryLock: () => own.tryLock("other"),
       publish: () => own.publish("other", null),
-      instances: () => own.instances(id),
       revokeSecret: () => own.cluster.revokeSecret("other"),
     };
     const [name, call] = prng.pick(Object.entries<() => Promise<unknown>>(calls));
     try {
       await call();
-      report("access-limited", `${name} succeeds with a secret that does not allow it`);
+      report("access-limited", `${name} succeeds with the grant ${JSON.stringify(grant)}`);
     } catch (error) {
       if (!hasCode(error, "FORBIDDEN")) throw error;
+    } finally {
+      await own.close();
     }
   };
 
@@ -68,13 +72,12 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
 
   return {
     work: async (worker) => {
-      // The id ends with a slash, because a watch needs a token for a prefix.
       const id = `program ${++created}/`;
-      const own = connectWith(worker, { id, allow: { keys: [id], locks: [id], topics: [id] } }, TIMEOUT_MS);
+      const own = connectWith(worker, { ...CLIENT_GRANT, id }, TIMEOUT_MS);
       try {
         const hasSecret = hasSecrets(worker);
         await own.delete(id);
-        if (hasSecret) await checkForbidden(worker, own, id);
+        if (hasSecret) await checkForbidden(worker, id);
         await (hasSecret && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
       } finally {
         await own.close();

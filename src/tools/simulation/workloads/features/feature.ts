@@ -6,7 +6,7 @@ import { MAX_CLOCK_DRIFT } from "../../../../client/lease.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
-import type { Worker, WorkloadContext } from "../../workload.ts";
+import type { Worker, Workload, WorkloadContext } from "../../workload.ts";
 import type { LogObserver } from "./log-observer.ts";
 
 export interface FeatureContext extends WorkloadContext {
@@ -20,6 +20,8 @@ export interface FeatureWorkload {
   createMachines?(): readonly AnyMachine[];
   /** As `Workload.needsSecrets`. */
   readonly needsSecrets?: boolean;
+  /** As `Workload.limits`. */
+  readonly limits?: Workload["limits"];
   /** As `Workload.quotaOf`. */
   quotaOf?(node: string): number;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */

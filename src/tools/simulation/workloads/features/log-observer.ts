@@ -18,7 +18,7 @@ import {
   encodeCall,
 } from "../../../../transport/protocol/machine-calls.ts";
 import { type MachineSwitch, NO_VERSION } from "../../../../transport/protocol/machine-entries.ts";
-import { targetOf } from "../../../../transport/protocol/target.ts";
+import { describeCall } from "../../../../transport/protocol/target.ts";
 import { overrideMachine } from "../../checkers/observed-machine.ts";
 import type { WorkloadContext } from "../../workload.ts";
 import { TimerChecker } from "./timer-checker.ts";
@@ -42,9 +42,6 @@ export interface MachineReader {
 
 type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
 
-/** Called before a command. Returns a function to call after it, if any. */
-type AroundCommand = (command: Uint8Array, context: ApplyContext, machines: StateMachine) => (() => void) | null;
-
 const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
   BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
@@ -62,7 +59,6 @@ export class LogObserver {
   /** The newest command or timer that any replica has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
-  #around: AroundCommand | null = null;
   /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
   readonly #attached = new Set<string>();
 
@@ -99,11 +95,6 @@ export class LogObserver {
     this.#listeners.set(machine, [...(this.#listeners.get(machine) ?? []), listener]);
   }
 
-  /** Sets the function that can read the state before and after each command. */
-  aroundCommands(around: AroundCommand): void {
-    this.#around = around;
-  }
-
   /** Calls the listener for each change in the key space of a feature. */
   onKeys(name: string, listener: (change: KeyChange) => void): void {
     this.#spaces.push({ name, listener, next: 1 });
@@ -122,9 +113,7 @@ export class LogObserver {
       pin: (entry, context) => reportSwitch({ ...entry, type: "pin" }, context, machines.pin?.(entry, context)),
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
-        const after = this.#around?.(command, context, machines);
         const result = machines.apply(command, this.#observeTimers(context));
-        after?.();
         this.#reportCommand(machines, command, result);
         this.#reportKeys(machines);
         return result;
@@ -201,8 +190,8 @@ export class LogObserver {
   }
 
   #reportCommand(machines: StateMachine, command: Uint8Array, result: Uint8Array): void {
-    const { type, machine } = targetOf(command);
-    if (type !== "command" || !this.#listeners.has(machine)) return;
+    const { machine } = describeCall(command);
+    if (!this.#listeners.has(machine)) return;
     const decoded = decodeCallResult(result);
     // Skips a command that did not run, because its arguments might be invalid.
     if (decoded.type === "inactive" || (decoded.type === "rejected" && decoded.code === "BAD_CALL")) return;

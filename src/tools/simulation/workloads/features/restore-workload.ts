@@ -11,19 +11,18 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Environment, Network } from "../../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../../../server/index.ts";
-import { createClientSecurity, createNodeSecurity } from "../../cluster/secrets.ts";
+import { createClientSecurity, createNodeSecurity, createSecretWith } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
-import { abortAfter, type CreateFeatureWorkload, type FeatureContext, textOf } from "./feature.ts";
-import { createToken } from "./tokens.ts";
+import { abortAfter, type CreateFeatureWorkload, type FeatureContext } from "./feature.ts";
+import { CLIENT_GRANT } from "./tokens.ts";
 
 const FIRST_PORT = 20_000;
 const UNUSED_PORT = 19_999;
 const FOLDER = "/backups";
 const PATH = `${FOLDER}/1`;
 const KEY = "key";
-const ACCOUNT = "account of a user";
 const DISASTERS = 2;
 const TTL_MS = 1_500;
 const TIMEOUT_MS = 5_000;
@@ -92,11 +91,10 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
   const { network } = process.environment;
   let isHolderCutOff = false;
   const client = await cluster.connect();
-  const holder = await cluster.connect(createToken({ client }, { id: "holder", allow: { locks: ["lock"] } }), {
+  const holder = await cluster.connect(createSecretWith({ ...CLIENT_GRANT, id: "holder" }), {
     ...network,
     connect: (url, ...rest) => network.connect(isHolderCutOff ? getUrl(process.name, UNUSED_PORT) : url, ...rest),
   });
-  const user = await cluster.connect(createToken({ client }, { id: ACCOUNT, allow: { keys: ["own"] } }));
   /** The backups, by the value of the key in them. */
   const backups = new Map<string, Uint8Array>();
   let value = 0;
@@ -131,8 +129,6 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     // Starts without the machine `tickets`, so that the first backup lacks it.
     for (const id of ids) await cluster.start(id, {});
     await write();
-    await user.put("own", "");
-    await user.close();
     backups.set(`${value}`, await backUp(client));
     await cluster.stop();
     for (const id of ids) await cluster.start(id, PROGRAM);
@@ -163,10 +159,6 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
-        // Checks that stored bytes still count for the account (the user of a token) that wrote them. A restore ends
-        // all sessions, so the name of the account can be in a new backup only for that reason.
-        const hasCharge = left < DISASTERS || textOf(await backUp(client)).includes(ACCOUNT);
-        if (!hasCharge) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
       }
       await write();
       try {
@@ -183,7 +175,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
       await next.release();
     }
   } finally {
-    await Promise.all([client.close(), holder.close(), user.close()]);
+    await Promise.all([client.close(), holder.close()]);
     await cluster.stop();
   }
 }

@@ -3,7 +3,7 @@
 import type { Environment, Network } from "../../../../platform/runtime/environment.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type FeatureContext } from "./feature.ts";
-import { connectWith } from "./tokens.ts";
+import { CLIENT_GRANT, connectWith } from "./tokens.ts";
 
 const VISIBILITY_TIMEOUT_MS = 50;
 const DELAY_MS = 150;
@@ -34,7 +34,7 @@ export async function checkSlowWorker({ report }: FeatureContext, worker: Worker
   const queue = worker.client.queue(name);
   const id = await queue.push(null);
   const network = delayAnswers(worker.process.environment, () => DELAY_MS);
-  const client = connectWith(worker, { id: name, allow: { queues: { take: [name] } } }, undefined, network);
+  const client = connectWith(worker, { ...CLIENT_GRANT, id: name }, undefined, network);
   const options = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 1 + worker.prng.below(2) };
   const taken = await client
     .queue(name, options)
