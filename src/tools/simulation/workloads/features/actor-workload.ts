@@ -69,10 +69,8 @@ const LIST_CHANCE = 0.3;
 /** A client follows each of the first `MAX_FOLLOWED` actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
-/**
- * In runs with secrets, the share of callers with a limited secret. There are few subjects, so some callers share one.
- */
-const LIMITED_SHARE = 0.6;
+/** In runs with secrets, the share of callers with a token. There are few subjects, so some callers have the same. */
+const TOKEN_SHARE = 0.6;
 /** The share of runs with `Wallets`. Also the share of the operations in such a run that use them. */
 const WALLETS_SHARE = 0.4;
 /** The share of runs with `Hazards`. Also the share of the operations in such a run that use them. */
@@ -92,7 +90,7 @@ interface Member {
   readonly actors: Actors;
   readonly isHost: boolean;
   readonly host: HazardHost;
-  /** The client through which `actors` calls. It is the worker's client, or a client with a limited secret. */
+  /** The client through which `actors` calls. It is the worker's client, or a client with a token. */
   readonly client: Worker["client"];
 }
 
@@ -243,8 +241,8 @@ class ActorWorkload implements FeatureWorkload {
 
   #join(worker: Worker, isHost: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
     const { prng, process } = worker;
-    const isLimited = !isHost && hasSecrets(worker) && prng.chance(LIMITED_SHARE);
-    const client = isLimited
+    const hasToken = !isHost && hasSecrets(worker) && prng.chance(TOKEN_SHARE);
+    const client = hasToken
       ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } })
       : worker.client;
     const journal = this.#createJournal(worker, version);
@@ -385,20 +383,28 @@ class ActorWorkload implements FeatureWorkload {
     await Promise.allSettled([hanging, aborting]);
   }
 
-  /** Revokes a token while its calls wait. The calls that are still unsaved must never be saved. */
-  async #revoke(worker: Worker, { journal }: Member, count: number): Promise<void> {
+  /**
+   * Revokes a token while its calls wait. The calls that are still unsaved must never be saved. The member calls the
+   * same actor, so that a rejected save also contains the calls of another user.
+   */
+  async #revoke(worker: Worker, member: Member, count: number): Promise<void> {
     const { prng, client } = worker;
     const id = `revoked caller ${++this.#created}`;
     const user = connectWith(worker, { id, subject: prng.pick(SUBJECTS), allow: { actors: NAMES } });
-    try {
-      const actor = user.actor(journal, prng.pick(this.#ids), { timeoutMs: Math.max(...TIMEOUTS_MS) });
+    const actorId = prng.pick(this.#ids);
+    const callAsMember = async (): Promise<void> => {
+      for (let i = 0; i < count; i++) if (!(await this.#call(worker, member, actorId))) return;
+    };
+    const callAndRevoke = async (): Promise<void> => {
+      const actor = user.actor(member.journal, actorId, { timeoutMs: Math.max(...TIMEOUTS_MS) });
       const calls = Array.from({ length: count }, () => `${++this.#created}`);
       await Promise.race(calls.map((call) => actor.add(call, prng.pick(ITEM_DELAYS_MS)).catch(() => {})));
       await client.cluster.revokeSecret(id);
       for (const call of calls) if (this.#log.findCall(call) === null) this.#revoked.add(call);
-    } finally {
-      await user.close();
-    }
+    };
+    const results = await Promise.allSettled([callAsMember(), callAndRevoke()]);
+    await user.close();
+    for (const result of results) if (result.status === "rejected") throw result.reason;
   }
 
   #checkEntry(call: string, entry: Entry): void {

@@ -9,7 +9,10 @@ import { defineMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { createFullActorWorkload } from "./full-actor-workload.ts";
 
+/** The share of runs that fill the quota with actors instead. */
+const FULL_ACTOR_CHANCE = 0.25;
 /** Large enough that the 9 % which a flooded queue leaves hold another queue, and the sessions that open later. */
 const QUOTAS_BYTES = [156, 157, 158, 159, 160].map((kib) => kib * 1024);
 const FLOOD_BATCH = 5;
@@ -53,7 +56,10 @@ const NAMES: readonly Name[] = [
   queueName("other"),
 ];
 
-export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count }) => {
+export const createQuotaWorkload: CreateFeatureWorkload = (context) =>
+  context.prng.chance(FULL_ACTOR_CHANCE) ? createFullActorWorkload(context) : createFloodWorkload(context);
+
+const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => {
   const flooder = prng.pick(NAMES.slice(0, -1));
   /**
    * True if a rate limiter is flooded in place of `flooder`. If both were flooded, the sessions of crashed clients
