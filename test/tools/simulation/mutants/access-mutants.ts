@@ -42,6 +42,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       { file: "platform/security/secret-authenticator.ts", find: "identity.expiresAt <= timeMs()", replace: "false" },
+      { file: "transport/link/link.ts", find: "expiresAt - clock.timeMs()", replace: "Infinity" },
     ],
   },
   {
@@ -401,6 +402,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     name: "snapshot-without-lease-holders",
     rule: "Snapshots contain the secrets that hold leases.",
     ...RESTARTS,
+    profile: "adversarial",
     edits: [{ file: "machine/leases.ts", find: "this.#holders.clone()", replace: "emptyTree()" }],
   },
   {

@@ -49,7 +49,7 @@ const TOKEN = tokenRole("write");
 const READERS = [tokenRole("read"), READER];
 /** Small enough that a flood would take all connections and watches of a node, if tokens had no limits. */
 const LIMITS = { maxConnections: 128, maxWatches: 128 };
-const FLOOD_WATCHES = 4;
+const WATCH_IDS = [1, 2, 3, 4, 5, 6];
 /** The share of runs that end with a flood, whose many handshakes take much processor time. */
 const FLOOD_CHANCE = 0.4;
 const FLOOD_MS = 60_000;
@@ -195,6 +195,8 @@ class AdversaryWorkload implements FeatureWorkload {
     const isOneUser = worker.prng.chance(0.5);
     const { revision } = await worker.client.put(PUBLIC.key, "");
     const query = encodeQuery({ op: "changes", prefix: `${ADVERSARY}/`, fromRevision: revision + 1, limit: 1 });
+    const watch = (from: Adversary, waitMs: number) =>
+      Promise.all(WATCH_IDS.map((id) => from.ask({ type: "poll", id, waitMs, query }, { timeoutMs: 2 * waitMs })));
     const flooders = Array.from(
       { length: LIMITS.maxConnections },
       (_, i) => new Adversary(worker, tokenRole("read", `flooder ${isOneUser ? 0 : i}`), report),
@@ -202,11 +204,14 @@ class AdversaryWorkload implements FeatureWorkload {
     await Promise.all(
       flooders.map(async (flooder) => {
         if (typeof (await flooder.ask({ type: "members" })) === "string") return flooder.close();
-        for (let id = 0; id < FLOOD_WATCHES; id++) {
-          void flooder.ask({ type: "poll", id, waitMs: FLOOD_MS, query }, { timeoutMs: FLOOD_MS });
-        }
+        void watch(flooder, FLOOD_MS);
       }),
     );
+    // The real client would hide a lack of watches, because it moves on to another node.
+    const watcher = new Adversary(worker, isOneUser ? TOKEN : READER, report);
+    if ((await watch(watcher, WAIT_MS)).includes("BUSY"))
+      report("floods-contained", `${watcher.role.name} can't watch`);
+    await watcher.close();
     const victim = this.#createVictim(worker, "user/3", isOneUser, LAST_WAIT_MS);
     try {
       for (const operation of OPERATIONS) await operation(victim);

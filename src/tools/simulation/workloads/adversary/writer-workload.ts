@@ -13,7 +13,7 @@ import { createAllCommands, createCommand, createNodeMessage, type Knowledge } f
 import { INTRUDER, vault } from "./names.ts";
 import { writerRole } from "./roles.ts";
 
-const WRITER = writerRole("writer");
+const WRITER = "writer";
 const NO_KNOWLEDGE: Knowledge = { term: 1, sinceMs: 0, victimCall: { lane: "", number: 1 }, find: () => undefined };
 /** Long enough that the lease never expires during a check. */
 const HELD_TTL_MS = 24 * 60 * 60 * 1_000;
@@ -60,7 +60,7 @@ export const createWriterWorkload: CreateFeatureWorkload = ({ report, timeline }
     needsSecrets: true,
     work: async (worker) => {
       const { prng } = worker;
-      const adversary = adversaries.get(worker) ?? new Adversary(worker, WRITER, report);
+      const adversary = adversaries.get(worker) ?? new Adversary(worker, writerRole(WRITER), report);
       adversaries.set(worker, adversary);
       const choice = prng.next();
       if (choice < 0.2) await adversary.attack(NO_KNOWLEDGE);
@@ -71,7 +71,9 @@ export const createWriterWorkload: CreateFeatureWorkload = ({ report, timeline }
       else await adversary.submit(createCommand(prng), { isDamaged: prng.chance(0.2) });
     },
     finish: async (worker) => {
-      const adversary = new Adversary(worker, WRITER, report);
+      // Replicas that have read a snapshot must end the same sessions and leases as the other replicas.
+      await worker.client.cluster.revokeSecret(WRITER);
+      const adversary = new Adversary(worker, writerRole("last"), report);
       await checkRevocation(worker, adversary);
       for (const batch of ["x", "y"].flatMap((key) => createAllCommands(worker.prng, key)))
         await adversary.submit(batch);
