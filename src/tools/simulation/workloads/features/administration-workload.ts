@@ -40,8 +40,9 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
   /** Reads what the machines hold, as the interactive prompt of the command line does. */
   const listMachines = async ({ client }: Worker): Promise<void> => {
     for (const machine of await client.machines()) {
-      if (!["locks", "queues", "schedules"].includes(machine.name)) continue;
-      await client.queryMachine(machine, "list", { [machine.key ?? "name"]: "", after: "", limit: MAX_PAGE_SIZE });
+      const page = { [machine.key ?? "name"]: "", after: "", limit: MAX_PAGE_SIZE };
+      if (machine.name === "locks") await client.queryMachine(machine, "owners", { ...page, count: 1 });
+      else if (["queues", "schedules"].includes(machine.name)) await client.queryMachine(machine, "list", page);
     }
   };
 
