@@ -61,7 +61,7 @@ export class QueueLog implements GrantLog {
       if (event.id.startsWith(start)) {
         const id = event.id.slice(start.length);
         this.#endGrant(id);
-        const { job } = machine.query("anyJob", { queue: this.#queue, id }) as JobAnswer;
+        const { job } = machine.query("job", { queue: this.#queue, id }) as JobAnswer;
         if (job?.state === "failed") this.#complete(id, "failed");
       }
     }

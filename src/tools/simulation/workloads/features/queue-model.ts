@@ -290,4 +290,4 @@ export class QueueModel {
 }
 
 const findJob = (machine: MachineReader, { queue, id }: OfJob): JobAnswer["job"] =>
-  (machine.query("anyJob", { queue, id }) as JobAnswer).job;
+  (machine.query("job", { queue, id }) as JobAnswer).job;

@@ -45,7 +45,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     if (event.type !== "command" || event.name !== "nack" || event.result.type !== "done") return;
     const { queue, id, token } = event.args as Report;
     if (queue !== QUEUE || started.get(token) !== OPTIONS.maxAttempts) return;
-    const { job } = machine.query("anyJob", { queue, id }) as JobAnswer;
+    const { job } = machine.query("job", { queue, id }) as JobAnswer;
     if (job !== null && job.attemptsMade < OPTIONS.maxAttempts) regained.add(id);
   });
   let lastWorker: QueueWorker | null = null;
