@@ -3,9 +3,9 @@
  * `directory`, and not the virtual actors of `features/actors`.
  */
 
-import type { ConclaveError } from "../../platform/errors.ts";
 import type { Identity, Token } from "../../platform/security/rights.ts";
 import type { Hello } from "../link/index.ts";
+import type { Answer } from "./answer.ts";
 import type { Protocol } from "./protocol.ts";
 import type { TokenUsage } from "./token-usage.ts";
 
@@ -50,12 +50,6 @@ export interface Peer {
   send(encoded: Uint8Array): boolean;
   /** An actor in that process, reached over this link only. */
   ref<M, A>(name: string, protocol: Protocol<M, A>): ActorRef<M, A>;
-}
-
-/** Answers an `ask`. Only the first call has an effect. */
-export interface Answer<A> {
-  ok(answer: A): void;
-  fail(error: ConclaveError): void;
 }
 
 export interface Sender {

@@ -1,6 +1,7 @@
 /** Actors: named mailboxes that are reached the same way in this process and in others. */
 
 export type * from "./actor.ts";
+export type { Answer } from "./answer.ts";
 export type { ListenAt } from "./links.ts";
 export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";

@@ -12,7 +12,8 @@ import {
   type Link,
   TrafficClass,
 } from "../link/index.ts";
-import type { ActorRef, Answer, AskOptions, Peer } from "./actor.ts";
+import type { ActorRef, AskOptions, Peer } from "./actor.ts";
+import type { Answer } from "./answer.ts";
 import { type Asks, unreachable } from "./asks.ts";
 import { type Envelope, encodeError, type Protocol, writeEnvelope } from "./protocol.ts";
 import type { TokenUsage } from "./token-usage.ts";

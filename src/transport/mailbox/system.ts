@@ -19,7 +19,8 @@ import {
   PROTOCOL_VERSIONS,
   type RedialDelays,
 } from "../link/index.ts";
-import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender, TokenAccess } from "./actor.ts";
+import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Sender, TokenAccess } from "./actor.ts";
+import type { Answer } from "./answer.ts";
 import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { type LinkEvent, Links, type ListenAt } from "./links.ts";

@@ -11,7 +11,7 @@ import {
   TokenRate,
 } from "../../platform/security/token-limits.ts";
 import type { Link, LinkUsage } from "../link/index.ts";
-import type { Answer } from "./actor.ts";
+import type { Answer } from "./answer.ts";
 
 /** The estimated time to handle a request, in addition to the time that is measured. */
 const HANDLING_MS = 0.01;
