@@ -25,7 +25,7 @@ const ORDER = [
 
 /** The packages that the files may import, by the beginning of their paths. */
 const PACKAGES: Readonly<Record<string, readonly string[]>> = {
-  "platform/runtime/": ["nanoid", "sorted-btree", "ws", "node:*"],
+  "platform/runtime/": ["nanoid", "sorted-btree", "#ws", "node:*"],
   "platform/codec/sha256.ts": ["@noble/hashes/sha2.js", "@noble/hashes/utils.js"],
   "platform/config/": ["valibot", "@valibot/to-json-schema", "node:*"],
   "platform/security/": ["valibot", "node:*"],
@@ -184,7 +184,7 @@ test("the client runs in a browser: it imports neither node: modules nor server 
   assert.ok(closure.size > 20, "indirect imports are found");
   for (const [file, from] of closure) {
     assert.not(file.startsWith("node:"), `${from} imports ${file}`);
-    assert.is.not(file, "ws", `${from} imports ws`);
+    assert.is.not(file, "#ws", `${from} imports ws`);
     assert.not(isIn(file, ["raft/", "storage/", "server/", "tools/", "platform/config/"]), `${from} -> ${file}`);
   }
 });

@@ -73,13 +73,14 @@ async function writeModules(): Promise<void> {
   const options = {
     ...COMMON,
     platform: "node",
-    external,
+    external: [...external, "#ws"],
     preserveEntrySignatures: "allow-extension",
     plugins,
   } satisfies BuildOptions;
   // The output omits doc comments, because the type declarations have them.
   const output = () => ({
     chunkFileNames: "chunks/[name].js",
+    paths: { "#ws": "./ws.js" },
     minifyInternalExports: false,
     comments: { jsdoc: false },
     postBanner: ({ moduleIds }: RenderedChunk) =>
@@ -101,7 +102,7 @@ async function writeModules(): Promise<void> {
       "chunks/conclave-postgres-thread": "./src/adapters/postgres/conclave-postgres-thread.ts",
       "chunks/conclave-job": "./src/features/queue/threads/conclave-job.ts",
     },
-    output: { ...output(), dir: "dist", paths: { ws: "#ws" } },
+    output: { ...output(), dir: "dist" },
   });
   // Jest, and Node before 20.19, cannot `require` ES modules. Jest cannot `import()` either.
   await build({
@@ -121,10 +122,10 @@ async function writeModules(): Promise<void> {
 }
 
 /**
- * Writes a copy of `ws` as an ES module, to which `#ws` in package.json refers. The original calls `require`, which
- * does not exist in an ESM bundle of esbuild. On Bun, `#ws` refers to the name `ws`, because Bun has its own version.
+ * Writes the copy of `ws` that the package imports. The original calls `require`, which does not exist in an ESM bundle
+ * of esbuild. Bun would also replace the original by its own version, which lacks the limits that a node relies on.
  */
-async function writeWebSockets(): Promise<void> {
+async function writeWebSockets(file: string, format: "esm" | "cjs"): Promise<void> {
   // Leaves out the optional native add-ons of `ws`, which bundlers can't find. Deno then also needs no permission to
   // read these environment variables.
   const define = { "process.env.WS_NO_BUFFER_UTIL": "true", "process.env.WS_NO_UTF_8_VALIDATE": "true" };
@@ -135,7 +136,9 @@ async function writeWebSockets(): Promise<void> {
     input: "./node_modules/ws/wrapper.mjs",
     plugins: [esmExternalRequirePlugin({ external: builtinModules.filter((name) => name !== "http") }), plainHttp],
     output: {
-      file: "dist/ws.js",
+      file,
+      format,
+      exports: "named",
       paths: (name) => `node:${name}`,
       comments: { jsdoc: false },
       postBanner: licenceOf("ws"),
@@ -179,5 +182,10 @@ function write(file: string, text: string): void {
 }
 
 rmSync("dist", { recursive: true, force: true });
-await Promise.all([writeModules(), writeWebSockets(), writeTypes()]);
+await Promise.all([
+  writeModules(),
+  writeWebSockets("dist/chunks/ws.js", "esm"),
+  writeWebSockets("dist/require/chunks/ws.js", "cjs"),
+  writeTypes(),
+]);
 for (const [source, target] of Object.entries(COPIED)) cpSync(source, `dist/${target}`, { recursive: true });

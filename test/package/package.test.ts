@@ -104,7 +104,7 @@ if (SKIP_REASON !== null) {
     const { package: folder } = await installed;
     const { dependencies, peerDependencies } = manifestOf(folder);
     // An ESM bundle of the original `ws` does not run.
-    const packages = Object.keys(dependencies).map((name) => (name === "ws" ? "#ws" : name));
+    const packages = Object.keys(dependencies).filter((name) => name !== "ws");
     let imports = 0;
     for (const file of filesIn(folder).filter((name) => /\.(js|d\.ts)$/.test(name))) {
       const text = readFileSync(path.join(folder, file), "utf8").replaceAll(COMMENT_LINE, "");

@@ -2,7 +2,7 @@
 
 import type { ClientRequest } from "node:http";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
-import { WebSocket } from "ws";
+import { WebSocket } from "#ws";
 import { LOOPBACK } from "../security/admission.ts";
 import { CERTIFICATE_NAME, type Encryption } from "../security/encryption.ts";
 import type { Security } from "../security/security.ts";

@@ -6,7 +6,7 @@ import { createServer, type Server } from "node:http";
 import type { AddressInfo, Server as NetServer, Socket as NetSocket } from "node:net";
 import type { Duplex } from "node:stream";
 import { TLSSocket } from "node:tls";
-import { type WebSocket, WebSocketServer } from "ws";
+import { type WebSocket, WebSocketServer } from "#ws";
 import { ConclaveError } from "../errors.ts";
 import { admit } from "../security/admission.ts";
 import { mayHaveSecret, REDACTED } from "../security/redact.ts";

@@ -1,6 +1,6 @@
 /** The sockets of the package `ws` as `Socket`. */
 
-import { type RawData, WebSocket } from "ws";
+import { type RawData, WebSocket } from "#ws";
 import { standardClock } from "./clock.ts";
 import { shortened } from "./close-reason.ts";
 import type { Socket, SocketHandlers, Timer } from "./environment.ts";

@@ -486,25 +486,22 @@ listening("invalid frames for a connection without handlers do not end the proce
   assert.equal(errors, []);
 });
 
-const HANDSHAKE_LIMIT =
-  "a connection that sends too much during its handshake is closed, even if messages may be larger";
-
-async function limitsHandshake(): Promise<void> {
-  const server = await serve({ maxMessageBytes: 1_000_000, maxHandshakeBytes: 2_000 });
-  const [unknown, accepted] = [connect(ws, server.url, 1_000_000), connect(ws, server.url, 1_000_000)];
-  const [atUnknown, atAccepted] = await server.accepted.first(2);
-  for (const { events } of [unknown, accepted]) await events.when("the opening");
-  unknown.socket.send(new Uint8Array(900_000));
-  assert.is((await closed(unknown)).code, 1009);
-  assert.equal(atUnknown && typesOf(atUnknown).filter((type) => type === "message"), []);
-  atAccepted?.socket.endHandshake();
-  accepted.socket.send(new Uint8Array(900_000));
-  assert.is((await message(atAccepted ?? accepted)).byteLength, 900_000);
-  await server.listener.close();
-}
-
-if (runtime === "bun") listening.skip(HANDSHAKE_LIMIT, "its WebSocket server does not show received bytes");
-else listening(HANDSHAKE_LIMIT, limitsHandshake);
+listening(
+  "a connection that sends too much during its handshake is closed, even if messages may be larger",
+  async () => {
+    const server = await serve({ maxMessageBytes: 1_000_000, maxHandshakeBytes: 2_000 });
+    const [unknown, accepted] = [connect(ws, server.url, 1_000_000), connect(ws, server.url, 1_000_000)];
+    const [atUnknown, atAccepted] = await server.accepted.first(2);
+    for (const { events } of [unknown, accepted]) await events.when("the opening");
+    unknown.socket.send(new Uint8Array(900_000));
+    assert.is((await closed(unknown)).code, 1009);
+    assert.equal(atUnknown && typesOf(atUnknown).filter((type) => type === "message"), []);
+    atAccepted?.socket.endHandshake();
+    accepted.socket.send(new Uint8Array(900_000));
+    assert.is((await message(atAccepted ?? accepted)).byteLength, 900_000);
+    await server.listener.close();
+  },
+);
 
 listening("a request path with 200,000 slashes is handled in linear time", async () => {
   const http = createServer();
