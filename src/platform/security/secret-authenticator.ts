@@ -31,6 +31,9 @@ export interface SecretAuthenticatorOptions {
 /** This encoding gives all signatures the same length. */
 const SIGNATURE = { dsaEncoding: "ieee-p1363" } as const;
 
+/** The limit for unfinished calls of `authenticate`. A call keeps its memory even after its connection has closed. */
+const MAX_OPEN_CHECKS = 500;
+
 const offerSchema = v.object({
   nonce: v.string(),
   /** The ids of the cluster secrets that the dialer accepts. */
@@ -51,6 +54,7 @@ const proofSchema = v.union([
 
 export class SecretAuthenticator implements Authenticator, Verifier {
   readonly #options: SecretAuthenticatorOptions;
+  #openChecks = 0;
 
   constructor(options: SecretAuthenticatorOptions) {
     this.#options = options;
@@ -145,11 +149,14 @@ export class SecretAuthenticator implements Authenticator, Verifier {
    */
   async #authenticate(token: string): Promise<Grant | null> {
     try {
+      if (++this.#openChecks > MAX_OPEN_CHECKS) throw new Error(`${MAX_OPEN_CHECKS} earlier calls have not returned.`);
       const grant = (await this.#options.authenticate?.(token)) ?? null;
       return grant === null ? null : checkGrant(grant);
     } catch (cause) {
       warn("authenticate-failed", `\`authenticate\` has failed: ${messageOf(cause)}`);
       throw new Error("the token can't be checked", { cause });
+    } finally {
+      this.#openChecks--;
     }
   }
 }
