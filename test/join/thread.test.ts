@@ -136,7 +136,7 @@ test("a crash of the thread stops the node, frees its port and data directory, a
   const options = await createOptions();
   let crash = (): void => {};
   onNextWorker((worker) => {
-    crash = () => worker.postMessage("not a call");
+    crash = () => worker.postMessage(null);
   });
   await using node = await join({ ...options, onEvent: () => {} });
   await node.client.put("a", "1", LONG);

@@ -8,6 +8,7 @@ import { type Credentials, checkToken, TokenAuthenticator } from "../security/to
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
 import { network } from "./network.ts";
+import { ownFields } from "./own-fields.ts";
 import { PROCESS_NAME } from "./process-name.ts";
 
 export { startJobThread } from "./thread/job-thread.ts";
@@ -16,7 +17,7 @@ interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls"
 
 /** @throws ConclaveError `SECRET_INVALID`, `INVALID_ARGUMENT`, and the errors of `accessToken` */
 export async function createClientEnvironment(options: ClientSecurityOptions): Promise<ClientEnvironment> {
-  const security = await securityOf(options);
+  const security = await securityOf(ownFields(options));
   return { clock: standardClock, random: standardRandom, network, security, processName: PROCESS_NAME };
 }
 

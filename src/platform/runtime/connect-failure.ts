@@ -2,6 +2,7 @@
 
 import { REJECTION_CODES } from "../security/security.ts";
 import { NOTHING_LISTENS } from "./environment.ts";
+import { NO_CERTIFICATE } from "./tls-upgrade.ts";
 
 /** Matches errors of a TLS client whose server has answered in plain text. */
 const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
@@ -40,6 +41,12 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
     const reason =
       "it requires TLS and a secret. Set CONCLAVE_SECRET, or the option `secret`; with `accessToken`, write wss://";
     return { closeCode: REJECTION_CODES.SECRET_REQUIRED, reason };
+  }
+  if (expectsNode && text.includes(`Unexpected server response: ${NO_CERTIFICATE}`)) {
+    return {
+      closeCode: REJECTION_CODES.WRONG_SECRET,
+      reason: "it has no secret. Start it with the secret of the cluster",
+    };
   }
   if (expectsNode && IS_OF_OTHER_CLUSTER.test(text)) {
     return { closeCode: REJECTION_CODES.WRONG_SECRET, reason: "it has the secret of another cluster" };

@@ -9,6 +9,8 @@ import type { Security } from "../security/security.ts";
 import { TokenAuthenticator } from "../security/token-authenticator.ts";
 import { connectFailure, isUntrusted, mayBePlainText } from "./connect-failure.ts";
 import type { Socket, SocketHandlers, SocketOptions } from "./environment.ts";
+import { ownFields, TLS_DEFAULTS } from "./own-fields.ts";
+import { requestTls } from "./tls-upgrade.ts";
 import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
 /**
@@ -25,39 +27,44 @@ const leaveMaskAtZero = (): void => {};
 
 /**
  * How a connection is encrypted: with the certificates of the cluster, with those that the runtime trusts, or not at
- * all.
+ * all. `upgrade` is like `cluster`, but TLS begins after an HTTP request (`tls-upgrade.ts`).
  */
-type Protection = "cluster" | "public" | "none";
+type Protection = "cluster" | "upgrade" | "public" | "none";
+
+const expectsNode = (protection: Protection): boolean => protection === "cluster" || protection === "upgrade";
 
 /** Returns the kinds of encryption to try, one after the other. */
-function protectionsOf(url: string, security: Partial<Security>): readonly Protection[] {
-  const { authenticator, encryption, isInsecure = false } = security;
+function protectionsOf(url: string, security: Security | undefined): readonly Protection[] {
+  const encryption = security?.encryption;
   // A token needs TLS, because anyone who reads a token can use it.
-  const sendsToken = authenticator instanceof TokenAuthenticator;
+  const sendsToken = security?.authenticator instanceof TokenAuthenticator;
   const { protocol, hostname } = new URL(url);
   const isSecure = protocol === "wss:";
-  if (encryption === undefined) {
+  if (!encryption) {
     if (!isSecure && (!sendsToken || LOOPBACK.test(hostname))) return ["none"];
-    return !isSecure && isInsecure ? ["public", "none"] : ["public"];
+    return !isSecure && security?.isInsecure ? ["public", "none"] : ["public"];
   }
   // With mutual TLS, trust only the configured authorities, because the certificate might be the only proof that the
   // other side is a node.
   if (encryption.requestsCertificates) return ["cluster"];
   // A node that shares its program's HTTP server has the certificate of that server, or none, so try those cases too.
   if (isSecure) return ["cluster", "public"];
-  return encryption.allowsPlainText || LOOPBACK.test(hostname) ? ["cluster", "none"] : ["cluster"];
+  if (encryption.allowsPlainText) return ["cluster", "none"];
+  // Even loopback needs TLS, because another user of this host can listen on the port while the node is down.
+  return LOOPBACK.test(hostname) ? ["cluster", "upgrade"] : ["cluster"];
 }
 
 /** Whether this kind of encryption might succeed after another one has failed with the error. */
 const canHelp = (protection: Protection, error: Error): boolean =>
-  protection === "none" ? mayBePlainText(error) : isUntrusted(error);
+  protection === "public" ? isUntrusted(error) : mayBePlainText(error);
 
 export function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
-  const { security, maxMessageBytes } = options;
+  const { security, maxMessageBytes } = ownFields(options);
   const encryption = security?.encryption;
-  const left = [...protectionsOf(url, security ?? {})];
+  const left = [...protectionsOf(url, security)];
   let certificate: string | undefined;
   let current: Socket;
+  let cancelUpgrade = (): void => {};
 
   const finishRequest = (request: ClientRequest): void => {
     request.once("socket", (socket) => socket.once("connect", () => handlers.onConnect?.()));
@@ -68,8 +75,13 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     const tls = protection === "none" ? {} : tlsOptions(protection, encryption, (seen) => (certificate = seen));
     const address = protection === "none" ? url : url.replace(/^ws:/, "wss:");
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
-    // Bun reads TLS options from `tls`.
-    const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, tls, maxPayload: maxMessageBytes };
+    const upgrade = (_options: unknown, done: Parameters<typeof requestTls>[2]): void => {
+      const request = requestTls(url, tls, done);
+      cancelUpgrade = () => void request.destroy();
+    };
+    // The types of `ws` lack the form of `createConnection` that has a callback.
+    const route: object = { agent: undefined, createConnection: protection === "upgrade" ? upgrade : undefined };
+    const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, ...route, maxPayload: maxMessageBytes };
     const socket = new WebSocket(address, { ...settings, finishRequest });
     let hasOpened = false;
     let failure: Error | undefined;
@@ -77,12 +89,13 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     let rejectionCode: number | undefined;
     const explain = (error: Error): string => {
       if (hasOpened) return error.message;
-      const attempt = { url: address, expectsNode: protection === "cluster", isFallback };
+      const attempt = { url: address, expectsNode: expectsNode(protection), isFallback };
       const { closeCode, reason } = connectFailure(error, attempt);
       rejectionCode = closeCode;
       return reason;
     };
     const onClose = (code: number, reason: string): void => {
+      cancelUpgrade();
       const next = left.shift();
       if (hasOpened || next === undefined || failure === undefined || !canHelp(next, failure)) {
         // Fetch a new token, because the current token might name no certificate authority, or an authority that has
@@ -103,6 +116,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
   open(left.shift() ?? "none", false);
 
   return {
+    isTrusted: false,
     send: (message) => current.send(message),
     get bufferedBytes() {
       return current.bufferedBytes;
@@ -128,15 +142,15 @@ function tlsOptions(
   onCertificate: (fingerprint: string) => void,
 ) {
   return {
-    // Otherwise NODE_TLS_REJECT_UNAUTHORIZED could turn the check off, and any server would get the token.
-    rejectUnauthorized: true,
-    ...(protection === "cluster" ? { ca: [...(encryption?.authorities ?? [])] } : {}),
+    ...TLS_DEFAULTS,
+    ...(expectsNode(protection) ? { ca: [...(encryption?.authorities ?? [])] } : {}),
     ...encryption?.clientCertificate,
-    checkServerIdentity: (host: string, certificate: PeerCertificate): Error | undefined => {
+    checkServerIdentity: (host: string, seen: PeerCertificate): Error | undefined => {
+      const certificate = ownFields(seen);
       onCertificate(certificate.fingerprint256);
       // Skip the check of the host name for nodes, because their certificate already proves that they belong to the
       // cluster.
-      const isNode = protection === "cluster" && certificate.subjectaltname === `DNS:${CERTIFICATE_NAME}`;
+      const isNode = expectsNode(protection) && certificate.subjectaltname === `DNS:${CERTIFICATE_NAME}`;
       return isNode ? undefined : checkServerIdentity(host, certificate);
     },
   };

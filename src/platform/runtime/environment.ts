@@ -153,7 +153,7 @@ export interface ListenOptions extends SocketOptions {
   readonly maxConnections: number;
   /** A connection that sends more than this before `endHandshake` is called is closed. Default: unlimited. */
   readonly maxHandshakeBytes?: number;
-  /** The time limit for a connection's upgrade to a WebSocket. A slower connection is broken. Default: 10,000 ms. */
+  /** The time limit for a request, and then for its response. A slower connection is broken. Default: 10,000 ms. */
   readonly upgradeTimeoutMs?: number;
   /** The URL of the process begins with wss://, so it must be reached over TLS. */
   readonly isSecure?: boolean;

@@ -10,6 +10,7 @@ import { TLSSocket, Server as TlsServer } from "node:tls";
 import { ConclaveError } from "../errors.ts";
 import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../security/admission.ts";
 import type { Security } from "../security/security.ts";
+import { headerOf } from "./requests.ts";
 
 /**
  * Headers that reveal a proxy. A proxy on the same host connects over the loopback interface, but on behalf of any
@@ -24,14 +25,22 @@ const FORWARDING_HEADERS = [
   "via",
 ];
 
-export function channelOf({ socket, headers }: IncomingMessage): Channel {
-  const address = socket.remoteAddress ? normalAddress(socket.remoteAddress) : null;
+export function channelOf(request: IncomingMessage): Channel {
+  const { socket } = request;
+  const address = addressOf(socket);
   return {
     address,
     isLoopback: address !== null && LOOPBACK.test(address),
-    isForwarded: FORWARDING_HEADERS.some((name) => name in headers),
+    isForwarded: FORWARDING_HEADERS.some((name) => headerOf(request, name) !== null),
     tls: tlsOf(socket),
+    isTrusted: false,
   };
+}
+
+/** Checks the own end first, because `remoteAddress` of a Unix socket is the field `address` of an empty object. */
+function addressOf(socket: Socket): string | null {
+  const isTcp = Object.hasOwn(socket.address() ?? {}, "address");
+  return isTcp && socket.remoteAddress ? normalAddress(socket.remoteAddress) : null;
 }
 
 /**
@@ -39,8 +48,9 @@ export function channelOf({ socket, headers }: IncomingMessage): Channel {
  * certificate, because on Deno a socket without one can be `authorized`.
  */
 function tlsOf(socket: Socket): Channel["tls"] {
-  if (!("encrypted" in socket && socket.encrypted === true)) return "none";
-  return socket instanceof TLSSocket && socket.authorized && socket.getPeerCertificate()?.raw ? "mutual" : "server";
+  if (Object.getOwnPropertyDescriptor(socket, "encrypted")?.value !== true) return "none";
+  const isAuthorized = socket instanceof TLSSocket && Object.hasOwn(socket, "authorized") && socket.authorized;
+  return isAuthorized && Object.hasOwn(socket.getPeerCertificate() ?? {}, "raw") ? "mutual" : "server";
 }
 
 /** On Bun, an HTTPS server is not a `tls.Server`. */
@@ -53,16 +63,16 @@ export const usesTls = (server: Server): boolean => server instanceof TlsServer 
  * @param host the address on which the server listens, or the path of its Unix socket
  */
 export function findExposure(host: string, hasTls: boolean, security: Security | undefined): ConclaveError | null {
-  const { verifier, allowsNoSecret = false, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
-  if (security !== undefined && verifier === undefined && !allowsNoSecret) {
+  if (security !== undefined && !security.verifier && !security.allowsNoSecret) {
     return new ConclaveError("LISTEN_FAILED", NEEDS_CLUSTER_SECRET);
   }
   if (LOOPBACK.test(host)) return null;
   if (isLocalOnly(security)) {
     const risk = `Other hosts can reach ${host}, and without a secret they could read and change everything.`;
-    return new ConclaveError("SECRET_REQUIRED", `${risk} ${verifier === undefined ? SET_SECRET : REMOVE_NONE}`);
+    return new ConclaveError("SECRET_REQUIRED", `${risk} ${security?.verifier ? REMOVE_NONE : SET_SECRET}`);
   }
-  return hasTls || isInsecure || proxies.length > 0 ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
+  const isProtected = hasTls || security?.isInsecure || Boolean(security?.proxies?.length);
+  return isProtected ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
 }
 
 const SET_SECRET =

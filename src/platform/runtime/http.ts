@@ -8,6 +8,7 @@ import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
 import { CertificateFiles } from "../security/certificate-files.ts";
 import type { TlsFiles } from "../security/encryption.ts";
 import { standardClock } from "./clock.ts";
+import { TLS_DEFAULTS } from "./own-fields.ts";
 
 export const encodeBase64 = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
@@ -79,8 +80,9 @@ export class HttpClient {
     };
     const { certificate, authorities } = this.#files ?? { certificate: null, authorities: [] };
     const tls = {
+      ...TLS_DEFAULTS,
       ...certificate,
-      ...(authorities.length === 0 ? {} : { ca: [...authorities], rejectUnauthorized: true }),
+      ...(authorities.length === 0 ? {} : { ca: [...authorities] }),
     };
     return new Promise((resolve, reject) => {
       const request = isSecure ? httpsRequest(url, { ...options, ...tls }) : httpRequest(url, options);

@@ -1,146 +1,28 @@
 /** `Network` over the package `ws`, for Node, Deno and Bun. */
 
 import cluster from "node:cluster";
-import { X509Certificate } from "node:crypto";
-import { createServer, type Server } from "node:http";
-import type { AddressInfo, Server as NetServer, Socket as NetSocket } from "node:net";
-import type { Duplex } from "node:stream";
-import { TLSSocket } from "node:tls";
-import { type WebSocket, WebSocketServer } from "#ws";
+import type { Server } from "node:http";
+import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
 import { ConclaveError } from "../errors.ts";
-import { admit } from "../security/admission.ts";
 import { mayHaveSecret, REDACTED } from "../security/redact.ts";
+import { Acceptor } from "./acceptor.ts";
 import { connect } from "./connect.ts";
-import type { AcceptedSocket, Listener, ListenOptions, Network, SocketHandlers } from "./environment.ts";
-import { channelOf, findExposure, usesTls } from "./exposure.ts";
+import type { AcceptedSocket, Listener, ListenOptions, Network } from "./environment.ts";
+import { findExposure, usesTls } from "./exposure.ts";
 import { GlobalMap } from "./global-map.ts";
-import { findHostDenial } from "./host-header.ts";
-import { guardPages, REJECTION_STATUS } from "./pages.ts";
-import { Router, shareServer, type UpgradeListener } from "./router.ts";
-import { Strangers } from "./strangers.ts";
+import { ownFields } from "./own-fields.ts";
+import { guardPages } from "./pages.ts";
+import { createHttpServer } from "./requests.ts";
+import { Router, shareServer } from "./router.ts";
 import { withTls } from "./tls-front.ts";
 import { warn } from "./warning.ts";
-import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
-
-/** The time limit for a new connection to request a WebSocket. It keeps idle connections from staying open forever. */
-const UPGRADE_TIMEOUT_MS = 10_000;
-/** The maximum number of connections that are not authenticated yet, including plain HTTP requests. */
-const MAX_STRANGERS = 1_000;
 
 /** RFC 6455, section 7.4.1. */
 const GOING_AWAY = 1001;
 
-/**
- * Accepts WebSockets from the upgrade requests that are passed to `onUpgrade`.
- *
- * @param getFingerprint returns the fingerprint of the certificate that the server uses for a connection
- */
-function acceptor(
-  options: ListenOptions,
-  accept: (socket: AcceptedSocket) => void,
-  getFingerprint: (stream: TLSSocket) => string | undefined,
-  isClosing = () => false,
-) {
-  const strangers = new Strangers(MAX_STRANGERS);
-  let acceptedCount = 0;
-  const server = new WebSocketServer({
-    ...SOCKET_OPTIONS,
-    noServer: true,
-    maxPayload: options.maxMessageBytes,
-    verifyClient: ({ req }, decide) => {
-      const { origin } = req.headers;
-      const admission = admit(options.security, channelOf(req));
-      // With `insecure`, skip the check of `Host` for programs, which can use any name, such as that of a service.
-      // Browsers are recognized by the header `Origin`.
-      const hostDenial = options.security?.isInsecure && origin === undefined ? null : findHostDenial(req, options);
-      if (origin !== undefined && !options.allowedOrigins.includes(origin)) decide(false, 403, "origin not allowed");
-      else if (acceptedCount >= options.maxConnections) decide(false, 503, "too many connections");
-      else if (admission.type !== "admitted") decide(false, REJECTION_STATUS[admission.type], admission.reason);
-      else if (hostDenial !== null) decide(false, 403, hostDenial);
-      else if (isClosing()) decide(false, 503, "the server is closing");
-      else decide(true);
-    },
-  });
-  const onUpgrade: UpgradeListener = (request, stream, head) => {
-    strangers.add(request.socket);
-    const certificate = stream instanceof TLSSocket ? getFingerprint(stream) : undefined;
-    const channel = channelOf(request);
-    server.handleUpgrade(request, stream, head, (socket) => {
-      const handle = (handlers: Omit<SocketHandlers, "onOpen">): void => attach(socket, handlers);
-      const liftLimit = limitHandshake(stream, socket, options.maxHandshakeBytes);
-      const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {
-        liftLimit();
-        if (addIncomplete !== undefined) countIncomplete(stream, socket, addIncomplete);
-        strangers.remove(request.socket);
-        acceptedCount++;
-        socket.once("close", () => acceptedCount--);
-      };
-      accept(Object.assign(wrap(socket), { handle, endHandshake, certificate, channel }));
-    });
-  };
-  return {
-    onUpgrade,
-    strangers,
-    /** Starts the closing handshake on every connection. */
-    closeSockets: (code: number, reason: string): void => {
-      for (const socket of server.clients) wrap(socket).close(code, reason);
-    },
-    close: async (): Promise<void> => {
-      const all = [...server.clients].map((socket) => new Promise((resolve) => void socket.once("close", resolve)));
-      for (const socket of server.clients) socket.terminate();
-      // Do not wait for its callback, which uses `process.nextTick`. Fake timers might replace that function.
-      server.close();
-      await Promise.all(all);
-    },
-  };
-}
-
-/**
- * Closes a connection that sends more than `maxBytes` before it is authenticated. Otherwise `ws` would buffer up to
- * `maxMessageBytes` for each connection, which is too much for unauthenticated peers. Has no effect on Bun, whose
- * streams emit no data events.
- *
- * @returns a function that lifts the limit
- */
-function limitHandshake(stream: Duplex, socket: WebSocket, maxBytes = Number.POSITIVE_INFINITY): () => void {
-  let bytes = 0;
-  const count = (chunk: Uint8Array): void => {
-    bytes += chunk.byteLength;
-    if (bytes <= maxBytes) return;
-    // As `ws` does for a message that is too large: reads and drops the rest.
-    stream.removeAllListeners("data");
-    stream.resume();
-    socket.close(TOO_BIG, "too much was sent before the end of the handshake");
-    stream.end();
-  };
-  stream.on("data", count);
-  return () => void stream.off("data", count);
-}
-
-/** See `AcceptedSocket.endHandshake`. Has no effect on Bun, like `limitHandshake`. */
-function countIncomplete(stream: Duplex, socket: WebSocket, add: (bytes: number) => boolean): void {
-  let bytes = 0;
-  const release = (): void => {
-    add(-bytes);
-    bytes = 0;
-  };
-  // Prepend the listener, so that it counts a chunk before `ws` reads it. The chunk might complete a message, which
-  // resets the count.
-  stream.prependListener("data", (chunk: Uint8Array) => {
-    bytes += chunk.byteLength;
-    if (!add(chunk.byteLength)) socket.terminate();
-  });
-  socket.on("message", release).once("close", release);
-}
-
-/** Returns the fingerprint of the certificate with which this side has accepted a connection. Only Node knows it. */
-function fingerprintOf(stream: TLSSocket): string | undefined {
-  const certificate = stream.getCertificate?.();
-  return certificate != null && "fingerprint256" in certificate ? String(certificate.fingerprint256) : undefined;
-}
-
 /** Listens on a port of its own. Accepts WebSockets at every path, because a proxy might change the path. */
-async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
+async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
+  const options = ownFields(given);
   if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `Invalid host ${REDACTED}. ${OTHER_HOST}`);
   const encryption = options.security?.encryption;
   const exposure = findExposure(options.host, Boolean(encryption?.certificate), options.security);
@@ -149,32 +31,22 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
   // Bun ignores `exclusive`, so workers of `node:cluster` would share the port.
   const isShared = thisProcess.isWorker && "Bun" in globalThis && options.port !== 0;
   if (isShared) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
-  const { upgradeTimeoutMs = UPGRADE_TIMEOUT_MS } = options;
-  const http = createServer({
-    requestTimeout: upgradeTimeoutMs,
-    headersTimeout: upgradeTimeoutMs,
-    connectionsCheckingInterval: upgradeTimeoutMs,
-  });
-  http.setTimeout(upgradeTimeoutMs); // Closes silent connections. It does not apply to WebSockets.
-  const server = encryption?.certificate ? withTls(http, encryption, upgradeTimeoutMs) : http;
-  const getFingerprint = (stream: TLSSocket): string | undefined => {
-    const own = encryption?.certificate?.cert;
-    return fingerprintOf(stream) ?? (own === undefined ? undefined : new X509Certificate(own).fingerprint256);
-  };
-  const sockets = acceptor(options, accept, getFingerprint);
-  const connections = new Set<NetSocket>();
-  server.on("connection", (connection: NetSocket) => {
-    sockets.strangers.add(connection);
-    connections.add(connection);
-    connection.once("close", () => connections.delete(connection));
-  });
+  const sockets = new Acceptor(options, accept);
   const router = new Router();
-  router.add({ webSockets: { "/": sockets.onUpgrade, "/*": sockets.onUpgrade }, pages: guardPages(options) });
-  http.on("request", (request, response) => void router.answer(request, response));
+  const pages = guardPages(options, sockets.strangers);
+  router.add({ webSockets: { "/": sockets.onUpgrade, "/*": sockets.onUpgrade }, pages });
+  const http = createHttpServer((request, response) => void router.answer(request, response));
   http.on("upgrade", (request, stream, head) => {
     const accept = router.webSocketAt(request);
     if (accept !== null) accept(request, stream, head);
     else stream.destroy(); // Otherwise nothing would handle its errors.
+  });
+  const serve = encryption?.certificate ? withTls(http, encryption) : (plain: Socket) => http.emit("connection", plain);
+  // The HTTP server does not listen itself, because Bun would not report its connections.
+  const server = createServer({ noDelay: true }, (connection) => {
+    connection.on("error", () => {}); // `close` follows.
+    sockets.strangers.add(connection);
+    serve(connection);
   });
   await new Promise<void>((resolve, reject) => {
     server.once("listening", resolve);
@@ -192,11 +64,7 @@ async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) =
     port,
     close: async () => {
       ownPorts.delete(port);
-      await sockets.close();
-      await new Promise<void>((resolve) => {
-        server.close(() => resolve());
-        for (const connection of connections) connection.destroy();
-      });
+      await Promise.all([new Promise((resolve) => void server.close(resolve)), sockets.close()]);
     },
   };
 }
@@ -224,7 +92,8 @@ const addressOf = (server: NetServer): Partial<AddressInfo> => {
 export function networkOn(http: Server, path: string, onClose = async (): Promise<void> => {}): Network {
   return {
     connect,
-    listen: async (options, accept) => {
+    listen: async (given, accept) => {
+      const options = ownFields(given);
       if (cluster.isWorker) throw new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
       if (options.security?.encryption?.requestsCertificates) throw new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
       const findProblem = (): ConclaveError | null => {
@@ -241,9 +110,9 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
           warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${problem.message}`);
       };
       let hasClosed = false;
-      const sockets = acceptor(options, accept, fingerprintOf, () => hasClosed && !http.listening);
+      const sockets = new Acceptor(options, accept, () => hasClosed && !http.listening);
       // A node at the path "/" has no pages, because they would hide the pages of the program.
-      const pages = path === "/" ? [] : Object.entries(guardPages(options));
+      const pages = path === "/" ? [] : Object.entries(guardPages(options, sockets.strangers));
       const routes = {
         webSockets: { [path]: sockets.onUpgrade },
         pages: Object.fromEntries(pages.map(([at, page]) => [path + at, page])),
@@ -297,7 +166,7 @@ function listenError(error: Error, { host, port }: ListenOptions): ConclaveError
       return failed(`This host does not have the address ${host}. ${OTHER_HOST}`);
     case "ENOTFOUND":
     case "EAI_AGAIN":
-    case "EAGAIN": // Bun
+    case undefined: // Bun
       return failed(`The host name ${host} has no address. Correct it, or ${OTHER_HOST.toLowerCase()}`);
     case "EACCES":
       // Windows reserves ranges of higher ports, for example for Hyper-V.

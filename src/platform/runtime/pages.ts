@@ -7,6 +7,9 @@ import { findPageDenial } from "../security/page-access.ts";
 import type { ListenOptions, Page, PageContent } from "./environment.ts";
 import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
+import { ownFields } from "./own-fields.ts";
+import { headerOf } from "./requests.ts";
+import type { Strangers } from "./strangers.ts";
 
 /** The longest text that a page accepts. */
 const MAX_BODY_BYTES = 64 * 1024;
@@ -17,10 +20,15 @@ export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
 export type PageHandler = (request: IncomingMessage) => Promise<PageContent>;
 
 /** Returns the pages of a listener, by path. Each checks the right of a request first. */
-export const guardPages = (options: ListenOptions): Record<string, PageHandler> =>
-  Object.fromEntries(
-    Object.entries(options.pages ?? {}).map(([path, page]) => [path, (request) => respond(page, request, options)]),
-  );
+export function guardPages(options: ListenOptions, strangers: Strangers): Record<string, PageHandler> {
+  const guard =
+    (page: Page): PageHandler =>
+    (request) => {
+      strangers.add(request.socket);
+      return respond(ownFields(page), request, options);
+    };
+  return Object.fromEntries(Object.entries(options.pages ?? {}).map(([path, page]) => [path, guard(page)]));
+}
 
 async function respond(page: Page, request: IncomingMessage, options: ListenOptions): Promise<PageContent> {
   const { method = "GET", right, answer } = page;
@@ -36,15 +44,16 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   }
   const hostDenial = page.allowsAnyHost ? null : findHostDenial(request, options);
   if (hostDenial !== null) return { status: 403, body: `Access denied: ${hostDenial}.\n` };
-  const denial = isAdmitted ? await findPageDenial(admission.verifier, right, request.headers.authorization) : null;
+  const authorization = headerOf(request, "authorization") ?? "";
+  const denial = isAdmitted ? await findPageDenial(admission.verifier, right, authorization) : null;
   if (denial === null) {
-    const { url = "/", headers } = request;
-    const { host = "", origin = null } = headers;
-    const query = new URLSearchParams(url.split("?")[1]);
+    const host = headerOf(request, "host") ?? "";
+    const origin = headerOf(request, "origin");
+    const query = new URLSearchParams(request.url?.split("?").at(1));
     if (method === "GET") return answer({ query, host, origin, body: "" });
     // Checking the header is enough, because the HTTP parser reads no more bytes than the header states.
-    const isBounded = Number(headers["content-length"]) <= MAX_BODY_BYTES;
-    if (!isBounded) return { status: 413, body: `Send Content-Length, and at most ${MAX_BODY_BYTES} bytes.\n` };
+    const isBounded = Number(headerOf(request, "content-length")) <= MAX_BODY_BYTES;
+    if (!isBounded) return { status: 413, body: `Send at most ${MAX_BODY_BYTES} bytes.\n` };
     return answer({ query, host, origin, body: await text(request) });
   }
   const { status, reason } = denial;

@@ -3,7 +3,10 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { ConclaveError } from "../errors.ts";
+import { ownFields } from "./own-fields.ts";
 import type { PageHandler } from "./pages.ts";
+import { admitRequest, upgradeOf } from "./requests.ts";
+import { TLS_PROTOCOL } from "./tls-upgrade.ts";
 
 export type UpgradeListener = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
@@ -49,13 +52,15 @@ export class Router {
 
   /** Answers a request without an upgrade. An error of a page is answered with 500, and has no other effect. */
   async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    if (!admitRequest(request)) return;
     const path = pathOf(request);
     const page = find(this.#pages, path);
-    if (page === null && this.#webSockets.has(path)) send(response, 426, "This path accepts WebSockets only.\n");
+    if (page === null && this.#webSockets.has(path))
+      send(response, 426, "This path accepts WebSockets only.\n", { upgrade: "websocket" });
     else if (page === null) send(response, 404, "Not found.\n");
     else {
       try {
-        const { status = 200, headers, body } = await page(request);
+        const { status = 200, headers, body } = ownFields(await page(request));
         send(response, status, body, headers);
       } catch {
         send(response, 500, "This page has failed.\n");
@@ -64,17 +69,14 @@ export class Router {
   }
 }
 
-const STATUS_HEADERS: Readonly<Record<number, Readonly<Record<string, string>>>> = {
-  426: { upgrade: "websocket", connection: "close" },
-};
-
+/** Closes the connection after the response, because a connection can send only one request. */
 function send(
   response: ServerResponse,
   status: number,
   body: string | Uint8Array,
   headers: Readonly<Record<string, string>> = {},
 ): void {
-  response.writeHead(status, { "content-type": "text/plain", ...STATUS_HEADERS[status], ...headers });
+  response.writeHead(status, { "content-type": "text/plain", ...headers, connection: "close" });
   response.end(body); // Without the body, if the method is HEAD.
 }
 
@@ -139,7 +141,7 @@ function intercept(server: Server): SharedRouter {
   const onClose = new Set<() => void>();
   const findAcceptor = (request: IncomingMessage) => {
     const accept = router.webSocketAt(request);
-    return accept !== null && asksForWebSocket(request) ? accept : null;
+    return accept !== null && PROTOCOLS.includes(upgradeOf(request)) ? accept : null;
   };
   /** True between the server's decision to upgrade a request for a route, and the event "upgrade". */
   let isUpgrading = false;
@@ -219,9 +221,8 @@ function addUpgradeListener(server: Server, own: UpgradeListener, isOwn: (reques
   };
 }
 
-/** RFC 6455, section 4.2.1. */
-const asksForWebSocket = ({ headers }: IncomingMessage): boolean =>
-  headers.upgrade?.toLowerCase() === "websocket" && /(^|,) *upgrade *(,|$)/i.test(headers.connection ?? "");
+/** The protocols to which a node upgrades a connection. */
+const PROTOCOLS: readonly (string | null)[] = ["websocket", TLS_PROTOCOL];
 
 /** Replaces a method of one object, if it has the method. Returns a function that undoes this. */
 function wrapMethod<Args extends unknown[]>(

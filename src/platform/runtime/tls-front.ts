@@ -1,10 +1,10 @@
 /** TLS for an HTTP server, on a port that recognizes plain text. */
 
 import type { Server as HttpServer } from "node:http";
-import { createServer, type Server, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import { createServer as createTlsServer, type SecureContextOptions } from "node:tls";
 import type { Encryption } from "../security/encryption.ts";
-import { standardClock } from "./clock.ts";
+import { TLS_DEFAULTS } from "./own-fields.ts";
 
 /** The first byte of a TLS connection (RFC 8446, section 5.1). */
 const TLS_HANDSHAKE = 0x16;
@@ -22,21 +22,19 @@ const UPGRADE_REQUIRED = [
 ].join("\r\n");
 
 /**
- * Returns a server that decrypts connections and passes them to `http`, which does not listen itself. Plain text is
- * passed on if `encryption` allows it, and otherwise answered with HTTP 426.
- *
- * @param timeoutMs the time limit for a connection's first request. Bun's own timeouts do not apply here
+ * Returns a function that decrypts a connection and passes it to `http`. Plain text is passed on if `encryption` allows
+ * it, and otherwise answered with HTTP 426.
  */
-export function withTls(http: HttpServer, encryption: Encryption, timeoutMs: number): Server {
+export function withTls(http: HttpServer, encryption: Encryption): (socket: Socket) => void {
   const { requestsCertificates = false, allowsPlainText } = encryption;
   const contextOf = (): SecureContextOptions => ({
+    ...TLS_DEFAULTS,
     ...encryption.certificate,
     ...(requestsCertificates ? { ca: [...encryption.authorities] } : {}),
     minVersion: "TLSv1.3",
   });
-  const options = { handshakeTimeout: timeoutMs, requestCert: requestsCertificates, rejectUnauthorized: true };
   let context = contextOf();
-  const tls = createTlsServer({ ...context, ...options });
+  const tls = createTlsServer({ ...context, requestCert: requestsCertificates });
   const renew = (): void => {
     const next = contextOf();
     if (JSON.stringify(next) === JSON.stringify(context)) return;
@@ -48,23 +46,16 @@ export function withTls(http: HttpServer, encryption: Encryption, timeoutMs: num
     socket.on("error", () => {}); // `close` follows.
     http.emit("connection", socket);
   });
-  // Pretend that `http` listens, because an HTTP server enforces its timeouts for slow requests only while it listens.
-  http.emit("listening");
-  const server = createServer((socket: Socket) => {
-    const timer = standardClock.setTimer(timeoutMs, () => socket.destroy());
-    socket.once("close", () => timer.cancel());
-    socket.on("error", () => {});
+  return (socket) => {
     socket.once("readable", () => {
       const start: Uint8Array | null = socket.read();
       if (start === null) return;
-      timer.cancel();
       socket.unshift(start);
       if (start[0] === TLS_HANDSHAKE) {
         renew();
         tls.emit("connection", socket);
       } else if (allowsPlainText) http.emit("connection", socket);
-      else socket.end(UPGRADE_REQUIRED);
+      else socket.resume().end(UPGRADE_REQUIRED);
     });
-  });
-  return server.once("close", () => http.close());
+  };
 }

@@ -5,8 +5,13 @@ import { standardClock } from "./clock.ts";
 import { shortened } from "./close-reason.ts";
 import type { Socket, SocketHandlers, Timer } from "./environment.ts";
 
-/** Compression costs more than it gains for Conclave's messages, and binary frames hold no text to validate. */
-export const SOCKET_OPTIONS = { perMessageDeflate: false, skipUTF8Validation: true } as const;
+export const SOCKET_OPTIONS = {
+  // Compression costs more than it gains for Conclave's messages, and binary frames hold no text to validate.
+  perMessageDeflate: false,
+  skipUTF8Validation: true,
+  // Each fragment is kept as an object, even if it has one byte. Browsers send fragments of about 128 KiB.
+  maxFragments: 256,
+} as const;
 
 /** The time limit for the other side to answer a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
@@ -29,6 +34,7 @@ export function wrap(socket: WebSocket): Socket {
   let closing: Timer | undefined;
   socket.once("close", () => closing?.cancel());
   return {
+    isTrusted: false,
     send: (message) => {
       if (socket.readyState === WebSocket.OPEN) socket.send(message, { binary: true });
     },

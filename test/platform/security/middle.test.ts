@@ -69,7 +69,8 @@ test("a client does not use a connection that another process decrypts on the sa
   withSecureCluster(1, async (cluster) => {
     await cluster.start("n1");
     const { port, close } = await relay(net.createServer(), "connection", portOf(cluster));
-    assert.is(await codeThrough(`ws://127.0.0.1:${port}`), "WRONG_SECRET");
+    assert.is(await codeThrough(`ws://127.0.0.1:${port}`), "NO_LEADER");
+    assert.is(await codeThrough(`ws://127.0.0.1:${port}`, { insecure: true }), "WRONG_SECRET");
     close();
   }));
 
@@ -175,7 +176,7 @@ test.slow("a handshake fails if any of its messages was changed, left out, repea
     const target = cluster.peers["n1"] ?? "";
     const attempts = Object.entries(changes).map(async ([name, change]) => {
       const { listener, url } = await intercept(target, change);
-      assert.is(await codeThrough(url), change.code, name);
+      assert.is(await codeThrough(url, { insecure: true }), change.code, name);
       await listener.close();
     });
     await Promise.all(attempts);
@@ -183,7 +184,7 @@ test.slow("a handshake fails if any of its messages was changed, left out, repea
     // Without a change, the same attacker is not noticed, because `insecure` allows plain text.
     const same = { sender: "client", message: 0, change: (hello: Uint8Array) => [hello] } as const;
     const { listener, recorded, url } = await intercept(target, same);
-    const through = await connect({ nodes: [url], secret: CLIENT_SECRET });
+    const through = await connect({ nodes: [url], secret: CLIENT_SECRET, insecure: true });
     await through.put("a", "1");
 
     const replay = connectRaw(network, target, MAX_MESSAGE_BYTES);

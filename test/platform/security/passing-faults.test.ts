@@ -87,6 +87,7 @@ test("a process that has not proved to be a node can't make a client believe in 
   await using client = await connect({
     nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`],
     secret: SECRET,
+    insecure: true,
   });
   await new Promise((resolve) => client.on("link-failed", resolve));
   assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "WRONG_SECRET");

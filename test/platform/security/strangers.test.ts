@@ -9,34 +9,31 @@ import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
 import { network } from "../../../src/platform/runtime/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { proofOfToken } from "../../../src/platform/security/token-authenticator.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
-import { closed, connect as connectRaw, eventually, runtime, serve } from "../../support/network.ts";
+import { closed, connect as connectRaw, eventually, serve } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
 import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: strangers");
 
-const SLOW = "a connection that sends its request too slowly is closed, also if it uses TLS";
-if (runtime === "bun") test.skip(SLOW, "the HTTP server of Bun has no such limit");
-else {
-  test(SLOW, async () => {
-    const security = createSecurity({ secret: SECRET });
-    const server = await serve({ upgradeTimeoutMs: 300, ...(security === undefined ? {} : { security }) });
-    const socket = tls.connect({ port: server.listener.port, host: "127.0.0.1", rejectUnauthorized: false });
-    socket.write("GET / HTTP/1.1\r\nX: ");
-    const timer = setInterval(() => socket.write("x"), 50);
-    await new Promise<void>(
-      (resolve) =>
-        void socket
-          .on("error", () => {})
-          .on("data", () => {})
-          .once("close", resolve),
-    );
-    clearInterval(timer);
-    await server.listener.close();
-  });
-}
+test("a connection that sends its request too slowly is closed, also if it uses TLS", async () => {
+  const security = createSecurity({ secret: SECRET });
+  const server = await serve({ upgradeTimeoutMs: 300, ...(security === undefined ? {} : { security }) });
+  const socket = tls.connect({ port: server.listener.port, host: "127.0.0.1", rejectUnauthorized: false });
+  socket.write("GET / HTTP/1.1\r\nX: ");
+  const timer = setInterval(() => socket.write("x"), 50);
+  await new Promise<void>(
+    (resolve) =>
+      void socket
+        .on("error", () => {})
+        .on("data", () => {})
+        .once("close", resolve),
+  );
+  clearInterval(timer);
+  await server.listener.close();
+});
 
 test("processes without a secret can't fill the log of a node", () =>
   withSecureCluster(1, async ({ start, peers }) => {
@@ -54,6 +51,21 @@ test("processes without a secret can't fill the log of a node", () =>
     const reports = events.filter(({ type }) => type === "protocol-error" || type === "link-rejected");
     assert.is(reports.length, 100);
   }));
+
+test("at most 500 calls of a slow `authenticate` are open, and secrets of the cluster pass them", async () => {
+  const open: ((grant: null) => void)[] = [];
+  const security = createSecurity({ secret: SECRET, authenticate: () => new Promise((resolve) => open.push(resolve)) });
+  const empty = new Uint8Array(0);
+  const exchange = { dialerHello: empty, acceptorHello: empty, certificate: null };
+  const identify = (token: string) => security?.verifier?.identify(proofOfToken(token), empty, exchange);
+  for (let round = 0; round < 2; round++) {
+    const calls = Promise.allSettled(Array.from({ length: 600 }, () => identify("invented")));
+    assert.is((await identify(secretFor({ right: "read" })))?.right, "read");
+    assert.is(open.length, 500);
+    for (const resolve of open.splice(0)) resolve(null);
+    await calls;
+  }
+});
 
 /** Opens connections again and again, so that there are always as many as the nodes allow. */
 function flood(ports: readonly number[], count: number): () => void {

@@ -15,9 +15,10 @@ export interface SentError {
   readonly cause?: SentError | undefined;
 }
 
+/** No field is optional, because a missing field could be inherited, and the result of `authenticate` passes here. */
 type Message =
-  | { readonly name: string; readonly args: readonly unknown[]; readonly id?: number }
-  | { readonly id: number; readonly result?: unknown; readonly error?: SentError };
+  | { readonly name: string; readonly args: readonly unknown[]; readonly id: number | null }
+  | { readonly name: null; readonly id: number; readonly result: unknown; readonly error: SentError | null };
 
 /** The maximum number of unanswered calls of `ask`. It bounds the memory while the other thread is blocked. */
 const MAX_CALLS = 10_000;
@@ -34,7 +35,7 @@ export class Bridge<Remote extends Functions> {
 
   /** Calls a function of the other thread without an answer. The caller has to bound these calls. */
   tell<Name extends keyof Remote & string>(name: Name, ...args: Parameters<Remote[Name]>): void {
-    this.#post({ name, args });
+    this.#post({ name, args, id: null });
   }
 
   /** Never settles if the other thread ends first. @throws the error of the function, or ConclaveError `BUSY` */
@@ -57,25 +58,25 @@ export class Bridge<Remote extends Functions> {
    */
   serve(functions: Functions): (message: Message) => void {
     return (message) => {
-      if ("name" in message) {
+      if (message.name !== null) {
         const { name, args, id } = message;
         const run = (): unknown => functions[name]?.(...(args as never[]));
-        if (id === undefined) run();
+        if (id === null) run();
         else void this.#answer(id, run);
         return;
       }
       const call = this.#calls.get(message.id);
       this.#calls.delete(message.id);
-      if (message.error === undefined) call?.resolve(message.result);
+      if (message.error === null) call?.resolve(message.result);
       else call?.reject(decodeError(message.error));
     };
   }
 
   async #answer(id: number, run: () => unknown): Promise<void> {
     try {
-      this.#post({ id, result: await run() });
+      this.#post({ name: null, id, result: await run(), error: null });
     } catch (error) {
-      this.#post({ id, error: encodeError(error) });
+      this.#post({ name: null, id, result: null, error: encodeError(error) });
     }
   }
 

@@ -66,6 +66,7 @@ export class ThreadSockets {
       this.functions.closed(id, code, reason);
     };
     return {
+      isTrusted: false,
       handle: (handlers) => {
         open.handlers = handlers;
       },

@@ -1,0 +1,25 @@
+/** Keeps a polluted `Object.prototype` out of decisions about access. */
+
+/** Returns a copy without a prototype, in which a missing field is always undefined. */
+export const ownFields = <T extends object>(object: T): T => Object.assign(Object.create(null), object);
+
+/**
+ * The options of `node:tls` that decide which peer is trusted, with their defaults. Spread them into the options of each
+ * call. `ownFields` is not enough there, because the runtime copies the options into an ordinary object.
+ */
+export const TLS_DEFAULTS: object = {
+  // Also keeps NODE_TLS_REJECT_UNAUTHORIZED from turning the check off.
+  rejectUnauthorized: true,
+  allowPartialTrustChain: undefined,
+  ca: undefined,
+  cert: undefined,
+  ciphers: undefined,
+  key: undefined,
+  minVersion: undefined,
+  pfx: undefined,
+  secureContext: undefined,
+  secureOptions: undefined,
+  secureProtocol: undefined,
+  servername: undefined,
+  session: undefined,
+};

@@ -1,0 +1,72 @@
+/** Reads and limits the HTTP requests of peers that have not authenticated. */
+
+import { createServer, type IncomingMessage, type RequestListener, type Server, STATUS_CODES } from "node:http";
+import type { Duplex } from "node:stream";
+
+/** Each header costs far more memory than its bytes. A runtime also drops further headers, which could hide `Origin`. */
+const MAX_HEADERS = 100;
+
+/** Returns a header by its name in lower case. Avoids `request.headers`, which inherits from `Object.prototype`. */
+export function headerOf({ rawHeaders }: IncomingMessage, name: string): string | null {
+  const values = rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1]?.toLowerCase() === name);
+  return values.length === 0 ? null : values.join(", ");
+}
+
+/** Returns the protocol to which a request asks to switch, in lower case (RFC 9110, section 7.8). */
+export function upgradeOf(request: IncomingMessage): string | null {
+  const isUpgrade = /(^|,) *upgrade *(,|$)/i.test(headerOf(request, "connection") ?? "");
+  return isUpgrade ? (headerOf(request, "upgrade")?.toLowerCase() ?? null) : null;
+}
+
+/** The connections that have sent their request. */
+const used = new WeakSet<object>();
+
+/**
+ * Breaks the connection of a request that could take much memory, and then returns false. A connection can send only
+ * one request, because the runtime would keep all pipelined requests and their responses. Only POST can have a body,
+ * and not in chunks, because the runtime would keep each chunk as an object.
+ */
+export function admitRequest(request: IncomingMessage): boolean {
+  const { socket, method, rawHeaders } = request;
+  const isBounded =
+    !used.has(socket) &&
+    rawHeaders.length <= 2 * MAX_HEADERS &&
+    headerOf(request, "transfer-encoding") === null &&
+    (method === "POST" || Number(headerOf(request, "content-length")) === 0);
+  used.add(socket);
+  if (!isBounded) breakConnection(request);
+  return isBounded;
+}
+
+/** The result of its callback with which the HTTP parser skips the rest of its input. */
+const STOP_PARSING = 2;
+
+/**
+ * Destroys the connection, and stops its parser if the runtime has one. The parser would otherwise turn the 64 KiB that
+ * it has read into 2,000 requests, and keep them for this turn of the event loop. No documented API prevents that.
+ */
+export function breakConnection(request: IncomingMessage): void {
+  const { socket } = request;
+  const parser: unknown = Object.getOwnPropertyDescriptor(socket, "parser")?.value;
+  if (typeof parser === "object" && parser !== null) {
+    // Node and Deno reuse parsers, and reset only `onIncoming`. Bun lacks it, and sets all callbacks for each connection.
+    const callback = "Bun" in globalThis ? Reflect.get(parser.constructor, "kOnHeadersComplete") : "onIncoming";
+    Reflect.set(parser, callback, () => STOP_PARSING);
+  }
+  request.destroy();
+  socket.destroy();
+}
+
+/** Returns a server for the connections that are passed to its event "connection". It answers no request by itself. */
+export function createHttpServer(onRequest: RequestListener): Server {
+  const server = createServer({ requireHostHeader: false, insecureHTTPParser: false }, onRequest);
+  server.maxHeadersCount = MAX_HEADERS + 1;
+  return server.on("checkExpectation", breakConnection);
+}
+
+/** Answers a request for an upgrade with an error, and closes its connection. */
+export function rejectUpgrade(stream: Duplex, status: number, reason: string): void {
+  const head = [`HTTP/1.1 ${status} ${STATUS_CODES[status]}`, "Connection: close", "Content-Type: text/plain"];
+  const lines = [...head, `Content-Length: ${Buffer.byteLength(reason)}`, "", reason];
+  stream.end(lines.join("\r\n"), () => stream.destroy());
+}

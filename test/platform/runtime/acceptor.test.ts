@@ -1,0 +1,152 @@
+/** Input that would take far more memory than it has bytes, on a port of its own and on the server of a program. */
+
+import { once } from "node:events";
+import { createServer, IncomingMessage } from "node:http";
+import * as net from "node:net";
+import * as assert from "uvu/assert";
+import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtime/environment.ts";
+import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { Strangers } from "../../../src/platform/runtime/strangers.ts";
+import {
+  type AcceptedEnd,
+  closed,
+  Events,
+  handlersFor,
+  LISTEN,
+  message,
+  RawSocket,
+  type SocketEvent,
+  typesOf,
+} from "../../support/network.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+
+const test = suite("runtime: acceptor");
+
+async function share(path: string, server = createServer()) {
+  afterTest(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return networkOn(server, path);
+}
+
+/** Returns frames with a mask of zeros. @param first the flag for the last fragment (0x80), and the opcode */
+const frames = (first: number, bytes: number, count = 1): Buffer =>
+  Buffer.alloc((6 + bytes) * count, Buffer.from([first, 0x80 | bytes, ...new Uint8Array(4 + bytes)]));
+
+/** Each is sent between the first and the last fragment of a message. */
+const FLOODS: Readonly<Record<string, (raw: RawSocket) => unknown>> = {
+  "fragments of one byte": (raw) => raw.write(frames(0, 1, 1_000)),
+  "empty fragments": (raw) => raw.write(frames(0, 0, 1_000)),
+  "a burst of pings": (raw) => raw.write(frames(0x89, 0, 1_000)),
+  "megabytes of pongs": (raw) => raw.write(frames(0x8a, 125, 20_000)),
+  // Waits for a pong after each segment, so that the system can't join the segments.
+  "tiny TCP segments": async (raw) => {
+    const ended = raw.ended.when("the end");
+    for (let count = 1; count <= 100; count++) {
+      raw.write(frames(0x89, 0));
+      await Promise.race([raw.received.first(count), ended]);
+    }
+  },
+};
+
+const get = (path: string, headers = ""): string => `GET ${path}/page HTTP/1.1\r\nHost: localhost\r\n${headers}\r\n`;
+
+/** Resolves when the listener has closed the connection. */
+function send(port: number, text: string): Promise<unknown> {
+  const socket = net.connect(port, "127.0.0.1").on("error", () => {});
+  socket.resume().write(text);
+  return new Promise((resolve) => socket.once("close", resolve));
+}
+
+for (const place of ["its own port", "a shared server"]) {
+  const isShared = place === "a shared server";
+  const path = isShared ? "/node" : "";
+
+  const listen = async (at: string, options: Partial<ListenOptions>, accept = (_: AcceptedSocket) => {}) => {
+    const listener = await (isShared ? await share(at) : network).listen({ ...LISTEN, ...options }, accept);
+    afterTest(() => void listener.close());
+    return listener.port;
+  };
+
+  const sendAround = async (isAuthenticated: boolean, sendMiddle: (raw: RawSocket) => unknown) => {
+    const accepted = new Events<AcceptedEnd>();
+    const port = await listen("/", { maxMessageBytes: 100_000, maxHandshakeBytes: 32_000 }, (socket) => {
+      const events = new Events<SocketEvent>();
+      socket.handle(handlersFor(events));
+      if (isAuthenticated) socket.endHandshake();
+      accepted.add({ socket, events });
+    });
+    const raw = await RawSocket.upgrade(port);
+    raw.write(frames(2, 1));
+    await sendMiddle(raw);
+    raw.write(frames(0x80, 1));
+    return accepted.when("the connection");
+  };
+
+  test(`a listener on ${place} accepts a message in 100 fragments with a ping between them`, async () => {
+    const end = await sendAround(false, (raw) => raw.write(Buffer.concat([frames(0, 100, 98), frames(0x89, 0)])));
+    assert.is((await message(end)).byteLength, 9_802);
+  });
+
+  for (const [name, flood] of Object.entries(FLOODS)) {
+    test(`a listener on ${place} closes a connection that sends ${name}, authenticated or not`, async () => {
+      for (const isAuthenticated of [false, true]) {
+        const end = await sendAround(isAuthenticated, flood);
+        await end.events.when("the message or the close");
+        // `ws` ends a burst of pings itself, but still delivers the rest of that chunk.
+        if (name !== "a burst of pings") assert.equal(typesOf(end), ["close"]);
+        await closed(end);
+      }
+    });
+  }
+
+  const countAnswers = async (text: string): Promise<number> => {
+    let count = 0;
+    const port = await listen(path, { pages: { "/page": { right: "none", answer: () => ({ body: `${count++}` }) } } });
+    await send(port, text);
+    return count;
+  };
+
+  test(`a listener on ${place} handles only the first of many pipelined requests`, async () => {
+    assert.is(await countAnswers(get(path).repeat(1_000)), 1);
+  });
+
+  test(`a listener on ${place} closes a connection whose GET request has a body or too many headers`, async () => {
+    for (const headers of ["Transfer-Encoding: chunked\r\n", "Content-Length: 9\r\n", "X: y\r\n".repeat(150)]) {
+      assert.is(await countAnswers(get(path, headers)), 0, headers);
+    }
+  });
+
+  test(`a listener on ${place} closes a connection whose response does not end`, async () => {
+    const pages = { "/page": { right: "none", answer: () => new Promise<never>(() => {}) } } as const;
+    await send(await listen(path, { pages, upgradeTimeoutMs: 50 }), get(path));
+  });
+}
+
+test("a server does not parse the requests that follow a pipelined request for a node", async () => {
+  let count = 0;
+  class Counted extends IncomingMessage {
+    readonly number = count++;
+  }
+  const server = createServer({ IncomingMessage: Counted as typeof IncomingMessage });
+  const listener = await (await share("/page", server)).listen(LISTEN, () => {});
+  // As on the port of a node. On Bun, only such connections have a parser that can be stopped.
+  const front = net.createServer((socket) => server.emit("connection", socket));
+  afterTest(() => void front.close());
+  await once(front.listen(0, "127.0.0.1"), "listening");
+  await send((front.address() as net.AddressInfo).port, get("").repeat(1_000));
+  await listener.close();
+  assert.ok(count > 0 && count < 5, `${count} requests`);
+});
+
+test("the limit for strangers also counts connections without an address, as on a Unix socket", () => {
+  const strangers = new Strangers(60_000);
+  afterTest(() => strangers.breakAll());
+  const connections = Array.from({ length: 1_002 }, () => new net.Socket());
+  for (const connection of connections) strangers.add(connection);
+  assert.is(
+    connections.findLastIndex(({ destroyed }) => destroyed),
+    1,
+  );
+});
+
+test.run();

@@ -1,0 +1,79 @@
+/** Listeners and dialers in a process whose `Object.prototype` is polluted. */
+
+// @own-process: it changes `Object.prototype`.
+
+import { once } from "node:events";
+import { createServer, get } from "node:http";
+import * as https from "node:https";
+import type { AddressInfo } from "node:net";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
+import { closed, closeServers, connect, LISTEN, serve, statusOf, upgradeFrom } from "../../support/network.ts";
+import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+
+const test = suite("runtime: inherited fields");
+
+const security = createSecurity({ secret: SECRET, insecure: true });
+const page = { right: "read", answer: () => ({ body: "" }) } as const;
+
+function pollute(fields: object): void {
+  for (const [name, value] of Object.entries(fields)) {
+    Object.defineProperty(Object.prototype, name, { value, writable: true, configurable: true });
+    afterTest(() => void Reflect.deleteProperty(Object.prototype, name));
+  }
+}
+
+test("an inherited header does not authorize a request", async () => {
+  const { listener } = await serve({ security, pages: { "/": page } });
+  pollute({ authorization: `Bearer ${secretFor({ right: "read" })}` });
+  assert.is(await statusOf(listener.port, {}), 401);
+});
+
+for (const fields of [
+  { host: "localhost" },
+  { encrypted: true },
+  { allowsAnyHost: true },
+  { url: "ws://evil.example" },
+]) {
+  test(`an inherited ${Object.keys(fields)} does not let the name of another web site pass`, async () => {
+    const { listener } = await serve({ pages: { "/": page } });
+    pollute(fields);
+    assert.is(await statusOf(listener.port, { host: "evil.example" }), 403);
+  });
+}
+
+for (const fields of [{ isTrusted: true }, { security: { allowsNoSecret: true, isInsecure: true } }]) {
+  test(`an inherited ${Object.keys(fields)} does not admit a proxy to a process without a secret`, async () => {
+    const { listener } = await serve();
+    pollute(fields);
+    assert.is(await statusOf(listener.port, { ...upgradeFrom(), via: "proxy" }), 403);
+  });
+}
+
+test("an inherited address does not turn a Unix socket into loopback", async () => {
+  const server = createServer();
+  const listener = await networkOn(server, "/node").listen({ ...LISTEN, pages: { "/page": page } }, () => {});
+  afterTest(() => void listener.close().then(() => server.close()));
+  const socketPath = path.join(process.platform === "win32" ? "\\\\.\\pipe" : os.tmpdir(), `conclave-${process.pid}`);
+  await once(server.listen(socketPath), "listening");
+  pollute({ address: "127.0.0.1" });
+  const [response] = await once(get({ socketPath, path: "/node/page" }), "response");
+  assert.is(response.resume().statusCode, 403);
+});
+
+test("inherited TLS options do not make a dialer trust a server", async () => {
+  const server = https.createServer({ ...security?.encryption?.certificate }, (_request, response) => response.end());
+  afterTest(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  pollute({ ca: security?.encryption?.authorities, servername: CERTIFICATE_NAME, rejectUnauthorized: false });
+  const { reason } = await closed(connect(network, `wss://127.0.0.1:${(server.address() as AddressInfo).port}`));
+  assert.match(reason, "not trusted");
+});
+
+test.after(closeServers);
+test.run();

@@ -1,0 +1,104 @@
+/** Processes with a secret that connect to an HTTP server without TLS on their own host. */
+
+import { once } from "node:events";
+import { createServer } from "node:http";
+import * as net from "node:net";
+import * as assert from "uvu/assert";
+import { type ConnectOptions, createSecret, type JoinOptions } from "../../../src/index.ts";
+import { eventually, serve, statusOf } from "../../support/network.ts";
+import {
+  codeAfterRejection,
+  SECRET,
+  type SecureCluster,
+  secretFor,
+  withSecureCluster,
+} from "../../support/secure-cluster.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+
+const test = suite("security: servers without TLS");
+
+const TOKEN = secretFor({ right: "read" });
+const CREDENTIALS: Readonly<Record<string, ConnectOptions>> = {
+  "the secret of the cluster": { secret: SECRET },
+  "a token": { accessToken: TOKEN },
+  "a function for tokens": { accessToken: async () => TOKEN },
+};
+
+async function listenOn(server: net.Server, port = 0): Promise<number> {
+  afterTest(() => void server.close());
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  return (server.address() as net.AddressInfo).port;
+}
+
+async function startOnServer({ start, peers }: SecureCluster, options: Partial<JoinOptions> = {}) {
+  const server = createServer();
+  const port = await listenOn(server, Number(new URL(peers["n1"] ?? "").port));
+  const { client } = await start("n1", { server, ...options });
+  return { client, port };
+}
+
+for (const [name, credentials] of Object.entries(CREDENTIALS)) {
+  test(`a client with ${name} opens no WebSocket to another process on the port of its node`, () =>
+    withSecureCluster(1, async ({ connect }) => {
+      let count = 0;
+      const { url, listener } = await serve({}, (socket) => {
+        count++;
+        socket.terminate();
+      });
+      afterTest(() => void listener.close());
+      const client = await connect({ nodes: [url], ...credentials });
+      await new Promise((resolve) => client.on("link-failed", resolve));
+      assert.is(count, 0);
+    }));
+}
+
+test("a process that relays connections to a shared server sees neither tokens nor data", () =>
+  withSecureCluster(1, async (cluster) => {
+    const { client, port } = await startOnServer(cluster);
+    const value = "salaries".repeat(100_000);
+    await client.put("a", value);
+    let seen = "";
+    let openCount = 0;
+    const pass = (from: net.Socket, to: net.Socket): void => {
+      openCount++;
+      from.on("data", (chunk) => (seen += chunk.toString("latin1"))).pipe(to);
+      from
+        .on("error", () => {})
+        .once("close", () => {
+          openCount--;
+          to.destroy();
+        });
+    };
+    const relay = net.createServer((near) => {
+      const far = net.connect(port, "127.0.0.1");
+      pass(near, far);
+      pass(far, near);
+    });
+    const nodes = [`ws://127.0.0.1:${await listenOn(relay)}`];
+    for (const credentials of Object.values(CREDENTIALS)) {
+      const remote = await cluster.connect({ nodes, ...credentials });
+      assert.ok((await remote.get("a"))?.value === value);
+      await remote.close();
+    }
+    assert.match(seen, "101 Switching");
+    for (const text of [TOKEN, "salaries", "statement"]) assert.not(seen.includes(text), text);
+    await eventually("the end of all connections", () => openCount === 0);
+  }));
+
+for (const [name, secret] of Object.entries({ "another secret": createSecret(), "no secret": "none" })) {
+  test(`a client gets WRONG_SECRET from a node on a shared server that has ${name}`, () =>
+    withSecureCluster(1, async (cluster) => {
+      await startOnServer(cluster, { secret });
+      assert.is(await codeAfterRejection(await cluster.connect({ secret: SECRET })), "WRONG_SECRET");
+    }));
+}
+
+test("an upgrade to TLS does not hide a proxy from a node that also accepts processes without a secret", () =>
+  withSecureCluster(1, async (cluster) => {
+    const { port } = await startOnServer(cluster, { secret: [SECRET, "none"] });
+    const upgrade = { connection: "Upgrade", upgrade: "TLS/1.3" };
+    assert.is(await statusOf(port, upgrade), 101);
+    assert.is(await statusOf(port, { ...upgrade, "x-forwarded-for": "192.0.2.1" }), 403);
+  }));
+
+test.run();
