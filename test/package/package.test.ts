@@ -127,7 +127,8 @@ if (SKIP_REASON !== null) {
       const files = new Set([path.join(dist, entry)]);
       for (const file of files) {
         for (const [, imported = ""] of readFileSync(file, "utf8").matchAll(STATIC_IMPORT)) {
-          files.add(path.join(file, "..", imported));
+          // The limits are for the code of Conclave.
+          if (imported !== "./ws.js") files.add(path.join(file, "..", imported));
         }
       }
       return [...files].map((file) => readFileSync(file, "utf8")).join("");
