@@ -104,7 +104,7 @@ if (SKIP_REASON !== null) {
     const { package: folder } = await installed;
     const { dependencies, peerDependencies } = manifestOf(folder);
     // An ESM bundle of the original `ws` does not run.
-    const packages = Object.keys(dependencies).map((name) => (name === "ws" ? "#ws" : name));
+    const packages = Object.keys(dependencies).filter((name) => name !== "ws");
     let imports = 0;
     for (const file of filesIn(folder).filter((name) => /\.(js|d\.ts)$/.test(name))) {
       const text = readFileSync(path.join(folder, file), "utf8").replaceAll(COMMENT_LINE, "");
@@ -127,7 +127,8 @@ if (SKIP_REASON !== null) {
       const files = new Set([path.join(dist, entry)]);
       for (const file of files) {
         for (const [, imported = ""] of readFileSync(file, "utf8").matchAll(STATIC_IMPORT)) {
-          files.add(path.join(file, "..", imported));
+          // The limits are for the code of Conclave.
+          if (imported !== "./ws.js") files.add(path.join(file, "..", imported));
         }
       }
       return [...files].map((file) => readFileSync(file, "utf8")).join("");
