@@ -5,6 +5,7 @@ import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { usesTls } from "../platform/runtime/exposure.ts";
+import { ownFields } from "../platform/runtime/own-fields.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../platform/security/create-security.ts";
 import type { SecretReader } from "../platform/security/secret-files.ts";
@@ -49,7 +50,7 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
 export function securityOf(options: Omit<EnvironmentOptions, "id">, read?: SecretReader): Environment["security"] {
-  const { security: existing, clock } = options.environment ?? {};
+  const { security: existing, clock } = ownFields<Partial<Environment>>(ownFields(options).environment ?? {});
   if (!hasSecurityOptions(options, existing) && existing) return existing;
   return createSecurity(options, read, clock && (() => clock.timeMs()));
 }

@@ -1,6 +1,7 @@
 /** The environment of a client in a browser. */
 
 import { invalidArgument } from "../errors.ts";
+import { SECURITY_DEFAULTS } from "../security/security.ts";
 import { type Credentials, TokenAuthenticator } from "../security/token-authenticator.ts";
 import { network } from "./browser-network.ts";
 import { standardClock, standardRandom } from "./clock.ts";
@@ -24,5 +25,5 @@ export async function createClientEnvironment(options: ClientSecurityOptions): P
   const environment = { clock: standardClock, random: standardRandom, network };
   if (secret !== "none") throw invalidArgument("A browser can't keep a `secret`. Give it an `accessToken`.");
   if (accessToken === undefined) return environment;
-  return { ...environment, security: { authenticator: new TokenAuthenticator(accessToken) } };
+  return { ...environment, security: { ...SECURITY_DEFAULTS, authenticator: new TokenAuthenticator(accessToken) } };
 }

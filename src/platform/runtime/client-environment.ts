@@ -3,7 +3,7 @@
 import { authorityCertificate } from "../security/certificate.ts";
 import { createSecurity, loadSecurityFiles, type SecurityOptions } from "../security/create-security.ts";
 import { hasSecretPrefix, isAccessSecret, parseSecret } from "../security/secret.ts";
-import type { Security } from "../security/security.ts";
+import { SECURITY_DEFAULTS, type Security } from "../security/security.ts";
 import { type Credentials, checkToken, TokenAuthenticator } from "../security/token-authenticator.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
@@ -34,7 +34,11 @@ async function securityOf({
   if (typeof accessToken === "function") return withTokens(accessToken, { tls, insecure });
   const token = checkToken(accessToken);
   if (hasSecretPrefix(token)) return loadSecurity({ secret: token, tls, insecure });
-  return { ...(await loadSecurity({ secret: [], tls, insecure })), authenticator: new TokenAuthenticator(token) };
+  return {
+    ...SECURITY_DEFAULTS,
+    ...(await loadSecurity({ secret: [], tls, insecure })),
+    authenticator: new TokenAuthenticator(token),
+  };
 }
 
 /**
@@ -55,13 +59,21 @@ async function withTokens(fetchToken: () => Promise<string>, options: SecurityOp
   const first = await getToken();
   const security = await loadSecurity({ ...options, secret: isAccessSecret(first) ? [first] : [] });
   return {
+    ...SECURITY_DEFAULTS,
     ...security,
     authenticator: new TokenAuthenticator(getToken),
     get encryption() {
       const own = security?.encryption;
       if (authorities.size === 0) return own;
       const all = [...(own?.authorities ?? []), ...authorities.values()];
-      return { certificate: null, allowsPlainText: options.insecure === true, ...own, authorities: all };
+      return {
+        certificate: null,
+        clientCertificate: null,
+        requestsCertificates: false,
+        allowsPlainText: options.insecure === true,
+        ...own,
+        authorities: all,
+      };
     },
   };
 }

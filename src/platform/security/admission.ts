@@ -6,7 +6,7 @@
 import { ConclaveError } from "../errors.ts";
 import type { Verifier } from "./authenticator.ts";
 import { UNRESTRICTED } from "./rights.ts";
-import type { Security } from "./security.ts";
+import { SECURITY_DEFAULTS, type Security } from "./security.ts";
 
 /** Describes how an incoming connection has reached this process. */
 export interface Channel {
@@ -22,14 +22,20 @@ export interface Channel {
    * The connection needs no secret, because both sides can already change the cluster's stored data, for example in its
    * database.
    */
-  readonly isTrusted?: boolean;
+  readonly isTrusted: boolean;
 }
 
 /**
  * The channel of a connection within this process. It counts as mutual TLS, because no other process can read it or
  * pose as either side.
  */
-export const IN_PROCESS: Channel = { address: null, isLoopback: true, isForwarded: false, tls: "mutual" };
+export const IN_PROCESS: Channel = {
+  address: null,
+  isLoopback: true,
+  isForwarded: false,
+  tls: "mutual",
+  isTrusted: false,
+};
 
 export type AdmissionResult =
   | { readonly type: "admitted"; readonly verifier: Verifier }
@@ -38,7 +44,7 @@ export type AdmissionResult =
 
 /** @param security undefined if the process has no secret, and no other security option */
 export function admit(security: Security | undefined, channel: Channel): AdmissionResult {
-  const { verifier, encryption, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
+  const { verifier, encryption, isInsecure, proxies } = security ?? SECURITY_DEFAULTS;
   if (channel.isTrusted) return { type: "admitted", verifier: orAnyone(verifier) };
   if (encryption?.requestsCertificates && channel.tls !== "mutual") {
     return { type: "forbidden", reason: "this process requires the certificate of a client" };

@@ -2,6 +2,7 @@
 
 import { isIP } from "node:net";
 import { ConclaveError, invalidArgument } from "../errors.ts";
+import { ownFields } from "../runtime/own-fields.ts";
 import { normalAddress } from "./admission.ts";
 import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
@@ -13,7 +14,7 @@ import { deriveSecret, parseSecret } from "./secret.ts";
 import { SecretAuthenticator } from "./secret-authenticator.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
 import { NO_SECRET, readSecrets, readSecretVariables, splitSecrets } from "./secret-variables.ts";
-import type { Security } from "./security.ts";
+import { SECURITY_DEFAULTS, type Security } from "./security.ts";
 
 /** The options for authentication and encryption. An option that can't take effect causes an error. */
 export interface SecurityOptions {
@@ -50,8 +51,15 @@ export interface SecurityOptions {
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }
 
+/** Returns the options without inherited fields, also within `tls`. */
+function ownOptions(options: SecurityOptions): SecurityOptions {
+  const { tls } = ownFields(options);
+  return ownFields({ ...options, tls: tls && ownFields(tls) });
+}
+
 /** Returns the paths of the files that `createSecurity` needs. @throws ConclaveError `SECRET_INVALID` */
-export function listSecurityFiles({ secret, tls }: SecurityOptions): string[] {
+export function listSecurityFiles(options: SecurityOptions): string[] {
+  const { secret, tls } = ownOptions(options);
   const secretFile = secret === undefined ? readSecretVariables()[1] : undefined;
   return [secretFile, tls?.cert, tls?.key, tls?.ca].filter((path) => path !== undefined);
 }
@@ -68,10 +76,11 @@ export async function loadSecurityFiles(options: SecurityOptions): Promise<Secre
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT`
  */
 export function createSecurity(
-  options: SecurityOptions,
+  given: SecurityOptions,
   read = readSecretFile,
   timeMs?: () => number,
 ): Security | undefined {
+  const options = ownOptions(given);
   const problem = findProblem(options);
   if (problem !== null) throw invalidArgument(problem);
   const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
@@ -91,7 +100,7 @@ export function createSecurity(
     }
     if (tls === undefined && !isInsecure) return undefined;
     const encryption = tls === undefined ? undefined : encryptionWith(tls, [], isInsecure, read);
-    return { authenticator: WITHOUT_SECRETS, allowsNoSecret: true, isInsecure, encryption };
+    return { ...SECURITY_DEFAULTS, authenticator: WITHOUT_SECRETS, allowsNoSecret: true, isInsecure, encryption };
   }
   const authorities = secrets.map(({ authority }) => authority);
   const allowsNoSecret = texts.includes(NO_SECRET);
@@ -135,7 +144,8 @@ function encryptionWith(
 ): Encryption {
   const authorities = secretAuthorities.map(authorityCertificate);
   const created = createServerCertificate(secretAuthorities);
-  if (tls === undefined) return { certificate: created, authorities, allowsPlainText };
+  if (tls === undefined)
+    return { certificate: created, clientCertificate: null, requestsCertificates: false, authorities, allowsPlainText };
   const files = new CertificateFiles(tls, read);
   const requestsCertificates = tls.requestCertificates === true;
   return {

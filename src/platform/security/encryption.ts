@@ -22,9 +22,9 @@ export interface Encryption {
    * The certificate that this process presents when it connects. Only a certificate from the option `tls` is used for
    * that.
    */
-  readonly clientCertificate?: ServerCertificate | null;
+  readonly clientCertificate: ServerCertificate | null;
   /** Connections need a certificate on both sides (mutual TLS). */
-  readonly requestsCertificates?: boolean;
+  readonly requestsCertificates: boolean;
   /** The current certificates of the trusted certificate authorities. */
   readonly authorities: readonly string[];
   /** Also accepts connections in plain text, and opens them if the other side does not use TLS. */

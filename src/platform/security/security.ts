@@ -1,6 +1,7 @@
 /** The secrets and certificates of a process. */
 
 import { invalidArgument } from "../errors.ts";
+import { ownFields } from "../runtime/own-fields.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
 import type { Grant } from "./rights.ts";
@@ -14,32 +15,44 @@ export const REVOKED = "the secret was revoked";
 
 export const isRejectionCode = (code: string): code is RejectionCode => Object.hasOwn(REJECTION_CODES, code);
 
-/** The secrets and certificates of a process, as part of its environment. */
+/** The secrets and certificates of a process, as part of its environment. No field is optional or inherited. */
 export interface Security {
   /** Proves to other processes which secret this one has. */
   readonly authenticator: Authenticator;
-  /** Checks the secrets of processes that connect. Missing unless this process has the cluster's own secret. */
-  readonly verifier?: Verifier | undefined;
+  /** Checks the secrets of processes that connect. Undefined unless this process has the cluster's own secret. */
+  readonly verifier: Verifier | undefined;
   /**
    * Accepts peers that have no secret, if they are on this host, have a trusted certificate, or `isInsecure` is set.
    */
-  readonly allowsNoSecret?: boolean | undefined;
+  readonly allowsNoSecret: boolean;
   /** The option `insecure` is set. */
-  readonly isInsecure?: boolean | undefined;
-  /** The TLS settings. If they are missing, only connections to wss:// URLs are encrypted. */
-  readonly encryption?: Encryption | undefined;
+  readonly isInsecure: boolean;
+  /** The TLS settings. If they are undefined, only connections to wss:// URLs are encrypted. */
+  readonly encryption: Encryption | undefined;
   /** The IP addresses of proxies that decrypt connections for this process. */
-  readonly proxies?: readonly string[] | undefined;
+  readonly proxies: readonly string[];
   /** The ids of derived secrets that are no longer accepted. */
-  readonly revokedSecrets?: Set<string> | undefined;
-  /** The `Principal.caller` of this process. Missing if the process connects with a token that it can't parse. */
-  readonly caller?: string | null | undefined;
+  readonly revokedSecrets: Set<string> | undefined;
+  /** The `Principal.caller` of this process. Undefined if the process connects with a token that it can't parse. */
+  readonly caller: string | null | undefined;
   /**
-   * Derives a secret with fewer rights from this process's secret. Missing if the process has no secret, and in
+   * Derives a secret with fewer rights from this process's secret. Undefined if the process has no secret, and in
    * browsers.
    */
-  readonly deriveSecret?: ((grant: Grant) => string) | undefined;
+  readonly deriveSecret: ((grant: Grant) => string) | undefined;
 }
+
+/** The fields of a process that admits no connection, and has no certificates. */
+export const SECURITY_DEFAULTS: Omit<Security, "authenticator"> = {
+  verifier: undefined,
+  allowsNoSecret: false,
+  isInsecure: false,
+  encryption: undefined,
+  proxies: [],
+  revokedSecrets: undefined,
+  caller: undefined,
+  deriveSecret: undefined,
+};
 
 const OPTION_NAMES = ["secret", "accessToken", "tls", "proxies", "insecure", "authenticate"] as const;
 
@@ -52,7 +65,7 @@ export function hasSecurityOptions(
   options: { readonly [_ in (typeof OPTION_NAMES)[number]]?: unknown },
   existing: Security | undefined,
 ): boolean {
-  const name = OPTION_NAMES.find((one) => options[one] !== undefined);
+  const name = OPTION_NAMES.find((one) => ownFields(options)[one] !== undefined);
   if (name === undefined || existing === undefined) return name !== undefined;
   const problem = `\`${name}\` has no effect, because \`environment\` has its own \`security\``;
   const remedy = "Leave it out, or pass `{ ...environment, security: undefined }`.";

@@ -13,6 +13,7 @@ import { admit, type Channel, normalAddress } from "../../../src/platform/securi
 import { WITHOUT_SECRETS } from "../../../src/platform/security/authenticator.ts";
 import type { SecurityOptions } from "../../../src/platform/security/create-security.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
 import { codeOf, Events } from "../../support/network.ts";
@@ -21,7 +22,13 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("security: admission");
 
-const OTHER_HOST: Channel = { address: "192.0.2.1", isLoopback: false, isForwarded: false, tls: "none" };
+const OTHER_HOST: Channel = {
+  address: "192.0.2.1",
+  isLoopback: false,
+  isForwarded: false,
+  tls: "none",
+  isTrusted: false,
+};
 const CHANNELS: Readonly<Record<string, Channel>> = {
   loopback: { ...OTHER_HOST, address: "127.0.0.1", isLoopback: true },
   forwarded: { ...OTHER_HOST, address: "127.0.0.1", isLoopback: true, isForwarded: true },
@@ -66,7 +73,7 @@ test("only loopback and `insecure` admit a connection without a secret", async (
 test("a process without the secret of the cluster admits no connection", async () => {
   assert.is(await admitted({ secret: [secretFor({ right: "admin" }), "none"], insecure: true }), "");
   for (const channel of Object.values(CHANNELS)) {
-    assert.is(admit({ authenticator: WITHOUT_SECRETS }, channel).type, "forbidden");
+    assert.is(admit({ ...SECURITY_DEFAULTS, authenticator: WITHOUT_SECRETS }, channel).type, "forbidden");
   }
 });
 

@@ -3,7 +3,7 @@
 import type { Grant, SecretGrant } from "../../../platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../../platform/security/secret.ts";
 import { SecretAuthenticator } from "../../../platform/security/secret-authenticator.ts";
-import type { Security } from "../../../platform/security/security.ts";
+import { SECURITY_DEFAULTS, type Security } from "../../../platform/security/security.ts";
 
 /** Every run has the same secret, because a run must be repeatable. */
 const SECRET = parseSecret("conclave-secret-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
@@ -13,6 +13,7 @@ export function createNodeSecurity(): Security {
   const revokedSecrets = new Set<string>();
   const authenticator = new SecretAuthenticator({ secrets: [SECRET], revokedSecrets });
   return {
+    ...SECURITY_DEFAULTS,
     authenticator,
     verifier: authenticator,
     revokedSecrets,
@@ -23,6 +24,7 @@ export function createNodeSecurity(): Security {
 export function createClientSecurity(text: string): Security {
   const secret = parseSecret(text);
   return {
+    ...SECURITY_DEFAULTS,
     authenticator: new SecretAuthenticator({ secrets: [secret] }),
     deriveSecret: (grant) => deriveSecret(secret, grant),
   };

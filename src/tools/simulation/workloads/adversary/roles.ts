@@ -6,6 +6,7 @@
 import { deriveBytes, parseSecret, type Secret } from "../../../../platform/security/secret.ts";
 import { SecretAuthenticator } from "../../../../platform/security/secret-authenticator.ts";
 import type { Security } from "../../../../platform/security/security.ts";
+import { SECURITY_DEFAULTS } from "../../../../platform/security/security.ts";
 import { decodeList } from "../../../../transport/protocol/entry.ts";
 import { MAX_QUERIES, type NodeMessage } from "../../../../transport/protocol/node.ts";
 import { targetOf } from "../../../../transport/protocol/target.ts";
@@ -36,7 +37,10 @@ const LISTENING: readonly TopicRequest["type"][] = [
   ...(["watch-members", "unwatch-members", "ask-host"] as const),
 ];
 
-const securityOf = (secret: Secret): Security => ({ authenticator: new SecretAuthenticator({ secrets: [secret] }) });
+const securityOf = (secret: Secret): Security => ({
+  ...SECURITY_DEFAULTS,
+  authenticator: new SecretAuthenticator({ secrets: [secret] }),
+});
 
 /** Returns a secret or token. Its holder has appended further grants, without the checks of `deriveSecret`. */
 function derive(grant: SimulatedGrant, ...appended: readonly object[]): Secret {
