@@ -1,6 +1,6 @@
 /**
  * Lists every message that an end user with an access token can send, apart from the messages that find the leader.
- * Whatever this file does not name gets `FORBIDDEN`, so a new feature is closed to tokens. None of these messages adds
+ * Every other message gets `FORBIDDEN`, so a new feature is closed to tokens. None of these messages adds
  * an entry to the log. For the call of an actor, the process that runs the actor saves the changes with its own secret.
  */
 
