@@ -7,6 +7,7 @@ import { type ClientRequest, request as httpRequest } from "node:http";
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
 import { type ConnectionOptions, connect, type SecureContext, TLSSocket } from "node:tls";
+import { standardClock } from "./clock.ts";
 
 /** The value of the header `Upgrade`. */
 export const TLS_PROTOCOL = "tls/1.3";
@@ -35,7 +36,6 @@ export function requestTls(
 export function acceptTls(socket: Socket, secureContext: SecureContext): TLSSocket {
   socket.setNoDelay();
   socket.setTimeout(0);
-  socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${TLS_PROTOCOL}\r\n\r\n`);
   // TLS must not take over the socket's handle, because the program might still answer an earlier request on it.
   const stream = new Duplex({
     read: () => void socket.resume(),
@@ -47,6 +47,11 @@ export function acceptTls(socket: Socket, secureContext: SecureContext): TLSSock
     for (const layer of [secure, stream, socket]) layer.destroy();
   };
   for (const layer of [secure, stream, socket]) layer.on("error", close).once("close", close);
-  socket.on("data", (chunk) => stream.push(chunk) || socket.pause()).once("end", () => stream.push(null));
+  // Let TLS start before it gets any input. Otherwise invalid input would end a process of Deno.
+  socket.on("data", close).once("end", () => stream.push(null));
+  standardClock.defer(() => {
+    socket.on("data", (chunk) => stream.push(chunk) || socket.pause()).off("data", close);
+    socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${TLS_PROTOCOL}\r\n\r\n`);
+  });
   return secure;
 }
