@@ -52,7 +52,8 @@ test.slow(
         for (const url of urlsOf(cluster)) {
           for (let i = 0; i < ROUNDS; i++) assert.is(await closedAfter(url, noise(1 + i * 7, i)), 1002, "garbage");
           assert.is(await closedAfter(url, "hello"), 1003, "text");
-          assert.is(await closedAfter(url, new Uint8Array(2_000_000)), 1009, "oversized");
+          // The server does not read the rest, so the sender can see the reset before the close code.
+          assert.ok([1006, 1009].includes(await closedAfter(url, new Uint8Array(2_000_000))), "oversized");
           await sendRawBytes(url, noise(500, 1));
         }
         isWriting = false;

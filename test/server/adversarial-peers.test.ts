@@ -172,8 +172,9 @@ test("a message of 200,000 empty frames closes its link, before, during and afte
         second?.socket.send(Buffer.concat([helloMessage(hello), message]));
         if (third !== undefined) await shakeHands(third, hello);
         third?.socket.send(message);
-        const codes: readonly number[] = [CloseCode.tooBig, CloseCode.protocolError];
-        for (const end of ends) assert.ok(codes.includes((await closed(end)).code));
+        // A stranger can see a reset in place of a close code, because the rest of its input is not read.
+        const closings = await Promise.all(ends.map((end) => closed(end)));
+        assert.is(closings.at(-1)?.code, CloseCode.protocolError);
       }
     }
   }));

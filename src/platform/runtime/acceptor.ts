@@ -12,7 +12,15 @@ import { findHostDenial } from "./host-header.ts";
 import { limitInput } from "./input-limits.ts";
 import { TLS_DEFAULTS } from "./own-fields.ts";
 import { REJECTION_STATUS } from "./pages.ts";
-import { admitRequest, breakConnection, createHttpServer, headerOf, rejectUpgrade, upgradeOf } from "./requests.ts";
+import {
+  admitRequest,
+  breakConnection,
+  createHttpServer,
+  headerOf,
+  rejectUpgrade,
+  upgraded,
+  upgradeOf,
+} from "./requests.ts";
 import type { UpgradeListener } from "./router.ts";
 import { Strangers } from "./strangers.ts";
 import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
@@ -46,6 +54,8 @@ export class Acceptor {
   readonly onUpgrade: UpgradeListener = (request, stream, head) => {
     stream.on("error", ignore);
     if (!admitRequest(request)) return;
+    // A client has to wait for the response (RFC 6455, section 4.1).
+    if (head.byteLength > 0) return breakConnection(request);
     const connection = request.socket;
     this.strangers.add(connection);
     const channel = this.#channels.get(connection) ?? channelOf(request);
@@ -97,6 +107,7 @@ export class Acceptor {
       createSecureContext({ ...TLS_DEFAULTS, ...certificate, minVersion: "TLSv1.3" });
     this.#contexts.set(certificate, context);
     this.strangers.remove(connection);
+    upgraded.add(connection);
     const secure = acceptTls(connection, context);
     this.strangers.add(secure);
     this.#channels.set(secure, { ...channel, tls: "server" });
@@ -105,6 +116,7 @@ export class Acceptor {
 
   #open(socket: WebSocket, connection: Socket, channel: Channel): void {
     this.strangers.cancelTimeout(connection);
+    upgraded.add(connection);
     const liftLimit = limitInput(connection, socket, this.#options);
     const handle: AcceptedSocket["handle"] = (handlers) => attach(socket, handlers);
     const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {

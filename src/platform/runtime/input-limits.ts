@@ -32,19 +32,11 @@ export function limitInput(
     bytes = 0;
     chunks = 0;
   };
-  /** As `ws` does for a message that is too large: reads and drops the rest. */
+  /** Does not wait for the peer's answer, because the input until then would pile up as garbage. */
   const reject = (reason: string): void => {
-    stream.removeAllListeners("data").resume();
     socket.close(TOO_BIG, reason);
-    stream.end();
+    socket.terminate();
   };
-  // A listener for "readable" holds each chunk back from `ws`, which would keep it. On Bun, a chunk can have 512 KiB.
-  const readHandshake = (): void => {
-    do {
-      if (stream.readableLength > handshakeBytesLeft) reject("too much was sent before the end of the handshake");
-    } while (stream.read() !== null);
-  };
-  stream.on("readable", readHandshake);
   // Prepend the listener, so that it counts a chunk before `ws` completes a message with it.
   stream.prependListener("data", ({ byteLength }: Uint8Array) => {
     // The new chunk does not count here, because it might contain many complete messages.
@@ -53,6 +45,7 @@ export function limitInput(
     chunks++;
     handshakeBytesLeft -= byteLength;
     if (!addIncomplete(byteLength) || chunks > MAX_SMALL_CHUNKS + bytes / CHUNK_COST_BYTES) socket.terminate();
+    else if (handshakeBytesLeft < 0) reject("too much was sent before the end of the handshake");
     else if (isTooBig) reject("too much was sent before the end of a message");
   });
   socket.on("message", reset).once("close", reset);
@@ -60,6 +53,5 @@ export function limitInput(
     reset();
     handshakeBytesLeft = Number.POSITIVE_INFINITY;
     addIncomplete = add;
-    stream.removeListener("readable", readHandshake);
   };
 }

@@ -8,11 +8,8 @@ import type { ListenOptions, Page, PageContent } from "./environment.ts";
 import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
 import { ownFields } from "./own-fields.ts";
-import { headerOf } from "./requests.ts";
+import { headerOf, MAX_BODY_BYTES } from "./requests.ts";
 import type { Strangers } from "./strangers.ts";
-
-/** The longest text that a page accepts. */
-const MAX_BODY_BYTES = 64 * 1024;
 
 /** The HTTP status for a connection that is not admitted. */
 export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;

@@ -5,6 +5,10 @@ import type { Duplex } from "node:stream";
 
 /** Each header costs far more memory than its bytes. A runtime also drops further headers, which could hide `Origin`. */
 const MAX_HEADERS = 100;
+/** The longest text that a page accepts. */
+export const MAX_BODY_BYTES = 64 * 1024;
+/** Leaves room for the headers. */
+const MAX_REQUEST_BYTES = MAX_BODY_BYTES + 16 * 1024;
 
 /** Returns a header by its name in lower case. Avoids `request.headers`, which inherits from `Object.prototype`. */
 export function headerOf({ rawHeaders }: IncomingMessage, name: string): string | null {
@@ -61,8 +65,28 @@ export function breakConnection(request: IncomingMessage): void {
 export function createHttpServer(onRequest: RequestListener): Server {
   const server = createServer({ requireHostHeader: false, insecureHTTPParser: false }, onRequest);
   server.maxHeadersCount = MAX_HEADERS + 1;
-  return server.on("checkExpectation", breakConnection);
+  return server.on("checkExpectation", breakConnection).on("connection", limitRequestBytes);
 }
+
+/**
+ * Breaks a connection that sends more bytes than a request can have. It counts them in `push`, because a TLS socket of
+ * Deno ignores backpressure: while it is paused, it buffers all input without an event.
+ */
+function limitRequestBytes(connection: Duplex): void {
+  const push = connection.push.bind(connection);
+  let bytes = 0;
+  connection.push = (chunk: Uint8Array | null) => {
+    bytes += chunk?.byteLength ?? 0;
+    if (bytes <= MAX_REQUEST_BYTES || upgraded.has(connection)) return push(chunk);
+    connection.destroy();
+    return false;
+  };
+  // Without a listener, the HTTP parser would read the input directly, and not through `push`.
+  connection.once("data", () => {});
+}
+
+/** The connections that have left HTTP. Their new protocol has its own limits. */
+export const upgraded = new WeakSet<Duplex>();
 
 /** Answers a request for an upgrade with an error, and closes its connection. */
 export function rejectUpgrade(stream: Duplex, status: number, reason: string): void {

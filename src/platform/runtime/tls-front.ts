@@ -26,7 +26,7 @@ const UPGRADE_REQUIRED = [
  * it, and otherwise answered with HTTP 426.
  */
 export function withTls(http: HttpServer, encryption: Encryption): (socket: Socket) => void {
-  const { requestsCertificates = false, allowsPlainText } = encryption;
+  const { requestsCertificates, allowsPlainText } = encryption;
   const contextOf = (): SecureContextOptions => ({
     ...TLS_DEFAULTS,
     ...encryption.certificate,
@@ -55,7 +55,7 @@ export function withTls(http: HttpServer, encryption: Encryption): (socket: Sock
         renew();
         tls.emit("connection", socket);
       } else if (allowsPlainText) http.emit("connection", socket);
-      else socket.resume().end(UPGRADE_REQUIRED);
+      else socket.end(UPGRADE_REQUIRED, () => socket.destroy());
     });
   };
 }

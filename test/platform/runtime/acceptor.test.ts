@@ -3,10 +3,12 @@
 import { once } from "node:events";
 import { createServer, IncomingMessage } from "node:http";
 import * as net from "node:net";
+import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtime/environment.ts";
 import { network, networkOn } from "../../../src/platform/runtime/network.ts";
 import { Strangers } from "../../../src/platform/runtime/strangers.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import {
   type AcceptedEnd,
   closed,
@@ -18,9 +20,12 @@ import {
   type SocketEvent,
   typesOf,
 } from "../../support/network.ts";
+import { SECRET } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("runtime: acceptor");
+
+const security = createSecurity({ secret: SECRET });
 
 async function share(path: string, server = createServer()) {
   afterTest(() => void server.close());
@@ -50,12 +55,17 @@ const FLOODS: Readonly<Record<string, (raw: RawSocket) => unknown>> = {
 
 const get = (path: string, headers = ""): string => `GET ${path}/page HTTP/1.1\r\nHost: localhost\r\n${headers}\r\n`;
 
+const upgradeTo = (protocol: string, path: string): string =>
+  `GET ${path}/ HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n` +
+  "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+
 /** Resolves when the listener has closed the connection. */
-function send(port: number, text: string): Promise<unknown> {
-  const socket = net.connect(port, "127.0.0.1").on("error", () => {});
+function sendOn(socket: net.Socket, text: string): Promise<unknown> {
   socket.resume().write(text);
-  return new Promise((resolve) => socket.once("close", resolve));
+  return new Promise((resolve) => socket.on("error", () => {}).once("close", resolve));
 }
+
+const send = (port: number, text: string): Promise<unknown> => sendOn(net.connect(port, "127.0.0.1"), text);
 
 for (const place of ["its own port", "a shared server"]) {
   const isShared = place === "a shared server";
@@ -116,11 +126,40 @@ for (const place of ["its own port", "a shared server"]) {
     }
   });
 
+  test(`a listener on ${place} does not upgrade a connection that sends more before the response`, async () => {
+    let count = 0;
+    const port = await listen(path, {}, (socket) => {
+      count++;
+      socket.terminate();
+    });
+    await send(port, upgradeTo("websocket", path));
+    await send(port, `${upgradeTo("websocket", path)}early`);
+    assert.is(count, 1);
+  });
+
   test(`a listener on ${place} closes a connection whose response does not end`, async () => {
     const pages = { "/page": { right: "none", answer: () => new Promise<never>(() => {}) } } as const;
     await send(await listen(path, { pages, upgradeTimeoutMs: 50 }), get(path));
   });
 }
+
+test("a listener closes a connection that sends more bytes than a request can have", async () => {
+  const listener = await network.listen({ ...LISTEN, security, upgradeTimeoutMs: 600_000 }, () => {});
+  afterTest(() => void listener.close());
+  const socket = tls.connect({ port: listener.port, host: "127.0.0.1", rejectUnauthorized: false });
+  await once(socket, "secureConnect");
+  // An HTTP parser skips any number of empty lines.
+  await sendOn(socket, "\r\n".repeat(100_000));
+});
+
+test("invalid input that follows a request for TLS at once only closes its connection", async () => {
+  const server = createServer({ maxHeaderSize: 100_000 });
+  const listener = await (await share("/node", server)).listen({ ...LISTEN, security }, () => {});
+  afterTest(() => void listener.close());
+  // The request fills one read of 64 KiB, so that the invalid input arrives with the next read.
+  const request = upgradeTo("tls/1.3", "/node").padStart(64 * 1024, "\n");
+  for (let i = 0; i < 20; i++) await send(listener.port, request + "x".repeat(100_000));
+});
 
 test("a server does not parse the requests that follow a pipelined request for a node", async () => {
   let count = 0;
