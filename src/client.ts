@@ -19,6 +19,7 @@ import { invalidArgument } from "./platform/errors.ts";
 import { checkOptions } from "./platform/options.ts";
 import { bindCallbacks, withoutContext } from "./platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "./platform/runtime/environment.ts";
+import { ownField } from "./platform/runtime/own-fields.ts";
 import { hasSecurityOptions } from "./platform/security/security.ts";
 
 export type { ClusterAdmin, NodeReport, PinResult } from "./client/cluster-admin.ts";
@@ -89,8 +90,9 @@ export async function connect(options: ConnectOptions): Promise<Client> {
 }
 
 async function environmentOf(options: ConnectOptions): Promise<ClientEnvironment> {
-  const { environment } = options;
-  if (environment !== undefined && !hasSecurityOptions(options, environment.security)) return environment;
+  const environment = ownField(options, "environment");
+  const security = environment && ownField(environment, "security");
+  if (environment !== undefined && !hasSecurityOptions(options, security)) return { ...environment, security };
   const own = await createClientEnvironment(options);
   return { ...(environment ?? own), security: own.security };
 }

@@ -5,7 +5,7 @@ import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { usesTls } from "../platform/runtime/exposure.ts";
-import { ownFields } from "../platform/runtime/own-fields.ts";
+import { ownField, ownFields } from "../platform/runtime/own-fields.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../platform/security/create-security.ts";
 import type { SecretReader } from "../platform/security/secret-files.ts";
@@ -24,16 +24,13 @@ interface EnvironmentOptions extends SecurityOptions {
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect
  */
 export function environmentOf(options: EnvironmentOptions, config: Config, read?: SecretReader): Environment {
-  const { id, server, tls, proxies = [] } = options;
-  if (
-    Array.isArray(options.secret) &&
-    options.secret.length === 0 &&
-    readSecretVariables().some((value) => value !== undefined)
-  ) {
+  const { id, server, secret, tls, insecure, proxies = [], environment = realEnvironment } = ownFields(options);
+  if (Array.isArray(secret) && secret.length === 0 && readSecretVariables().some((value) => value !== undefined)) {
     throw new ConclaveError("SECRET_INVALID", EMPTY_SECRETS);
   }
   const security = securityOf(options, read);
-  if (tls !== undefined && security?.deriveSecret === undefined && !tls.requestCertificates && !options.insecure) {
+  const checksPeers = security?.deriveSecret !== undefined || security?.encryption?.requestsCertificates === true;
+  if (tls !== undefined && !checksPeers && !insecure) {
     throw new ConclaveError("SECRET_REQUIRED", TLS_WITHOUT_SECRET);
   }
   if (proxies.length > 0 && (server === undefined || usesTls(server))) {
@@ -43,16 +40,16 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
   if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
   // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
   // overrides it.
-  const { clock, random, network, disk, memoryBytes, resolver, processName, warn } =
-    options.environment ?? realEnvironment;
+  const { clock, random, network, disk, memoryBytes, resolver, processName, warn } = environment;
   return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn };
 }
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
 export function securityOf(options: Omit<EnvironmentOptions, "id">, read?: SecretReader): Environment["security"] {
-  const { security: existing, clock } = ownFields<Partial<Environment>>(ownFields(options).environment ?? {});
+  const { environment } = ownFields(options);
+  const existing = environment && ownField(environment, "security");
   if (!hasSecurityOptions(options, existing) && existing) return existing;
-  return createSecurity(options, read, clock && (() => clock.timeMs()));
+  return createSecurity(options, read, environment && (() => environment.clock.timeMs()));
 }
 
 const EMPTY_SECRETS =

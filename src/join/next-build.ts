@@ -1,7 +1,7 @@
 /** `join` during `next build`, which imports the modules of the program in several processes. */
 
 import { Client } from "../features/client.ts";
-import type { Network } from "../platform/runtime/environment.ts";
+import { type Network, NO_SOCKET } from "../platform/runtime/environment.ts";
 import { readOptionalVariable } from "../platform/runtime/permissions.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import type { ClusterNode } from "./cluster-node.ts";
@@ -16,7 +16,7 @@ const IN_BUILD =
 /** A network whose connections never open. */
 const NO_NETWORK: Network = {
   listen: realEnvironment.network.listen,
-  connect: () => ({ bufferedBytes: 0, send: () => {}, close: () => {}, terminate: () => {} }),
+  connect: () => NO_SOCKET,
 };
 
 /**

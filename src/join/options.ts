@@ -11,6 +11,7 @@ import { invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
+import { ownFields } from "../platform/runtime/own-fields.ts";
 import type { StopActions } from "../platform/runtime/signals.ts";
 import type { SecurityOptions } from "../platform/security/create-security.ts";
 import { TLS_OPTIONS } from "../platform/security/encryption.ts";
@@ -235,7 +236,8 @@ export interface Settings extends Pick<JoinOptions, "cluster" | "quotaBytes"> {
 }
 
 /** Returns a configuration without nodes. @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` */
-export function configOfSettings({ config, cluster, quotaBytes }: Settings): Config {
+export function configOfSettings(settings: Settings): Config {
+  const { config, cluster, quotaBytes } = ownFields(settings);
   const named = ["nodes", "directories"].find((name) => config !== undefined && name in config);
   if (named !== undefined) {
     throw invalidArgument(`"${named}" in "config" has no effect beside "discover" or "storage". Leave it out.`);

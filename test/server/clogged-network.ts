@@ -26,6 +26,8 @@ export class CloggedNetwork {
         if (isClogged()) this.#hold(message.byteLength);
         else socket.send(message);
       },
+      isTrusted: false,
+      certificate: undefined,
       get bufferedBytes() {
         return socket.bufferedBytes + getHeldBytes();
       },

@@ -85,6 +85,8 @@ function recordNetwork(network: Network, conversations: Conversation[]): Network
           dialer.push(message.slice());
           socket.send(message);
         },
+        isTrusted: false,
+        certificate: undefined,
         get bufferedBytes() {
           return socket.bufferedBytes;
         },

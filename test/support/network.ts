@@ -182,6 +182,8 @@ export class ManualNetwork implements Network {
     const bufferedBytes = (): number => this.bufferedBytes;
     return {
       send: (message) => void sent.push(message),
+      isTrusted: false,
+      certificate: undefined,
       get bufferedBytes() {
         return bufferedBytes();
       },

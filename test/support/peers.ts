@@ -83,6 +83,7 @@ export interface EndOptions {
 export function linkEnd(name: string, options: EndOptions = {}): LinkEnd {
   const events = new Events<LinkEndEvent>();
   const owner: LinkOwner = {
+    security: undefined,
     clock: options.clock ?? standardClock,
     limits: { ...LIMITS, ...options.limits },
     hello: helloOf(name, options.hello),

@@ -219,6 +219,7 @@ export class Relay implements Network {
 class End implements AcceptedSocket {
   readonly channel = CHANNEL;
   readonly isTrusted = true;
+  readonly certificate = undefined;
   readonly peer: string;
   /** The numbers of packets that this end has sent and received. */
   sentCount = 0;

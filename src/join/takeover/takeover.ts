@@ -6,7 +6,7 @@
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
-import type { Environment, Network, Socket } from "../../platform/runtime/environment.ts";
+import { type Environment, type Network, NO_SOCKET, type Socket } from "../../platform/runtime/environment.ts";
 import type { EmbeddedNode } from "../node-interface.ts";
 import { isMachineLacking } from "./node.ts";
 
@@ -262,7 +262,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   readonly #connect: Network["connect"] = (_url, options, handlers) => {
     if (this.#route === null) {
       this.#options.environment.clock.defer(() => handlers.onClose(ABNORMAL, "no process runs the node"));
-      return { bufferedBytes: 0, send: () => {}, close: () => {}, terminate: () => {} };
+      return NO_SOCKET;
     }
     const socket = this.#route.network.connect(this.#route.url, options, {
       ...handlers,

@@ -5,6 +5,7 @@ import * as path from "node:path";
 import * as v from "valibot";
 import { decodeTextFile } from "../codec/text-file.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
+import { ownFields } from "../runtime/own-fields.ts";
 import { mayHaveSecret, REDACTED, redact } from "../security/redact.ts";
 import { type Config, configSchema, findProblem } from "./schema.ts";
 
@@ -46,7 +47,8 @@ function describeReadError(error: unknown): string {
  * @throws ConclaveError `CONFIG_INVALID`
  */
 export function parseConfig(json: unknown, source: string): Config {
-  const result = v.safeParse(configSchema, json);
+  const isObject = typeof json === "object" && json !== null && !Array.isArray(json);
+  const result = v.safeParse(configSchema, isObject ? ownFields(json) : json);
   if (!result.success) {
     // Prefer the issue about an unknown key, because a misspelt key also explains why another key is missing.
     const issue = result.issues.find(({ expected }) => expected === "never") ?? result.issues[0];

@@ -41,6 +41,8 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
     send: (message) => {
       if (socket.readyState === WebSocket.OPEN) socket.send(message as Uint8Array<ArrayBuffer>);
     },
+    isTrusted: false,
+    certificate: undefined,
     get bufferedBytes() {
       return socket.bufferedAmount;
     },

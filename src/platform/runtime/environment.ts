@@ -207,17 +207,27 @@ export interface Socket {
   /** How many bytes were passed to `send` and not yet to the operating system. */
   readonly bufferedBytes: number;
   /**
-   * The SHA-256 fingerprint of the server's certificate, once the connection is open. Missing without TLS, or if it is
+   * The SHA-256 fingerprint of the server's certificate, once the connection is open. Undefined without TLS, or if it is
    * not known.
    */
-  readonly certificate?: string | undefined;
+  readonly certificate: string | undefined;
   /** See `Channel.isTrusted`. Known once the connection is open. */
-  readonly isTrusted?: boolean | undefined;
+  readonly isTrusted: boolean;
   /** Starts the WebSocket closing handshake. */
   close(code: number, reason: string): void;
   /** Breaks the connection without a closing handshake. `onClose` follows. */
   terminate(): void;
 }
+
+/** A socket that never opens. */
+export const NO_SOCKET: Socket = {
+  isTrusted: false,
+  certificate: undefined,
+  bufferedBytes: 0,
+  send() {},
+  close() {},
+  terminate() {},
+};
 
 /** A connection that a listener has accepted. It is open, and delivers nothing until `handle` is called. */
 export interface AcceptedSocket extends Socket {

@@ -48,6 +48,8 @@ class SocketEnd {
 
   readonly socket: Socket = ((end: SocketEnd): Socket => ({
     send: (message) => end.#send({ type: "message", message }),
+    isTrusted: false,
+    certificate: undefined,
     get bufferedBytes() {
       return end.#sentBytes;
     },

@@ -35,6 +35,7 @@ export function wrap(socket: WebSocket): Socket {
   socket.once("close", () => closing?.cancel());
   return {
     isTrusted: false,
+    certificate: undefined,
     send: (message) => {
       if (socket.readyState === WebSocket.OPEN) socket.send(message, { binary: true });
     },

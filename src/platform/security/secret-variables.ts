@@ -4,6 +4,7 @@
  */
 
 import { ConclaveError } from "../errors.ts";
+import { ownField } from "../runtime/own-fields.ts";
 import { parseSecret } from "./secret.ts";
 import { readSecretFile } from "./secret-files.ts";
 
@@ -52,7 +53,7 @@ export const readOwnSecret = (): string | undefined => readSecrets().find((secre
  */
 export function readSecretVariables(): readonly [text: string | undefined, file: string | undefined] {
   try {
-    return [process.env["CONCLAVE_SECRET"], process.env["CONCLAVE_SECRET_FILE"]];
+    return [ownField(process.env, "CONCLAVE_SECRET"), ownField(process.env, "CONCLAVE_SECRET_FILE")];
   } catch (cause) {
     throw new ConclaveError("SECRET_INVALID", NO_PERMISSION, { cause });
   }

@@ -72,7 +72,7 @@ export interface LinkOwner {
   readonly clock: Clock;
   readonly limits: LinkLimits;
   readonly hello: Hello;
-  readonly security?: Security | undefined;
+  readonly security: Security | undefined;
   /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
   verify(remote: Hello): Promise<LinkRejection | null>;
   /**

@@ -3,6 +3,7 @@
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
+import { ownField } from "../../platform/runtime/own-fields.ts";
 import { hasRight, type Identity } from "../../platform/security/rights.ts";
 import { REVOKED } from "../../platform/security/security.ts";
 import {
@@ -125,12 +126,12 @@ export class Links {
     const options = {
       host: at.host,
       port: at.port,
-      allowedOrigins: at.allowedOrigins ?? [],
+      allowedOrigins: ownField(at, "allowedOrigins") ?? [],
       maxConnections,
       maxMessageBytes: link.limits.maxMessageBytes,
       // Before the link opens, the dialer sends a hello and a proof.
       maxHandshakeBytes: 2 * MAX_HANDSHAKE_MESSAGE_BYTES + WEBSOCKET_BYTES,
-      security: environment.security,
+      security: ownField(environment, "security"),
       isSecure: link.hello.url?.startsWith("wss:") === true,
       url: link.hello.url ?? undefined,
       pages: createPages(at),
@@ -263,7 +264,7 @@ export class Links {
     const { environment, link, verify } = this.#options;
     return {
       clock: environment.clock,
-      security: environment.security,
+      security: ownField(environment, "security"),
       limits: link.limits,
       hello: link.hello,
       verify: async (remote) =>

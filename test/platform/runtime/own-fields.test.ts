@@ -9,9 +9,14 @@ import type { AddressInfo } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { environmentOf } from "../../../src/join/environment.ts";
+import { configOfSettings } from "../../../src/join/options.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/browser-environment.ts";
 import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
+import { readSecretVariables } from "../../../src/platform/security/secret-variables.ts";
 import { closed, closeServers, connect, LISTEN, serve, statusOf, upgradeFrom } from "../../support/network.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
@@ -73,6 +78,34 @@ test("inherited TLS options do not make a dialer trust a server", async () => {
   pollute({ ca: security?.encryption?.authorities, servername: CERTIFICATE_NAME, rejectUnauthorized: false });
   const { reason } = await closed(connect(network, `wss://127.0.0.1:${(server.address() as AddressInfo).port}`));
   assert.match(reason, "not trusted");
+});
+
+test("an inherited variable is not the secret of the process", () => {
+  const before = readSecretVariables();
+  pollute({ CONCLAVE_SECRET: SECRET, CONCLAVE_SECRET_FILE: "secret" });
+  assert.equal(readSecretVariables(), before);
+});
+
+test("a configuration inherits no allowed origins", () => {
+  const allowedOrigins = ["https://evil.example"];
+  pollute({ allowedOrigins, config: { allowedOrigins } });
+  assert.equal(configOfSettings({}).allowedOrigins, []);
+});
+
+test("inherited options do not weaken the security of a node", () => {
+  pollute({ insecure: true, proxies: ["192.0.2.1"], security: { allowsNoSecret: true } });
+  const own = environmentOf({ id: "a", secret: SECRET }, configOfSettings({})).security;
+  assert.equal([own?.isInsecure, own?.allowsNoSecret, own?.encryption?.allowsPlainText], [false, false, false]);
+});
+
+test("an environment keeps the security that it inherits from another environment", () => {
+  const environment = Object.create({ ...realEnvironment, security });
+  assert.is(environmentOf({ id: "a", environment }, configOfSettings({})).security, security);
+});
+
+test("a client in a browser inherits no token", async () => {
+  pollute({ accessToken: "eve", security });
+  assert.is((await createClientEnvironment({})).security, undefined);
 });
 
 test.after(closeServers);

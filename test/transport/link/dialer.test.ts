@@ -31,6 +31,7 @@ function setUp(network = new ManualNetwork()): Setup {
   const owner = {
     clock,
     limits: LIMITS,
+    security: undefined,
     hello: helloOf("dialer"),
     verify: () => Promise.resolve(null),
     onOpen: () => {

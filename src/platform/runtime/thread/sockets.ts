@@ -67,6 +67,7 @@ export class ThreadSockets {
     };
     return {
       isTrusted: false,
+      certificate: undefined,
       handle: (handlers) => {
         open.handlers = handlers;
       },

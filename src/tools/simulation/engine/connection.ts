@@ -300,6 +300,8 @@ export class Connection {
       state: "connecting",
       outgoing,
       socket: {
+        isTrusted: false,
+        certificate: undefined,
         get bufferedBytes() {
           return outgoing.bufferedBytes;
         },
