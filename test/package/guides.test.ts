@@ -208,7 +208,8 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
 };
 
 /** The warning of a program whose node takes seconds to start, as it does on a busy host. */
-const SLOW_START = /^.*Calls wait for the node\. .* is being started by this process\.\s+(?:\(Use `node .*\n)?/;
+const SLOW_START =
+  /^.*Calls wait for the node\. .* (?:is being started by this process|does not answer yet)\.\s+(?:\(Use `node .*\n)?/;
 
 /** The tests in test/deployments run the programs that begin with their file name. */
 const NAMED_FILE = /^\/\/ \S+\.(js|test\.mjs)\n/;

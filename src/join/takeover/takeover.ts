@@ -129,7 +129,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     if (this.#options.start === null) return failure?.message ?? this.#explainToScript();
     if (failure !== null) return `${subject} can't run in this process: ${failure.message}`;
     if (node?.status().isDiskFull) return `${subject} can't write, because the disk is full. Free some space.`;
-    if (node !== null) return `${subject} runs in this process.`;
+    if (node !== null) return `${subject} runs in this process, but does not answer yet.`;
     return `${subject} ${this.#holding === null ? "does not run" : "is being started by this process"}.`;
   }
 
