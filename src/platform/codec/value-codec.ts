@@ -158,12 +158,13 @@ function rejectPrototypeKeys(value: unknown, outerKey?: unknown): void {
   if (isArray(value) || isSet(value)) for (const item of value) rejectPrototypeKeys(item);
   if (!isPlainObject(value) && !isMap(value)) return;
   for (const [key, item] of isMap(value) ? value : Object.entries(value)) {
-    if (key === "__proto__" || (key === "prototype" && outerKey === "constructor")) {
+    // An object can convert to any text, as `["__proto__"]` does.
+    const isObject = typeof key === "object" && key !== null;
+    if (isObject || key === "__proto__" || (key === "prototype" && outerKey === "constructor")) {
       throw new TypeError(
-        'with an access token, a value must not have the keys "__proto__" or "constructor.prototype"',
+        'with an access token, a value must not have the keys "__proto__" or "constructor.prototype", or objects as keys',
       );
     }
-    rejectPrototypeKeys(key);
     rejectPrototypeKeys(item, key);
   }
 }
@@ -380,6 +381,7 @@ function read(reader: ByteReader, state: DecodingState, depth: number): unknown 
       return reader.shortText();
     default:
       if (--state.objects < 0) throw new RangeError("the value contains too many objects for its size");
+      countParts(state, 1);
       return readObject(reader, tag, state, depth);
   }
 }
@@ -398,9 +400,15 @@ function checkKey(key: unknown, state: DecodingState): unknown {
 /** Returns the number of items in a container. @throws RangeError if the value has too many parts */
 function readCount(reader: ByteReader, state: DecodingState, itemsPerPart: number): number {
   const count = reader.count();
-  if (state.parts === NO_LIMIT) return count;
-  state.parts -= 1 + Math.floor(count / itemsPerPart);
-  if (state.parts >= 0) return count;
+  countParts(state, Math.floor(count / itemsPerPart));
+  return count;
+}
+
+/** @throws RangeError if the value has too many parts */
+function countParts(state: DecodingState, parts: number): void {
+  if (state.parts === NO_LIMIT) return;
+  state.parts -= parts;
+  if (state.parts >= 0) return;
   throw new RangeError(
     `with an access token, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
   );

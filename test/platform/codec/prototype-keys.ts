@@ -5,7 +5,6 @@ const nest = (value: unknown): unknown[] => [
   { a: 1, b: value },
   [1, value],
   new Map([["a", value]]),
-  new Map([[value, 1]]),
   new Set([value]),
   { a: [new Map([[1, new Set([{ constructor: [value] }])]])] },
 ];
@@ -15,6 +14,7 @@ export const POLLUTING_VALUES = [
   JSON.parse('{ "__proto__": { "isAdmin": true } }'),
   { constructor: { prototype: { isAdmin: true } } },
   new Map([["__proto__", { isAdmin: true }]]),
+  new Map([[["__proto__"], { isAdmin: true }]]),
   new Map([["constructor", { prototype: { isAdmin: true } }]]),
   { constructor: new Map([["prototype", { isAdmin: true }]]) },
 ].flatMap(nest);
