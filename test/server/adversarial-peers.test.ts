@@ -174,6 +174,8 @@ test("a message of 200,000 empty frames closes its link, before, during and afte
         third?.socket.send(message);
         // A stranger can see a reset in place of a close code, because the rest of its input is not read.
         const closings = await Promise.all(ends.map((end) => closed(end)));
+        const codes: readonly number[] = [CloseCode.tooBig, CloseCode.protocolError, CloseCode.abnormal];
+        for (const { code } of closings) assert.ok(codes.includes(code), `${code}`);
         assert.is(closings.at(-1)?.code, CloseCode.protocolError);
       }
     }

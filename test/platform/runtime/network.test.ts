@@ -494,7 +494,8 @@ listening(
     const [atUnknown, atAccepted] = await server.accepted.first(2);
     for (const { events } of [unknown, accepted]) await events.when("the opening");
     unknown.socket.send(new Uint8Array(900_000));
-    await closed(unknown);
+    // The server does not read the rest, so the sender can see the reset before the close code.
+    assert.ok([1006, 1009].includes((await closed(unknown)).code));
     assert.equal(atUnknown && typesOf(atUnknown).filter((type) => type === "message"), []);
     atAccepted?.socket.endHandshake();
     accepted.socket.send(new Uint8Array(900_000));
