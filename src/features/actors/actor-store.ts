@@ -23,7 +23,7 @@ import type { AcceptedCalls } from "./call-order.ts";
 import { describeChange } from "./changes.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
-import { type ActorAnswer, type ActorCall, attemptOf, failed, InvalidCall, MOVED } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, failed, InvalidCall, MOVED, OMITTED_RESULT } from "./messages.ts";
 import type { CallAttempt, OvertakenCall } from "./saved-calls.ts";
 import { encodeState, readState, writeState } from "./saved-state.ts";
 import type { Receipt } from "./sent-calls.ts";
@@ -303,9 +303,11 @@ export class ActorStore {
   async #save(ended: readonly PendingAnswer[]): Promise<void> {
     const { definition, name, token, environment, machine } = this.#options;
     const state = this.#bytes;
-    const results = ended.flatMap(({ call, answer }) =>
-      call !== null && answer.type === "done" && answer.isSaved ? [[attemptOf(call), answer.result] as const] : [],
-    );
+    const results = ended.flatMap(({ call, answer }) => {
+      if (call === null || answer.type !== "done" || !answer.isSaved) return [];
+      const hasRoom = call.usage?.reserveResult(answer.result.byteLength) ?? true;
+      return [[attemptOf(call), hasRoom ? answer.result : OMITTED_RESULT] as const];
+    });
     const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
     const actor = saved && { ...saved, timers: this.timers };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);

@@ -53,7 +53,12 @@ export interface CallUsage {
   addTime(workMs: number): void;
   /** Adds the time that it takes to encode or send this many bytes. */
   addBytes(bytes: number): void;
+  /** Counts a result that is about to be saved. Returns false if the call has to be saved with `OMITTED_RESULT`. */
+  reserveResult(bytes: number): boolean;
 }
+
+/** Is saved in place of a result for which its user has no room. No encoded value is empty. */
+export const OMITTED_RESULT: Uint8Array = new Uint8Array();
 
 /**
  * The place of a call among its caller's open calls to the same actor: its own position, the position of the first open

@@ -85,11 +85,23 @@ class Period {
     this.#names.add(name);
   }
 
-  addAnswer({ user, name, lane }: ActorCall, answer: ActorAnswer): void {
-    if (answer.type !== "done" && answer.type !== "failed") return;
-    // An answer that is not saved now can be saved with a later call, see `call-order.ts`.
-    const maxBytes = answer.type === "done" && answer.isSaved ? Number.POSITIVE_INFINITY : MAX_OVERTAKEN_BYTES;
-    const resultBytes = answer.type === "done" ? Math.min(answer.result.byteLength, maxBytes) : maxBytes;
+  /**
+   * Checks the limit again, because many methods might have started before the first of them returned. A small result
+   * always has room.
+   */
+  reserveResult(call: ActorCall, bytes: number): boolean {
+    if (bytes > MAX_OVERTAKEN_BYTES && !this.#resultBytes.hasRoom(call.user)) return false;
+    this.#addResult(call, bytes);
+    return true;
+  }
+
+  /** Counts every answer, because an answer that is not saved now can be saved with a later call (`call-order.ts`). */
+  addAnswer(call: ActorCall, answer: ActorAnswer): void {
+    if (answer.type === "done") this.#addResult(call, Math.min(answer.result.byteLength, MAX_OVERTAKEN_BYTES));
+    if (answer.type === "failed") this.#addResult(call, MAX_OVERTAKEN_BYTES);
+  }
+
+  #addResult({ user, name, lane }: ActorCall, resultBytes: number): void {
     const key = `${splitName(name)[0]}/${lane}`;
     const before = this.#lanes.get(key) ?? 0;
     const bytes = Math.max(before, SAVED_CALL_BYTES + 2 * lane.length + resultBytes);
@@ -128,7 +140,8 @@ export class RemoteCalls {
     // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
     // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
     if (!this.#hasRoom(user, sent.kind === "cancel" ? 2 : 1)) return MOVED;
-    const call = { ...withoutClaims(sent, user), usage: this.#usageOf(user) };
+    const verified = withoutClaims(sent, user);
+    const call = { ...verified, usage: this.#usageOf(verified, user) };
     this.#period.addActor(call);
     const release = this.#addAttempt(call, body.byteLength);
     const answer = await this.#run(call);
@@ -166,7 +179,7 @@ export class RemoteCalls {
     };
   }
 
-  #usageOf(user: string): CallUsage {
+  #usageOf(call: ActorCall, user: string): CallUsage {
     const rate = this.#rate;
     const hasRoom = (): boolean => this.#period.hasRoom(user);
     return {
@@ -178,6 +191,7 @@ export class RemoteCalls {
       },
       addTime: (workMs) => rate.add(user, workMs),
       addBytes: (bytes) => rate.add(user, bytes / HANDLED_BYTES_PER_MS),
+      reserveResult: (bytes) => this.#period.reserveResult(call, bytes),
     };
   }
 }

@@ -23,8 +23,8 @@ export interface ObservedHost {
   /** The host sends each save only after this function has finished. */
   beforeSave(request: SaveRequest): unknown;
   connectUser(subject: string): Promise<Client>;
-  /** Passes one attempt of a user's call to the actor with the id "1", as the leader does. */
-  call(user: string, method: string, fields?: Partial<CallMessage>): Promise<ActorAnswer>;
+  /** Passes one attempt of a user's call to an actor, as the leader does. The default `id` is "1". */
+  call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorAnswer>;
 }
 
 export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost) => Promise<void>): Promise<void> =>
@@ -33,23 +33,24 @@ export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost
     const machine = program.machine(actors);
     const replies = new Map<string, (answer: ActorAnswer) => void>();
     let forward = (_: Forwarded): void => {};
-    let token = 0;
+    let slots: ReturnType<typeof decodeSlots> = [];
     const host: ObservedHost = {
       program,
       saves: [],
       warnings: new Set(),
       beforeSave: () => {},
       connectUser: (subject) => connect({ accessToken: tokenFor(subject, { actors: [""] }) }),
-      call: (user, method, fields) =>
+      call: (user, method, fields, id = "1") =>
         new Promise((resolve) => {
           const lane = `lane-${replies.size}`;
           replies.set(lane, resolve);
+          const token = slots[slotOf(id)]?.token ?? 0;
           const message: CallMessage = {
             ...{ kind: "call", lane, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
             ...{ method, args: encodeValue([]), token, timeoutMs: 30_000, chain: [], traceparent: null, ...fields },
           };
           const sender = { user, caller: user, secretIds: [user], replyTo: lane };
-          forward({ ...sender, name: `${definition.name}/1`, quotaBytes: QUOTA_BYTES, body: encodeValue(message) });
+          forward({ ...sender, name: `${definition.name}/${id}`, quotaBytes: QUOTA_BYTES, body: encodeValue(message) });
         }),
     };
     const messenger: Messenger = {
@@ -78,7 +79,7 @@ export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost
       machine: () => observed,
     });
     await eventually("the start of the host", async () => (await program.actors.status()).length === 1);
-    token = decodeSlots(await machine.placement({ name: `${definition.name}/` }))[slotOf("1")]?.token ?? 0;
+    slots = decodeSlots(await machine.placement({ name: `${definition.name}/` }));
     try {
       await body(host);
     } finally {

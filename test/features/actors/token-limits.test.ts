@@ -21,6 +21,10 @@ const room = defineActor({
   methods: {
     add: ({ state }) => ++state.count,
     addWithLargeResult: ({ state }) => new Uint8Array(RESULT_BYTES).fill(++state.count),
+    async addSlowly({ state }) {
+      await sleep(500);
+      return new Uint8Array(RESULT_BYTES).fill(++state.count);
+    },
     wait: () => sleep(3_000),
     async *follow() {
       yield "item";
@@ -89,6 +93,19 @@ test("a user who sends many calls at once can't save much more than its limit of
     const savedBytes = answers.filter(({ type }) => type === "done").length * RESULT_BYTES;
     const { subject: maxBytes } = TOKEN_LIMITS.resultBytes(QUOTA_BYTES);
     assert.ok(savedBytes >= maxBytes && savedBytes <= 2 * maxBytes, `${savedBytes} bytes`);
+  }));
+
+test("methods that run at the same time save no results beyond their user's limit, and still take effect once", () =>
+  withObservedHost(room, async ({ program, call, saves }) => {
+    const add = (id: number, attempt: number) => call("eve", "addSlowly", { lane: `${id}`, attempt }, `${id}`);
+    const answers = await Promise.all(Array.from({ length: 50 }, (_, id) => add(id, 1)));
+    assert.ok(answers.every((answer) => answer.type === "done" && answer.result.byteLength > RESULT_BYTES));
+    const kept = saves.flatMap(({ results }) => results).filter(([, result]) => result.byteLength > 0);
+    assert.is(kept.length, TOKEN_LIMITS.resultBytes(QUOTA_BYTES).subject / RESULT_BYTES);
+    assert.is(describe(await call("ann", "add")), "done");
+    await sleep(60_000);
+    assert.equal(await add(49, 2), { type: "done", result: new Uint8Array(), isSaved: true });
+    assert.is(await program.actor(room, "49").add(), 2);
   }));
 
 test.run();
