@@ -4,6 +4,7 @@
  */
 
 import type { CallOptions } from "../../client/options.ts";
+import { sizeOf } from "../../machine/size.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import { BuiltInGuard } from "../../platform/runtime/built-in-guard.ts";
@@ -439,6 +440,7 @@ export class AwakeActor {
       if (!this.#admit(call)) return MOVED;
       const saved = this.#store.savedBytes;
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
+      call.usage?.addMemory(sizeOf(context.state));
       const produce = (items: AsyncIterable<unknown>) => this.#streams.produceBeside(items, { from, context, resolve });
       const { result, state, effects } = await callMethod(this.#options, from, context, produce);
       if (this.#isLost) return MOVED;

@@ -62,6 +62,8 @@ export async function callMethod(
     usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.effects };
   } catch (error) {
+    // An aborted method might ignore its signal and keep its memory, so the rate limits how often a user can cause that.
+    if (from.isAborted) usage?.addBytes(usage.memoryBytes);
     from.abort(FAILED); // Cancels the method's open calls of other actors, and prevents new calls.
     throw error;
   } finally {

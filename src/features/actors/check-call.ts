@@ -1,11 +1,11 @@
 /** Checks a call against the definition of its actor, before the method runs. */
 
 import { validateArgs } from "../../machine/typed/validate-args.ts";
-import { decodeFromUser, decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { decodeAndMeasure, decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { AnyActor } from "./definition.ts";
-import { type ActorCall, InvalidCall } from "./messages.ts";
+import { type ActorCall, type CallUsage, InvalidCall } from "./messages.ts";
 import { isSentCall } from "./state.ts";
 
 /** The maximum number of arguments of a call. Spreading a very long list into a function would overflow the stack. */
@@ -34,12 +34,18 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
   }
 }
 
-function decodeArgs({ name, method, args, user }: ActorCall): readonly unknown[] {
+function decodeArgs({ name, method, args, usage }: ActorCall): readonly unknown[] {
   try {
-    const decoded = user === null ? decodeUntrusted(args) : decodeFromUser(args);
+    const decoded = usage === null ? decodeUntrusted(args) : decodeForUser(args, usage);
     if (Array.isArray(decoded) && decoded.length <= MAX_ARGS) return decoded;
     throw new TypeError(`the arguments must be a list of at most ${MAX_ARGS} values`);
   } catch (error) {
     throw new InvalidCall("INVALID_ARGUMENT", `${name}.${method}: ${messageOf(error)}`);
   }
+}
+
+function decodeForUser(args: Uint8Array, usage: CallUsage): unknown {
+  const { value, memoryBytes } = decodeAndMeasure(args);
+  usage.addMemory(memoryBytes);
+  return value;
 }

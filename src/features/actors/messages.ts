@@ -53,6 +53,10 @@ export interface CallUsage {
   addTime(workMs: number): void;
   /** Adds the time that it takes to encode or send this many bytes. */
   addBytes(bytes: number): void;
+  /** The estimated memory that the method of this call was given. */
+  readonly memoryBytes: number;
+  /** Adds to `memoryBytes`, which counts toward `TOKEN_LIMITS.methodBytes` until the call is answered. */
+  addMemory(bytes: number): void;
   /** Counts a result that is about to be saved. Returns false if the call has to be saved with `OMITTED_RESULT`. */
   reserveResult(bytes: number): boolean;
 }

@@ -110,17 +110,26 @@ class Period {
   }
 }
 
+interface OpenAttempts {
+  count: number;
+  /** The size of the largest attempt. */
+  bytes: number;
+  /** See `CallUsage.memoryBytes`. */
+  memoryBytes: number;
+}
+
 export class RemoteCalls {
   readonly #environment: ClientEnvironment;
   readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
   readonly #calls = new TokenLimit(TOKEN_LIMITS.calls);
   readonly #callBytes = new TokenLimit(TOKEN_LIMITS.callBytes);
+  readonly #methodBytes = new TokenLimit(TOKEN_LIMITS.methodBytes);
   readonly #rate: TokenRate;
   /**
    * The open attempts of each call, by its id. They are counted together, because the host keeps a call's first attempt
    * in memory even after a later attempt has arrived.
    */
-  readonly #attempts = new Map<string, { count: number; bytes: number }>();
+  readonly #attempts = new Map<string, OpenAttempts>();
   #period = new Period(Number.NEGATIVE_INFINITY, 0);
 
   /** @param run never rejects */
@@ -140,12 +149,11 @@ export class RemoteCalls {
     // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
     // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
     if (!this.#hasRoom(user, sent.kind === "cancel" ? 2 : 1)) return MOVED;
-    const verified = withoutClaims(sent, user);
-    const call = { ...verified, usage: this.#usageOf(verified, user) };
+    const call = withoutClaims(sent, user);
     this.#period.addActor(call);
-    const release = this.#addAttempt(call, body.byteLength);
-    const answer = await this.#run(call);
-    release();
+    const attempts = this.#addAttempt(call, body.byteLength);
+    const answer = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
+    this.#removeAttempt(call, attempts);
     this.#period.addAnswer(call, answer);
     return withoutInternals(answer, call);
   }
@@ -161,33 +169,42 @@ export class RemoteCalls {
     return false;
   }
 
-  /** Counts an attempt until the returned function is called. A call has the size of its largest attempt. */
-  #addAttempt(call: ActorCall, bytes: number): () => void {
+  #addAttempt(call: ActorCall, bytes: number): OpenAttempts {
     const id = idOf(call);
-    const attempts = this.#attempts.get(id) ?? { count: 0, bytes: 0 };
+    const attempts = this.#attempts.get(id) ?? { count: 0, bytes: 0, memoryBytes: 0 };
     this.#attempts.set(id, attempts);
     const growth = Math.max(0, bytes - attempts.bytes);
     attempts.count++;
     attempts.bytes += growth;
     this.#calls.add(call.user, 1);
     this.#callBytes.add(call.user, growth);
-    return () => {
-      this.#calls.add(call.user, -1);
-      if (--attempts.count > 0) return;
-      this.#attempts.delete(id);
-      this.#callBytes.add(call.user, -attempts.bytes);
-    };
+    return attempts;
   }
 
-  #usageOf(call: ActorCall, user: string): CallUsage {
+  #removeAttempt(call: ActorCall, attempts: OpenAttempts): void {
+    this.#calls.add(call.user, -1);
+    if (--attempts.count > 0) return;
+    this.#attempts.delete(idOf(call));
+    this.#callBytes.add(call.user, -attempts.bytes);
+    this.#methodBytes.add(call.user, -attempts.memoryBytes);
+  }
+
+  #usageOf(call: ActorCall, user: string, attempts: OpenAttempts): CallUsage {
     const rate = this.#rate;
-    const hasRoom = (): boolean => this.#period.hasRoom(user);
+    const hasRoom = (): boolean => this.#period.hasRoom(user) && this.#methodBytes.hasRoom(user);
     return {
       get canStart() {
         return rate.waitMs(user) <= 0 && hasRoom();
       },
       get waitMs() {
         return rate.waitMs(user);
+      },
+      get memoryBytes() {
+        return attempts.memoryBytes;
+      },
+      addMemory: (bytes) => {
+        attempts.memoryBytes += bytes;
+        this.#methodBytes.add(user, bytes);
       },
       addTime: (workMs) => rate.add(user, workMs),
       addBytes: (bytes) => rate.add(user, bytes / HANDLED_BYTES_PER_MS),

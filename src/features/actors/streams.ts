@@ -31,8 +31,8 @@ type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
 /** The maximum number of streams in one process. */
 const MAX_STREAMS = 10_000;
-/** Toward `TOKEN_LIMITS.streams`, a stream counts once more for each `ARGS_BYTES` of its arguments. */
-const ARGS_BYTES = 128 * 1024;
+/** At this multiple of `TOKEN_LIMITS.streamBytes`, a method waits until its caller has read each item. */
+const ITEMS_FACTOR = 1.5;
 /** The largest encoded item. It has to fit into one message together with up to `WINDOW_BYTES` of other items. */
 const MAX_ITEM_BYTES = 512 * 1024;
 /** A stream ends if its caller sends nothing for this time. */
@@ -43,6 +43,7 @@ export class Streams {
   /** The open streams, by the id of their call. */
   readonly #open = new Map<string, Stream>();
   readonly #ofUsers = new TokenLimit(TOKEN_LIMITS.streams);
+  readonly #memory = new TokenLimit(TOKEN_LIMITS.streamBytes);
 
   constructor(options: StreamsOptions) {
     this.#options = options;
@@ -54,21 +55,31 @@ export class Streams {
 
   /** @param onClose called when the caller has received all items, or is gone. @throws ConclaveError `BUSY` */
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
-    const { user, args } = run.call;
-    const weight = 1 + Math.floor(args.byteLength / ARGS_BYTES);
+    const { user, args, usage } = run.call;
+    const bytes = args.byteLength + (usage?.memoryBytes ?? 0);
     if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasRoom(user)) {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
+    if (!this.#memory.hasRoom(user)) {
+      throw new InvalidCall(
+        "BUSY",
+        "The streams of this user, or of all users, take too much memory. End some, or retry later.",
+      );
+    }
+    const count = (change: 1 | -1): void => {
+      this.#ofUsers.add(user, change);
+      this.#memory.add(user, change * bytes);
+    };
     const id = idOf(run.call);
-    const stream = new Stream(this.#options, run, isExclusive, () => {
+    const stream = new Stream(this.#options, this.#memory, run, isExclusive, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
       // The stream counts toward its user's limit until its method has ended, because the method might continue without
       // its reader.
-      void stream.produced.then(() => this.#ofUsers.add(user, -weight));
+      void stream.produced.then(() => count(-1));
       onClose();
     });
     this.#open.set(id, stream);
-    this.#ofUsers.add(user, weight);
+    count(1);
     return stream;
   }
 
@@ -90,6 +101,8 @@ export class Stream {
   readonly #clock: Clock;
   readonly #turns: Turns;
   readonly #revocations: Revocations;
+  /** The memory of the streams of all users. */
+  readonly #memory: TokenLimit;
   /** Whether the other calls of the actor wait for this stream. False if its method interleaves. */
   readonly #isExclusive: boolean;
   readonly #onClose: () => void;
@@ -119,6 +132,7 @@ export class Stream {
 
   constructor(
     { clock, turns, revocations }: StreamsOptions,
+    memory: TokenLimit,
     run: MethodRun,
     isExclusive: boolean,
     onClose: () => void,
@@ -126,6 +140,7 @@ export class Stream {
     this.#clock = clock;
     this.#turns = turns;
     this.#revocations = revocations;
+    this.#memory = memory;
     this.run = run;
     this.#isExclusive = isExclusive;
     this.#onClose = onClose;
@@ -166,8 +181,10 @@ export class Stream {
         run.throwIfAborted();
         if (done === true) return;
         const item = encode("item of a stream", value, MAX_ITEM_BYTES);
-        if (!this.hasLeft) this.#sizes.push(item.byteLength);
-        this.#bytes += item.byteLength;
+        if (!this.hasLeft) {
+          this.#sizes.push(item.byteLength);
+          this.#addBytes(item.byteLength);
+        }
         const saving = save(item);
         if (saving !== null) await run.waitFor(saving);
       }
@@ -214,7 +231,7 @@ export class Stream {
     this.#received += this.#items.splice(0, received - this.#received).length;
     const freed = this.#sizes.splice(0, Math.max(0, Math.min(consumed, this.#received) - this.#consumed));
     this.#consumed += freed.length;
-    for (const bytes of freed) this.#bytes -= bytes;
+    for (const bytes of freed) this.#addBytes(-bytes);
     const canRepeat = action === "repeat" && (this.run.call.usage?.waitMs ?? 0) <= 0;
     this.#sent = canRepeat ? this.#received : Math.max(this.#sent, this.#received);
     if (canRepeat) this.#sendSoon();
@@ -237,6 +254,7 @@ export class Stream {
   leave(): void {
     if (this.hasLeft) return;
     this.hasLeft = true;
+    this.#addBytes(-this.#bytes);
     this.#alarm.cancel();
     this.run.cancel();
     this.run.restartDeadline();
@@ -244,8 +262,14 @@ export class Stream {
     this.#onClose();
   }
 
+  #addBytes(bytes: number): void {
+    this.#bytes += bytes;
+    this.#memory.add(this.run.call.user, bytes);
+  }
+
   get #isFull(): boolean {
     if (this.hasLeft) return false;
+    if (this.#sizes.length > 0 && !this.#memory.hasRoom(this.run.call.user, ITEMS_FACTOR)) return true;
     return this.#reader === null || this.#sizes.length >= WINDOW_ITEMS || this.#bytes >= WINDOW_BYTES;
   }
 

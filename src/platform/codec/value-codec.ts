@@ -143,13 +143,17 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
  * Like `decodeUntrusted`, for a value that can come from a user with an access token. Stricter limits ensure that no
  * value takes long to decode. Also rejects the keys `__proto__` and `constructor.prototype`.
  */
-export function decodeFromUser(bytes: Uint8Array): unknown {
+export const decodeFromUser = (bytes: Uint8Array): unknown => decodeAndMeasure(bytes).value;
+
+/** Like `decodeFromUser`. Also estimates the memory of the value, which can be a hundred times its encoded size. */
+export function decodeAndMeasure(bytes: Uint8Array): { readonly value: unknown; readonly memoryBytes: number } {
   const reader = new ByteReader(bytes);
-  const limits = { objects: maxObjects(reader), numericKeys: MAX_USER_NUMERIC_KEYS, parts: MAX_USER_PARTS };
-  const value = read(reader, { snapshot: null, ...limits }, 0);
+  const state = { snapshot: null, objects: NO_LIMIT, numericKeys: MAX_USER_NUMERIC_KEYS, parts: MAX_USER_PARTS };
+  const value = read(reader, state, 0);
   reader.end();
   rejectPrototypeKeys(value);
-  return value;
+  // Text can take two bytes of memory for each byte of UTF-8.
+  return { value, memoryBytes: 2 * bytes.byteLength + PART_BYTES * (MAX_USER_PARTS - state.parts) };
 }
 
 /** @throws TypeError if a program that merges this value into an object could thereby write to a prototype */
@@ -296,7 +300,7 @@ interface DecodingState {
   objects: number;
   /** Numeric Map keys and Set members. A bigint counts as `KEYS_PER_BIGINT`. */
   numericKeys: number;
-  /** Containers, properties, and entries of Maps and Sets. `ELEMENTS_PER_PART` elements of an array count as one. */
+  /** Objects of all types, and their properties, elements and entries. */
   parts: number;
 }
 
@@ -318,7 +322,8 @@ const MAX_USER_NUMERIC_KEYS = 1_024;
  * decode, and as long again in a method.
  */
 const MAX_USER_PARTS = 32_768;
-const ELEMENTS_PER_PART = 8;
+/** The most memory that a part takes, approximately. */
+const PART_BYTES = 128;
 /** A bigint counts as this many numeric keys, because colliding bigints take several times as long as numbers. */
 const KEYS_PER_BIGINT = 16;
 /** No value of at most this size exceeds the limits of `decodeUntrusted`. */
@@ -398,9 +403,9 @@ function checkKey(key: unknown, state: DecodingState): unknown {
 }
 
 /** Returns the number of items in a container. @throws RangeError if the value has too many parts */
-function readCount(reader: ByteReader, state: DecodingState, itemsPerPart: number): number {
+function readCount(reader: ByteReader, state: DecodingState): number {
   const count = reader.count();
-  countParts(state, Math.floor(count / itemsPerPart));
+  countParts(state, count);
   return count;
 }
 
@@ -410,7 +415,7 @@ function countParts(state: DecodingState, parts: number): void {
   state.parts -= parts;
   if (state.parts >= 0) return;
   throw new RangeError(
-    `with an access token, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
+    `with an access token, a value can have at most ${MAX_USER_PARTS} objects, properties and elements: send text or typed arrays`,
   );
 }
 
@@ -429,13 +434,12 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   switch (tag) {
     case Tag.array: {
       const array: unknown[] = [];
-      for (let left = readCount(reader, state, ELEMENTS_PER_PART); left > 0; left--)
-        array.push(read(reader, state, depth));
+      for (let left = readCount(reader, state); left > 0; left--) array.push(read(reader, state, depth));
       return array;
     }
     case Tag.object: {
       const object: PlainObject = {};
-      for (let left = readCount(reader, state, 1); left > 0; left--) {
+      for (let left = readCount(reader, state); left > 0; left--) {
         const key = snapshot === null ? reader.knownText() : readNumberedKey(reader, snapshot.keys);
         setProperty(object, key, read(reader, state, depth));
       }
@@ -443,14 +447,13 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
     }
     case Tag.map: {
       const map = new Map<unknown, unknown>();
-      for (let left = readCount(reader, state, 1); left > 0; left--)
+      for (let left = readCount(reader, state); left > 0; left--)
         map.set(checkKey(read(reader, state, depth), state), read(reader, state, depth));
       return map;
     }
     case Tag.set: {
       const set = new Set<unknown>();
-      for (let left = readCount(reader, state, 1); left > 0; left--)
-        set.add(checkKey(read(reader, state, depth), state));
+      for (let left = readCount(reader, state); left > 0; left--) set.add(checkKey(read(reader, state, depth), state));
       return set;
     }
     case Tag.detachedMap:

@@ -36,7 +36,11 @@ export const TOKEN_LIMITS = {
   /** The calls that run or wait in one process that runs actors. */
   calls: { subject: 256, all: 4_000 },
   callBytes: { subject: 8 * MiB, all: 64 * MiB },
+  /** The estimated memory of the running methods: their decoded arguments, and their copies of the state. */
+  methodBytes: { subject: 16 * MiB, all: 128 * MiB },
   streams: { subject: 64, all: 7_500 },
+  /** Replaces `methodBytes` for a method that streams. Includes the items that its caller has not read. */
+  streamBytes: { subject: 16 * MiB, all: 192 * MiB },
   /** The answers that such a process keeps, because their callers have not acknowledged them. */
   unsavedAnswers: { subject: 4_096, all: 65_536 },
   /** The different actors that are called in one minute. */

@@ -5,6 +5,7 @@
 import * as assert from "uvu/assert";
 import type { ActorAnswer } from "../../../src/features/actors/messages.ts";
 import { defineActor } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { type Maximum, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -13,17 +14,30 @@ import { QUOTA_BYTES, withObservedHost } from "./observed-host.ts";
 const test = virtualSuite("actors: limits of tokens");
 
 const RESULT_BYTES = 128 * 1024;
+/** Takes 32 kB in a message, and over 3 MB in memory. */
+const MAPS = Array.from({ length: 16_000 }, () => new Map());
+let downloads = 0;
 const room = defineActor({
   name: "room",
-  state: () => ({ count: 0 }),
+  state: () => ({ count: 0, maps: [] as unknown[] }),
   maxCloseMs: 100,
-  interleave: ["wait", "follow"],
+  interleave: ["wait", "follow", "download"],
   methods: {
     add: ({ state }) => ++state.count,
     addWithLargeResult: ({ state }) => new Uint8Array(RESULT_BYTES).fill(++state.count),
     async addSlowly({ state }) {
       await sleep(500);
       return new Uint8Array(RESULT_BYTES).fill(++state.count);
+    },
+    grow({ state }) {
+      state.maps = MAPS;
+    },
+    async *download(_, delayMs: number) {
+      yield "header";
+      await sleep(delayMs);
+      yield "title";
+      downloads++;
+      yield new Uint8Array(500_000);
     },
     wait: () => sleep(3_000),
     async *follow() {
@@ -106,6 +120,43 @@ test("methods that run at the same time save no results beyond their user's limi
     await sleep(60_000);
     assert.equal(await add(49, 2), { type: "done", result: new Uint8Array(), isSaved: true });
     assert.is(await program.actor(room, "49").add(), 2);
+  }));
+
+for (const source of ["arguments", "copies of the state"]) {
+  for (const [method, accepted, refused] of [
+    ["wait", "done", "moved"],
+    ["follow", "stream", "BUSY"],
+  ] as const) {
+    test(`the memory of a user's ${source} is limited while "${method}" runs, however small they are when encoded`, () =>
+      withObservedHost(room, async ({ program, call }) => {
+        if (source !== "arguments") await program.actor(room, "1").grow();
+        const args = encodeValue(source === "arguments" ? [MAPS] : []);
+        const answers = await Promise.all(
+          Array.from({ length: 7 }, (_, i) => sleep(100 * i).then(() => call("eve", method, { args }))),
+        );
+        assert.equal(distinct(answers), [accepted, refused]);
+        assert.is(describe(await call("ann", method, { args })), accepted);
+        await sleep(20_000);
+        assert.is(describe(await call("eve", method, { args })), accepted);
+      }));
+  }
+}
+
+test("the items that a user does not read count toward the memory of its streams, until the streams end", () =>
+  withObservedHost(room, async ({ call, connectUser }) => {
+    const eve = await connectUser("eve");
+    for (let i = 0; i < 60; i++)
+      await eve
+        .actor(room, "1")
+        .download(5_000 + 200 * i)
+        [Symbol.asyncIterator]()
+        .next();
+    await sleep(20_000);
+    assert.is(downloads, Math.ceil((1.5 * TOKEN_LIMITS.streamBytes.subject) / 500_000));
+    assert.is(describe(await call("eve", "follow")), "BUSY");
+    await eve.close();
+    await sleep(15_000);
+    assert.is(describe(await call("eve", "follow")), "stream");
   }));
 
 test.run();

@@ -353,17 +353,17 @@ test("a value from a user can have the keys constructor and prototype apart, and
 test("dates and buffers count as objects in a value from a user", () => {
   for (const create of [() => new Date(0), () => new ArrayBuffer(8), () => new Uint8Array(8)]) {
     assert.throws(
-      () => decodeFromUser(encodeValue(Array.from({ length: 33_000 }, (): unknown => create()))),
+      () => decodeFromUser(encodeValue(Array.from({ length: 17_000 }, (): unknown => create()))),
       /at most 32768 objects/,
     );
   }
 });
 
-test("a value from a user has at most 32,768 objects and properties, and a value from a program can have more", () => {
+test("a value from a user has at most 32,768 objects, properties and elements, and a value from a program can have more", () => {
   const objects = (length: number) => encodeValue(Array.from({ length }, (_, i) => ({ text: `message ${i}` })));
-  decodeFromUser(objects(15_000));
-  assert.throws(() => decodeFromUser(objects(16_385)), /at most 32768 objects/);
-  decodeUntrusted(objects(16_385));
+  decodeFromUser(objects(10_000));
+  assert.throws(() => decodeFromUser(objects(11_000)), /at most 32768 objects/);
+  decodeUntrusted(objects(11_000));
 });
 
 test.run();

@@ -70,7 +70,7 @@ test.virtual("a user can't send a value that has too many parts to decode quickl
     const { client } = await start("n1", { actors: [counter] });
     const eve = (await connect({ secret: EVE })).actor(counter, "1");
     const properties = (count: number) => Object.fromEntries([...numbers(count)].map((i) => [`p${i}`, 0]));
-    const values = [properties(32_000), properties(33_000), new Array(250_000).fill(0), new Array(270_000).fill(0)];
+    const values = [properties(32_000), properties(33_000), new Array(32_000).fill(0), new Array(33_000).fill(0)];
     assert.equal(await Promise.all(values.map((value) => outcomeOf(eve.count(value)))), [
       "done",
       "INVALID_ARGUMENT",
