@@ -78,8 +78,8 @@ export class JobHistory {
       if (before !== undefined) this.#index(queue, before, -1);
       if (after !== undefined) this.#index(queue, after, 1);
     };
-    this.#jobs = tables.addTable({ sizeOf: sizeOfFinished, newFormat: newJobFormat, isUncharged: true, onChange });
-    this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isUncharged: true });
+    this.#jobs = tables.addTable({ sizeOf: sizeOfFinished, newFormat: newJobFormat, isExempt: true, onChange });
+    this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
     this.#childOutcomes = tables.childOutcomes;
   }
 

@@ -146,7 +146,7 @@ export class State extends Tables {
   /**
    * Stored under the parent's queue, see `children.ts`. Their size here is 0, because it counts as the parent's size.
    */
-  readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isUncharged: true });
+  readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isExempt: true });
   readonly history = new JobHistory(this);
   /**
    * The time of each schedule's most recent job. It outlasts the schedule, so that recreating a schedule repeats no
@@ -157,8 +157,8 @@ export class State extends Tables {
    * The state for moving jobs from the PostgreSQL outbox, see `receipts.ts`. These rows belong to no queue, and are
    * stored under the name "".
    */
-  readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeOfRow, isUncharged: true });
-  readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isUncharged: true });
+  readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeOfRow, isExempt: true });
+  readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isExempt: true });
 
   #queue(name: string): QueueState {
     return this.queues.get(name) as QueueState;

@@ -30,7 +30,7 @@ export interface TableOptions<R> {
   /** Returns the memory of a row, with its places in the table and in indexes. See `size.ts`. */
   sizeOf(row: R): number;
   /** If true, the rows do not count towards their name's share of the quota. The machine itself has to bound them. */
-  readonly isUncharged?: boolean;
+  readonly isExempt?: boolean;
   /**
    * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
    *
@@ -219,7 +219,7 @@ export class Tables {
   #growthByName(): Map<string, number> {
     const growths = new Map<string, number>();
     for (const { table, part, growth } of this.#journal) {
-      if (table.options.isUncharged !== true) growths.set(part.name, (growths.get(part.name) ?? 0) + growth);
+      if (table.options.isExempt !== true) growths.set(part.name, (growths.get(part.name) ?? 0) + growth);
     }
     return growths;
   }
@@ -232,7 +232,7 @@ export class Tables {
     let largest: Share | null = null;
     for (const [name, growth] of this.#growthByName()) {
       let bytes = -growth;
-      for (const table of this.#tables) if (table.options.isUncharged !== true) bytes += table.bytesOf(name);
+      for (const table of this.#tables) if (table.options.isExempt !== true) bytes += table.bytesOf(name);
       if (growth >= 0 && bytes > (largest?.bytes ?? -1)) largest = { name, bytes };
     }
     return largest;

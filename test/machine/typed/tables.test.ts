@@ -23,7 +23,7 @@ class Notes extends Tables {
       this.length += (after?.text.length ?? 0) - (before?.text.length ?? 0);
     },
   });
-  readonly history = this.addTable<Note>({ sizeOf: ({ text }) => text.length, isUncharged: true });
+  readonly history = this.addTable<Note>({ sizeOf: ({ text }) => text.length, isExempt: true });
 }
 
 const contentOf = (state: Notes) => [state.bytes, state.length, [...state.snapshot()]];
