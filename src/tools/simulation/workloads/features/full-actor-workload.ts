@@ -4,6 +4,9 @@
  */
 
 import { defineActor } from "../../../../features/actors/definition.ts";
+import { actors } from "../../../../features/actors/machine.ts";
+import { readState } from "../../../../features/actors/saved-state.ts";
+import { decodeState } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
@@ -23,7 +26,6 @@ const room = defineActor({
   state: () => ({ calls: [] as number[], padding: "" }),
   methods: {
     add: ({ state }, call: number) => state.calls.push(call) - 1,
-    read: ({ state }) => state.calls,
     pad({ state }, bytes: number): void {
       state.padding = "x".repeat(bytes);
     },
@@ -82,9 +84,12 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
           .pad(0)
           .catch(handleError);
     },
-    finish: async (worker) => {
-      ensureHost(worker);
-      const calls = await worker.client.actor(room, SHARED).read();
+    finish: async ({ client }) => {
+      // Reads the saved state, because a repeated call of the actor can time out while even the reserve is used up.
+      const name = `room/${SHARED}`;
+      const { actor } = await client.machine(actors).load({ name });
+      const { calls } =
+        actor === null ? room.state() : (decodeState(readState(room, name, actor)) as { calls: number[] });
       if (new Set(calls).size < calls.length) report("actors-exact", `a call has taken effect twice: ${calls}`);
       for (const [call, position] of positions) {
         const found = calls.indexOf(call);
