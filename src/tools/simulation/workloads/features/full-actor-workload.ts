@@ -8,6 +8,7 @@ import { actors } from "../../../../features/actors/machine.ts";
 import { readState } from "../../../../features/actors/saved-state.ts";
 import { decodeState } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";
+import { DEFAULT_LIMITS } from "../../../../platform/limits.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
 import { createSingleHost } from "./single-host.ts";
@@ -71,6 +72,8 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
 
   return {
     needsSecrets: true,
+    // A save of many calls does not fit into the simulator's tiny messages, which no real configuration allows.
+    limits: { maxMessageBytes: DEFAULT_LIMITS.maxMessageBytes },
     quotaOf: () => QUOTA_BYTES,
     work: async (worker) => {
       ensureHost(worker);
