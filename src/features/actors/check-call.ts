@@ -34,9 +34,9 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
   }
 }
 
-function decodeArgs({ name, method, args, usage }: ActorCall): readonly unknown[] {
+function decodeArgs({ name, method, args, user, usage }: ActorCall): readonly unknown[] {
   try {
-    const decoded = usage === null ? decodeUntrusted(args) : decodeForUser(args, usage);
+    const decoded = user === null ? decodeUntrusted(args) : decodeForUser(args, usage);
     if (Array.isArray(decoded) && decoded.length <= MAX_ARGS) return decoded;
     throw new TypeError(`the arguments must be a list of at most ${MAX_ARGS} values`);
   } catch (error) {
@@ -44,8 +44,8 @@ function decodeArgs({ name, method, args, usage }: ActorCall): readonly unknown[
   }
 }
 
-function decodeForUser(args: Uint8Array, usage: CallUsage): unknown {
+function decodeForUser(args: Uint8Array, usage: CallUsage | null): unknown {
   const { value, memoryBytes } = decodeAndMeasure(args);
-  usage.addMemory(memoryBytes);
+  usage?.addMemory(memoryBytes);
   return value;
 }
