@@ -368,6 +368,7 @@ export class ActorCalls implements CallOwner {
     try {
       if (answer.type === "failed") call.reject(errorOfAnswer(answer.error));
       else if (answer.isStream === true) this.#read(call);
+      // See `OMITTED_RESULT`.
       else if (isSaved && answer.result.byteLength === 0)
         call.rejectAsUnknown("its answer was lost, and its user had no room to save the result");
       else call.resolve(decodeValue(answer.result));

@@ -71,7 +71,7 @@ const increment = (counts: Map<string, number>, id: string): number => {
 };
 
 /**
- * Returns true if a call has failed because its save was rejected. A caller with a limited secret gets another message,
+ * Returns true if a call has failed because its save was rejected. A caller with an access token gets another message,
  * which hides the reason.
  */
 const isRejectedSave = (error: unknown): boolean =>
