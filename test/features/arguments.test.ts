@@ -1,7 +1,7 @@
 /** Every command and query of the built-in machines declares its arguments, and rejects all others. */
 
 import * as assert from "uvu/assert";
-import { slotOf } from "../../src/features/actors/state.ts";
+import { slotOf } from "../../src/features/actors/machine/state.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine.ts";

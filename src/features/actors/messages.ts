@@ -14,7 +14,7 @@ import { warn } from "../../platform/runtime/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
-import type { CallAttempt } from "./saved-calls.ts";
+import type { CallAttempt } from "./machine/saved-calls.ts";
 
 export interface Messenger {
   /** See `Topics.send`. */

@@ -5,8 +5,17 @@ import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
-import type { actors } from "./machine.ts";
-import { decodeSlots, isKeptSlot, keptSlotOf, SLOTS, type SlotId, type SlotOwner, slotOf, splitName } from "./state.ts";
+import type { actors } from "./machine/machine.ts";
+import {
+  decodeSlots,
+  isKeptSlot,
+  keptSlotOf,
+  SLOTS,
+  type SlotId,
+  type SlotOwner,
+  slotOf,
+  splitName,
+} from "./machine/state.ts";
 
 export interface PlacementOptions {
   readonly environment: ClientEnvironment;

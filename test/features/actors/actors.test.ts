@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";

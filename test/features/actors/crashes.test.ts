@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";

@@ -3,13 +3,13 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { CallOrder } from "../../../src/features/actors/call-order.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { CallOrder } from "../../../src/features/actors/host/call-order.ts";
+import { RemoteCalls } from "../../../src/features/actors/host/remote-calls.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
+import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
+import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/machine/state.ts";
 import { type ActorCall, type CallMessage, FROM_THIS_PROCESS } from "../../../src/features/actors/messages.ts";
-import { RemoteCalls } from "../../../src/features/actors/remote-calls.ts";
-import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
-import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/state.ts";
 import type { StreamRequest } from "../../../src/features/actors/stream-messages.ts";
 import { type Client, defineActor, realEnvironment } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";

@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { slotOf } from "../../../src/features/actors/state.ts";
+import { slotOf } from "../../../src/features/actors/machine/state.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";

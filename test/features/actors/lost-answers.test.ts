@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";

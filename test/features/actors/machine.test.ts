@@ -3,12 +3,12 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/due-actors.ts";
-import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
-import { createPatch } from "../../../src/features/actors/patch.ts";
-import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
-import { MAX_FAILURES } from "../../../src/features/actors/sent-calls.ts";
-import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
+import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/machine/due-actors.ts";
+import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
+import { createPatch } from "../../../src/features/actors/machine/patch.ts";
+import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
+import { MAX_FAILURES } from "../../../src/features/actors/machine/sent-calls.ts";
+import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/machine/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 

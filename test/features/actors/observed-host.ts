@@ -2,9 +2,9 @@
 
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
-import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
+import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
+import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
 import type { ActorAnswer, AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
-import { decodeSlots, slotOf } from "../../../src/features/actors/state.ts";
 import type { Client } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";

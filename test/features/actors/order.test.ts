@@ -5,9 +5,9 @@
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
+import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import type { AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
-import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";

@@ -3,8 +3,8 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { actors } from "../../../src/features/actors/machine.ts";
-import { decodeSlots, slotOf } from "../../../src/features/actors/state.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
+import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
 import { outcomeOf, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 

@@ -4,8 +4,8 @@
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
-import { MAX_TAKEN_CALLS } from "../../../src/features/actors/due-actors.ts";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { MAX_TAKEN_CALLS } from "../../../src/features/actors/machine/due-actors.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { type ActorContext, type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";

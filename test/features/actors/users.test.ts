@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { Actors } from "../../../src/features/actors/client.ts";
-import { actors } from "../../../src/features/actors/machine.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";

@@ -4,11 +4,11 @@
  */
 
 import { inspect } from "node:util";
+import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
 import type { Actor } from "../../../features/actors/definition.ts";
-import { actors, type HostRequest } from "../../../features/actors/machine.ts";
+import { actors, type HostRequest } from "../../../features/actors/machine/machine.ts";
+import { SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
-import { SLOTS, splitName } from "../../../features/actors/state.ts";
-import type { ActorProcess, SetAsideCall } from "../../../features/actors/status.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { invalidArgument } from "../../../platform/errors.ts";

@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { actors } from "../../../../src/features/actors/machine.ts";
+import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
 import { codeOf } from "../../../support/network.ts";
 import { outcomeOf, secretFor, tokenFor } from "../../../support/secure-cluster.ts";

@@ -10,7 +10,11 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
-      { file: "features/actors/machine.ts", find: "if (!isClosed) countCrashes", replace: "if (false) countCrashes" },
+      {
+        file: "features/actors/machine/machine.ts",
+        find: "if (!isClosed) countCrashes",
+        replace: "if (false) countCrashes",
+      },
     ],
   },
   {
@@ -21,11 +25,15 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/due-actors.ts",
+        file: "features/actors/machine/due-actors.ts",
         find: "if (isAlone && call.crashes >= MAX_CRASHES)",
         replace: "if (call.crashes >= MAX_CRASHES)",
       },
-      { file: "features/actors/due-actors.ts", find: "CRASHES_OF_SUSPECT = 2", replace: "CRASHES_OF_SUSPECT = 9" },
+      {
+        file: "features/actors/machine/due-actors.ts",
+        find: "CRASHES_OF_SUSPECT = 2",
+        replace: "CRASHES_OF_SUSPECT = 9",
+      },
     ],
   },
   {
@@ -36,7 +44,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/due-actors.ts",
+        file: "features/actors/machine/due-actors.ts",
         find: "if (isAlone && call.crashes >= MAX_CRASHES)",
         replace: "if (isAlone)",
       },
@@ -50,7 +58,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/running-slots.ts",
+        file: "features/actors/host/running-slots.ts",
         find: "    const kept = this.#keepActors(slot);",
         replace:
           "    for (const actor of [...slot.actors.values()]) actor.stop();\n    const kept = this.#keepActors(slot);",
@@ -63,7 +71,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/versions.ts", find: " && readerOf(host) <= oldest", replace: "" }],
+    edits: [{ file: "features/actors/machine/versions.ts", find: " && readerOf(host) <= oldest", replace: "" }],
   },
   {
     name: "older-host-takes-converted-actors",
@@ -73,7 +81,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/versions.ts",
+        file: "features/actors/machine/versions.ts",
         find: "state.types.get(name)?.neededVersion ?? 0, newest",
         replace: "0, newest",
       },
@@ -85,7 +93,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/saved-state.ts", find: "saved.previous !== undefined", replace: "false" }],
+    edits: [{ file: "features/actors/host/saved-state.ts", find: "saved.previous !== undefined", replace: "false" }],
   },
   {
     name: "patch-to-earlier-state",
@@ -95,7 +103,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "this.#stored = actor && toSaved(actor, {",
         replace: "this.#stored = actor && toSaved({ ...actor, state: this.#stored?.state ?? state }, {",
       },
@@ -109,7 +117,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "this.#stored = actor;",
         replace: "this.#stored = actor && { ...actor, state: this.#savedBytes ?? actor.state };",
       },
@@ -121,7 +129,9 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["access-limited"],
-    edits: [{ file: "features/actors/machine.ts", find: "context.revokedSecrets?.has(secretId)", replace: "false" }],
+    edits: [
+      { file: "features/actors/machine/machine.ts", find: "context.revokedSecrets?.has(secretId)", replace: "false" },
+    ],
   },
   {
     name: "user-repeats-call-of-other-actor",
@@ -131,7 +141,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/attempts.ts",
+        file: "features/actors/host/attempts.ts",
         find: "=== 1 && !isCausedByUser(call)",
         replace: "=== 1 && call.user === null",
       },

@@ -12,7 +12,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/machine.ts",
+        file: "features/actors/machine/machine.ts",
         find: "owned.owner === null || owned.token !== token",
         replace: "owned.owner === null",
       },
@@ -26,7 +26,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact", "mutual-exclusion", "fencing-tokens", "resources-released"],
     edits: [
       {
-        file: "features/actors/slots.ts",
+        file: "features/actors/machine/slots.ts",
         find: "tokens.set(slot, context.fencingToken());",
         replace: "if (tokens.get(slot) === 0) tokens.set(slot, context.fencingToken());",
       },
@@ -40,7 +40,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/machine.ts",
+        file: "features/actors/machine/machine.ts",
         find: "        saveCall(state, name, call, result);\n",
         replace: "",
       },
@@ -54,7 +54,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/saved-calls.ts",
+        file: "features/actors/machine/saved-calls.ts",
         find: '  if (last !== undefined && last.number > call.number) return { type: "closed" };\n',
         replace: "",
       },
@@ -68,7 +68,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/machine.ts",
+        file: "features/actors/machine/machine.ts",
         find: '      if (status.type === "new") saveCall(state, name, call, null);\n',
         replace: "",
       },
@@ -81,7 +81,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     faultKinds: ["directory-crash"], // The actor has to stay on its host between the two attempts.
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
+    edits: [{ file: "features/actors/host/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
   },
   {
     name: "actor-answers-before-save",
@@ -91,7 +91,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "    this.#pendingAnswers.push(ended);\n",
         replace: "    this.#pendingAnswers.push(ended);\n    ended.resolve(ended.answer);\n",
       },
@@ -105,7 +105,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "    this.#state = null;\n    return state;",
         replace: "    this.#state = state;\n    return state;",
       },
@@ -119,7 +119,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "this.#state = copyOfPlain(state) as object;",
         replace: "this.#state = state;",
       },
@@ -133,7 +133,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "sent: this.#sent.splice(0)",
         replace: "sent: [...this.#sent]",
       },
@@ -147,7 +147,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/sent-calls.ts",
+        file: "features/actors/machine/sent-calls.ts",
         find: "args] of calls)",
         replace: "args] of calls.toReversed())",
       },
@@ -161,7 +161,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "hasFailed ? repeatDelayMs(failures) : null",
         replace: "null",
       },
@@ -175,7 +175,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/host/awake-actor.ts",
         find: "    if (mayDeadlock) this.deadlocks.add(call, answer);\n",
         replace: "",
       },
@@ -189,7 +189,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/deadlocks.ts",
+        file: "features/actors/host/deadlocks.ts",
         find: "    if (!method?.openCalls?.size) return;\n    const { id",
         replace:
           "    if (waiting !== undefined) this.#owner.reject(waiting, errorOf(waiting, probe));\n    if (!method?.openCalls?.size) return;\n    const { id",
@@ -204,7 +204,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/host/awake-actor.ts",
         find: "this.#waiting.splice(index, 1)[0]?.resolve(failed(error));",
         replace: "this.#waiting[index]?.resolve(failed(error));",
       },
@@ -218,7 +218,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "this.#hasChanged ||= hasChanged;",
         replace: "this.#hasChanged = hasChanged;",
       },
@@ -232,7 +232,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "actors-exact"],
     edits: [
       {
-        file: "features/actors/running-slots.ts",
+        file: "features/actors/host/running-slots.ts",
         find: "kept: [...kept.keys()]",
         replace: "kept: []",
       },
@@ -260,7 +260,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/host/awake-actor.ts",
         find: "this.#store.timers.filter((other) => other !== timer);",
         replace: "this.#store.timers;",
       },
@@ -274,7 +274,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/host/awake-actor.ts",
         find: "else await this.#run(next.call,",
         replace: "else void this.#run(next.call,",
       },
@@ -288,7 +288,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "this.#isDestroyed = this.#savedBytes === null;",
         replace: "this.#isDestroyed = this.#savedBytes === null || this.#revision > 0;",
       },
@@ -302,7 +302,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "    const state = this.#bytes;",
         replace: "    const state = this.savedBytes;",
       },
@@ -317,7 +317,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released", "calls-answered"],
     edits: [
       {
-        file: "features/actors/slots.ts",
+        file: "features/actors/machine/slots.ts",
         find: "if (owner === null || !state.hosts.has(owner)) free.push(slot);",
         replace: "if (owner === null) free.push(slot);",
       },
@@ -330,7 +330,11 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     caughtBy: ["resources-released", "calls-answered"],
     edits: [
-      { file: "features/actors/machine.ts", find: '      context.attach(host, "leave", { host });\n', replace: "" },
+      {
+        file: "features/actors/machine/machine.ts",
+        find: '      context.attach(host, "leave", { host });\n',
+        replace: "",
+      },
     ],
   },
   {
@@ -342,7 +346,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/calls.ts",
+        file: "features/actors/caller/calls.ts",
         find: "from?.placeOf(name, method, args) ?? this.#lanes.take()",
         replace: "this.#lanes.take()",
       },
@@ -354,7 +358,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["actors"],
     faultKinds: ["client-crash", "client-pause", "kill"],
-    edits: [{ file: "features/actors/slots.ts", find: "  notifyOwners(state, context);\n", replace: "" }],
+    edits: [{ file: "features/actors/machine/slots.ts", find: "  notifyOwners(state, context);\n", replace: "" }],
   },
   {
     name: "scheduled-calls-lost-in-move",
@@ -365,7 +369,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/actor-store.ts",
+        file: "features/actors/host/actor-store.ts",
         find: "this.timers = this.#stored?.timers ?? [];",
         replace: "this.timers = [];",
       },
@@ -379,7 +383,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/method-run.ts",
+        file: "features/actors/host/method-run.ts",
         find: "    this.#reason = reason; //",
         replace: '    if (reason.code !== "LOST") return;\n    this.#reason = reason; //',
       },
@@ -391,7 +395,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/method-run.ts", find: "(hasTimedOut || this", replace: "(this" }],
+    edits: [{ file: "features/actors/host/method-run.ts", find: "(hasTimedOut || this", replace: "(this" }],
   },
   {
     name: "rejected-save-keeps-state",
@@ -401,7 +405,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/host/awake-actor.ts",
         find: "this.#store.rollBack();",
         replace: "this.#store.isRejected = false;",
       },
@@ -413,7 +417,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/stream-reader.ts", find: "start > this.#received || ", replace: "" }],
+    edits: [{ file: "features/actors/caller/stream-reader.ts", find: "start > this.#received || ", replace: "" }],
   },
   {
     name: "stream-item-before-save",
@@ -423,7 +427,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/actor-streams.ts",
+        file: "features/actors/host/actor-streams.ts",
         find: "resolve: stream.add }, accepted);",
         replace: "resolve: () => {} }, accepted);\n      stream.add(answer);",
       },
@@ -437,7 +441,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/call-order.ts",
+        file: "features/actors/host/call-order.ts",
         find: "const after = call.place?.[2] ?? null;",
         replace: "const after = null;",
       },
@@ -450,7 +454,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/machine.ts", find: "request.overtaken ?? []", replace: "[]" }],
+    edits: [{ file: "features/actors/machine/machine.ts", find: "request.overtaken ?? []", replace: "[]" }],
   },
   {
     name: "abandoned-call-takes-effect-late",
@@ -459,7 +463,11 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
-      { file: "features/actors/open-call.ts", find: "if (hasGivenUp) this.fields", replace: "if (false) this.fields" },
+      {
+        file: "features/actors/caller/open-call.ts",
+        find: "if (hasGivenUp) this.fields",
+        replace: "if (false) this.fields",
+      },
     ],
   },
   {

@@ -4,9 +4,9 @@
  * parts are replaced, or get extreme values.
  */
 
+import { callSchema } from "../../../../features/actors/host/remote-calls.ts";
+import { slotOf } from "../../../../features/actors/machine/state.ts";
 import type { CallMessage } from "../../../../features/actors/messages.ts";
-import { callSchema } from "../../../../features/actors/remote-calls.ts";
-import { slotOf } from "../../../../features/actors/state.ts";
 import { requestSchema } from "../../../../features/actors/stream-messages.ts";
 import {
   type Command,

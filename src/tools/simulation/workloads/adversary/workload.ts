@@ -3,8 +3,8 @@
  * The other workers are its victims: users with tokens, and the program itself.
  */
 
-import { actors, type SaveRequest } from "../../../../features/actors/machine.ts";
-import { decodeSlots, slotOf } from "../../../../features/actors/state.ts";
+import { actors, type SaveRequest } from "../../../../features/actors/machine/machine.ts";
+import { decodeSlots, slotOf } from "../../../../features/actors/machine/state.ts";
 import { encodeQuery } from "../../../../features/key-value/payloads.ts";
 import { encodeBatch, encodeList } from "../../../../transport/protocol/entry.ts";
 import type { NodeMessage } from "../../../../transport/protocol/node.ts";

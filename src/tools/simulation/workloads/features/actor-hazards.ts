@@ -6,8 +6,8 @@
 import type { LeaseHandle } from "../../../../client/lease.ts";
 import { Actors } from "../../../../features/actors/client.ts";
 import { defineActor } from "../../../../features/actors/definition.ts";
-import type { TakenCalls } from "../../../../features/actors/due-actors.ts";
-import { actors as actorsMachine } from "../../../../features/actors/machine.ts";
+import type { TakenCalls } from "../../../../features/actors/machine/due-actors.ts";
+import { actors as actorsMachine } from "../../../../features/actors/machine/machine.ts";
 import type { Messenger } from "../../../../features/actors/messages.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";

@@ -1,6 +1,6 @@
 /** The owners of actors, and the calls that have taken effect, according to the log. */
 
-import type { HostRequest, SaveRequest } from "../../../../features/actors/machine.ts";
+import type { HostRequest, SaveRequest } from "../../../../features/actors/machine/machine.ts";
 import {
   decodeSlots,
   keptSlotOf,
@@ -9,7 +9,7 @@ import {
   type SlotOwner,
   slotOf,
   splitName,
-} from "../../../../features/actors/state.ts";
+} from "../../../../features/actors/machine/state.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import { DESTROYED_ID, type Entry, type JournalState, NAMES, readJournal } from "./actor-journal.ts";
 import type { FeatureContext } from "./feature.ts";

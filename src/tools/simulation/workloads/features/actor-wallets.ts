@@ -2,8 +2,8 @@
 
 import type { Actors } from "../../../../features/actors/client.ts";
 import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
-import type { SaveRequest } from "../../../../features/actors/machine.ts";
-import { type SavedActor, splitName } from "../../../../features/actors/state.ts";
+import type { SaveRequest } from "../../../../features/actors/machine/machine.ts";
+import { type SavedActor, splitName } from "../../../../features/actors/machine/state.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";

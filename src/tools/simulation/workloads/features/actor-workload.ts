@@ -6,7 +6,7 @@
 import { unknownOutcome } from "../../../../client/errors.ts";
 import { Actors } from "../../../../features/actors/client.ts";
 import type { ActorClient } from "../../../../features/actors/definition.ts";
-import { actors } from "../../../../features/actors/machine.ts";
+import { actors } from "../../../../features/actors/machine/machine.ts";
 import { DEFAULT_TIMEOUT_MS, type Messenger } from "../../../../features/actors/messages.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";

@@ -4,8 +4,8 @@
  */
 
 import { defineActor } from "../../../../features/actors/definition.ts";
-import { actors } from "../../../../features/actors/machine.ts";
-import { readState } from "../../../../features/actors/saved-state.ts";
+import { readState } from "../../../../features/actors/host/saved-state.ts";
+import { actors } from "../../../../features/actors/machine/machine.ts";
 import { decodeState } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../../../platform/limits.ts";

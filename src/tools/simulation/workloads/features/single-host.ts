@@ -2,7 +2,7 @@
 
 import { Actors } from "../../../../features/actors/client.ts";
 import type { AnyActor } from "../../../../features/actors/definition.ts";
-import { actors } from "../../../../features/actors/machine.ts";
+import { actors } from "../../../../features/actors/machine/machine.ts";
 import type { Worker } from "../../workload.ts";
 
 /** Returns a function that lets the process of a worker run the actors, unless a living process already runs them. */

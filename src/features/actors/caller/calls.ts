@@ -1,0 +1,456 @@
+/**
+ * The caller's side of calls. Each call is sent to the process that owns the actor, and is sent again if the owner
+ * changes.
+ */
+
+import { type CallStart, Calls } from "../../../client/call.ts";
+import { abortedError, closedError, toConclaveError } from "../../../client/errors.ts";
+import type { ClientOf } from "../../../client/machine-client.ts";
+import type { CallOptions } from "../../../client/options.ts";
+import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
+import { ConclaveError, convertArgument, messageOf } from "../../../platform/errors.ts";
+import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../../platform/retry.ts";
+import { onAbort } from "../../../platform/runtime/abort.ts";
+import { Alarm } from "../../../platform/runtime/alarm.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { type TraceContexts, tracing } from "../../../platform/runtime/tracing.ts";
+import { ANSWERS } from "../../../transport/protocol/topics.ts";
+import type { ActorHost } from "../host/host.ts";
+import type { MethodRun } from "../host/method-run.ts";
+import type { actors } from "../machine/machine.ts";
+import { GENERATION_MS } from "../machine/saved-calls.ts";
+import { splitName } from "../machine/state.ts";
+import {
+  type ActorCall,
+  type AnswerMessage,
+  type CallMessage,
+  DEFAULT_TIMEOUT_MS,
+  errorOfAnswer,
+  FROM_THIS_PROCESS,
+  idOf,
+  isAnswerMessage,
+  MAX_REPEAT_MS,
+  type Messenger,
+  REPEAT_MS,
+  type Sending,
+} from "../messages.ts";
+import type { Placement } from "../placement.ts";
+import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
+import { Lanes } from "./lanes.ts";
+import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
+import { holdBack, Sequences } from "./sequences.ts";
+import { asIterable, StreamReader } from "./stream-reader.ts";
+
+export interface ActorCallsOptions {
+  readonly environment: ClientEnvironment;
+  readonly placement: Placement;
+  readonly messenger: Messenger;
+  /** Runs actors in this process; null if it runs none. */
+  getHost(): ActorHost | null;
+  machine(): ClientOf<typeof actors>;
+}
+
+interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method"> {
+  /** The running method that makes the call; null if the caller is not an actor. */
+  readonly from: MethodRun | null;
+  /** Whether the call has to take effect after the earlier calls of its caller. */
+  readonly isOrdered: boolean;
+}
+
+/**
+ * A call with a longer timeout is a long call: it might still be open when the cluster deletes the generation in which
+ * it began. See `saved-calls.ts`.
+ */
+const LONG_MS = GENERATION_MS / 2;
+/** The minimum delay of the timer that repeats calls, so that one timer serves many calls. */
+const CHECK_MS = 25;
+const MAX_CALLS = 100_000;
+
+const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
+
+export class ActorCalls implements CallOwner {
+  readonly #options: ActorCallsOptions;
+  readonly #calls: Calls;
+  readonly #open = new Map<string, Call>();
+  readonly #alarm: Alarm;
+  readonly #lanes: Lanes;
+  readonly #sequences = new Sequences();
+  /**
+   * The methods, such as `room/read`, that a host has reported as interleaving although the caller's definition does
+   * not say so.
+   */
+  readonly #interleaving = new Set<string>();
+  /** The open streams, by the id of their call. */
+  readonly #readers = new Map<string, StreamReader>();
+  #isClosed = false;
+  #isSubscribed = false;
+  /**
+   * The requests that have to finish before calls can be sent, by their purpose. They are aborted when no call is open
+   * any longer.
+   */
+  readonly #preparations = new Map<string, AbortController>();
+  /**
+   * For each unreachable host, which is a process that runs actors, the one call that is repeated soon to test it. The
+   * other calls to that host are sent when the test call has reached it.
+   */
+  readonly #probes = new Map<string, Call>();
+
+  constructor(options: ActorCallsOptions) {
+    const { environment, placement, machine } = options;
+    this.#options = options;
+    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
+    this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
+    this.#lanes = new Lanes(environment, machine);
+    placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
+  }
+
+  /** Calls a method of an actor, in whichever process the actor runs. */
+  call(called: Method, args: readonly unknown[], options: CallOptions): Promise<unknown> {
+    const { name, method, from } = called;
+    const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
+    const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
+    // A method might not await its call, and an unhandled rejection would crash the process.
+    if (from !== null) result.catch(() => {});
+    return asIterable(result);
+  }
+
+  async #call(
+    { kind, name, version, method, from, isOrdered, traceparent }: Method & Pick<ActorCall, "traceparent">,
+    given: readonly unknown[],
+    { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
+  ): Promise<unknown> {
+    if (from?.signal.aborted === true) throw abortedError(from.signal);
+    const args = convertArgument(`${name}.${method}: `, () => encodeValue(given));
+    const create = (start: CallStart<unknown>): Call => {
+      const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
+      const timer = from?.timer ?? null;
+      const root = isOwnLane({ number }) && timeoutMs > LONG_MS ? idOf({ lane, number }) : from?.root;
+      const chain = from?.chain ?? [];
+      const fields = {
+        kind,
+        lane,
+        number,
+        timer,
+        name,
+        version,
+        method,
+        args,
+        chain,
+        traceparent,
+        ...(root && { root }),
+      };
+      const call = new Call(start, this, fields, from, signal);
+      this.#open.get(call.id)?.supersede();
+      this.#open.set(call.id, call);
+      if (isOrdered && !this.#isInterleaving(call)) this.#sequences.add(call);
+      return call;
+    };
+    return this.#calls.open({ timeoutMs, signal, onOpen: (call: Call) => this.#send(call) }, create);
+  }
+
+  #isInterleaving(call: Call): boolean {
+    return this.#interleaving.size > 0 && this.#interleaving.has(methodOf(call));
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const reader of [...this.#readers.values()]) reader.cancel(closedError());
+    this.#calls.close();
+    for (const call of [...this.#open.values()]) call.release();
+    this.#alarm.cancel();
+  }
+
+  sendCancel(call: Call): void {
+    this.#restart(call);
+  }
+
+  remove(call: Call): void {
+    this.#open.delete(call.id);
+    this.#removeFromSequence(call);
+    if (this.#open.size > 0 || this.#preparations.size === 0) return;
+    for (const controller of this.#preparations.values()) controller.abort();
+    this.#preparations.clear();
+  }
+
+  #removeFromSequence(call: Call): void {
+    const next = this.#sequences.remove(call);
+    // Skips an expired call. Calls that were made together expire together, and should not be sent just before they
+    // fail.
+    if (next !== null && this.#options.environment.clock.nowMs() < next.deadlineMs) this.#send(next);
+  }
+
+  /** Fails the calls to actors of this type that wait to be sent. */
+  cancelWaiting(type: string, error: ConclaveError): void {
+    for (const call of [...this.#open.values()]) {
+      if (call.isWaiting && splitName(call.fields.name)[0] === type) call.cancel(error);
+    }
+  }
+
+  timeoutError({ fields: { name }, timeoutMs }: Call): ConclaveError {
+    const [type] = splitName(name);
+    const { placement } = this.#options;
+    const error = placement.errorOf(type);
+    // `MACHINE_INACTIVE` is not passed on, because it only means that no process has run actors so far.
+    if (error instanceof ConclaveError && error.code !== "MACHINE_INACTIVE" && error.code !== "TIMEOUT") return error;
+    let reason = `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
+    if (placement.find(name)?.owner != null) reason = `"${name}" could not be reached`;
+    else if (error !== undefined) reason = `The cluster has not said which process runs "${name}"`;
+    return new ConclaveError("TIMEOUT", `${reason}, within ${Math.round(timeoutMs)} ms.`);
+  }
+
+  /** Sends a call, and then the later calls of its sequence that have waited for it to be sent. */
+  #send(first: Call): void {
+    for (let call: Call | undefined = first; call !== undefined; ) {
+      this.#sendAttempt(call);
+      if (call.isWaiting) return;
+      let next: SequenceLink | null | undefined = call.link?.next;
+      while (next?.call.hasEnded === true && !next.call.isWaiting) next = next.next;
+      call = next?.call.isWaiting === true ? next.call : undefined;
+    }
+  }
+
+  /** Sends a call to the owner of the actor. If the actor has no owner, the call waits until the placement changes. */
+  #sendAttempt(call: Call): void {
+    const { environment, placement, getHost } = this.#options;
+    const host = getHost();
+    const { id, fields } = call;
+    const { owner, token } = placement.find(fields.name) ?? { owner: null, token: 0 };
+    call.withdraw?.();
+    call.token = null;
+    call.deadHost = null;
+    call.repeatMs = Number.POSITIVE_INFINITY;
+    call.isHeldBack = false;
+    if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
+    // As long as no attempt can have reached an actor, the call may switch to a newer generation.
+    if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#lanes.sinceMs;
+    const isLocal = host?.id === owner;
+    if (call.sinceMs === null) {
+      void this.#prepare("generation", call, (signal) => this.#lanes.readGeneration(fields.name, signal));
+      return;
+    }
+    if (!isLocal && !this.#isSubscribed) {
+      void this.#prepare("answers", call, (signal) => this.#subscribe(signal));
+      return;
+    }
+    const nowMs = environment.clock.nowMs();
+    const attempt = ++call.attempt;
+    call.token = token;
+    call.host = owner;
+    this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, MAX_REPEAT_MS));
+    const { name, ...stated } = fields;
+    const place = this.#sequences.placeOf(call);
+    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
+    if (isLocal) {
+      call.sent++;
+      this.#markReceived(call, token);
+      const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
+      void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
+    } else void this.#sendToHost(call, owner, message);
+  }
+
+  /**
+   * Runs a request that has to finish before calls can be sent, and then sends these calls. If the request fails for
+   * good, only the call that has started it fails.
+   */
+  async #prepare(purpose: string, call: Call, request: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    if (this.#preparations.has(purpose)) return;
+    const controller = new AbortController();
+    const { signal } = controller;
+    this.#preparations.set(purpose, controller);
+    const error = await retryUntilAvailable(this.#options.environment, () => request(signal), signal).then(
+      () => null,
+      toConclaveError,
+    );
+    if (signal.aborted) return;
+    this.#preparations.delete(purpose);
+    if (error !== null) call.cancel(error);
+    for (const waiting of [...this.#open.values()]) if (waiting.isWaiting) this.#send(waiting);
+  }
+
+  /** Subscribes to the answers of hosts. The signal only cancels the setup, and does not end the subscription. */
+  async #subscribe(signal: AbortSignal): Promise<void> {
+    const receive = (message: unknown): void => {
+      if (isAnswerMessage(message)) this.#receive(message);
+      else if (isStreamItems(message)) this.#readers.get(message.stream)?.receive(message);
+    };
+    const onGap = (): void => {
+      for (const reader of this.#readers.values()) reader.repeat();
+      for (const call of [...this.#open.values()]) if (!call.isWaiting) this.#restart(call);
+    };
+    const pending = new AbortController();
+    const removeListener = onAbort(signal, () => pending.abort());
+    const options = { onGap, signal: pending.signal };
+    await this.#options.messenger.listen({ kind: "answer", topic: ANSWERS }, receive, options).finally(removeListener);
+    if (!pending.signal.aborted) this.#isSubscribed = true;
+  }
+
+  async #sendToHost(call: Call, host: string, message: CallMessage): Promise<void> {
+    let isSent = true;
+    call.sent++;
+    const markUnsent = (): void => {
+      if (isSent) call.sent--;
+      isSent = false;
+    };
+    const onOpen = (publication: Sending): void => {
+      call.withdraw = () => {
+        if (!publication.mayHaveEffect) markUnsent();
+        publication.cancel(WITHDRAWN);
+      };
+    };
+    try {
+      const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
+      const route = { type: "call", topic: call.fields.name, id: host } as const;
+      if ((await this.#options.messenger.send(route, message, options)) > 0) {
+        this.#markReceived(call, message.token);
+        return this.#received(host);
+      }
+      markUnsent();
+      if (call.attempt === message.attempt) this.#notReceived(call, host);
+    } catch (error) {
+      if (outcomeOf(error) !== "unknown") markUnsent();
+      // Counts the call as received, because the host might also be the leader, and this call might have crashed it.
+      else this.#markReceived(call, message.token);
+      if (error === WITHDRAWN || call.attempt !== message.attempt) return;
+      if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
+      else call.cancel(toConclaveError(error));
+    }
+  }
+
+  #markReceived(call: Call, token: number): void {
+    if (this.#options.placement.find(call.fields.name)?.token === token) call.receivedBy = token;
+  }
+
+  #received(host: string): void {
+    if (!this.#probes.delete(host)) return;
+    for (const call of [...this.#open.values()]) if (call.deadHost === host) this.#send(call);
+  }
+
+  /**
+   * Handles a call that the leader could not deliver. The owner is either reconnecting, or has crashed. After a crash,
+   * its actors get a new owner only when its lease has expired.
+   */
+  #notReceived(call: Call, host: string): void {
+    if (call.isWaiting || holdBack(call)) return;
+    call.deadHost = host;
+    const probe = this.#probes.get(host) ?? call;
+    if (probe !== call && !probe.isReleased) return;
+    this.#probes.set(host, call);
+    this.#repeatSoon(call, call.attempt);
+  }
+
+  #receive({ call: id, attempt, answer }: AnswerMessage): void {
+    const call = this.#open.get(id);
+    if (call === undefined) return;
+    if (answer.type === "moved" && answer.isLost !== true) call.receivedBy = null;
+    // Ignores the answer to an earlier attempt, because the latest attempt might still take effect. A saved result is
+    // final, because every attempt gets the same result.
+    const isSaved = answer.type === "done" && answer.isSaved;
+    if (!isSaved && attempt !== call.attempt) return;
+    const { name, lane } = call.fields;
+    if (answer.type === "moved") {
+      const present = this.#options.placement.find(name);
+      if (call.isWaiting) return;
+      if (present !== null && present.token !== call.token) this.#send(call);
+      else this.#repeatSoon(call, call.attempt);
+      return;
+    }
+    if (answer.type === "interleaves") {
+      this.#interleaving.add(methodOf(call));
+      this.#removeFromSequence(call);
+      this.#send(call);
+      return;
+    }
+    if (isOwnLane(call.fields)) this.#lanes.free(lane);
+    if (call.hasEnded) {
+      call.release();
+      return;
+    }
+    try {
+      if (answer.type === "failed") call.reject(errorOfAnswer(answer.error));
+      else if (answer.isStream === true) this.#read(call);
+      // See `OMITTED_RESULT`.
+      else if (isSaved && answer.result.byteLength === 0)
+        call.rejectAsUnknown("its answer was lost, and its user had no room to save the result");
+      else call.resolve(decodeValue(answer.result));
+    } catch (error) {
+      if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
+      else call.reject(error as Error);
+    }
+  }
+
+  /** Resolves the call of a streaming method with a reader for its items. */
+  #read(call: Call): void {
+    const { environment, placement, messenger, getHost } = this.#options;
+    const { id, host, from, timeoutMs } = call;
+    const { name, method } = call.fields;
+    const local = getHost()?.id === host ? getHost()?.streams : null;
+    const send = (request: StreamRequest): Promise<unknown> | undefined => {
+      if (!local) return messenger.send({ type: "call", topic: name, id: host }, request);
+      return void local.read({ name, user: null }, request, (items) => void this.#readers.get(id)?.receive(items));
+    };
+    const reader = new StreamReader({
+      clock: environment.clock,
+      id,
+      title: `${name}.${method}`,
+      timeoutMs,
+      signals: [call.signal, from?.signal, from?.getLostSignal()].filter((signal) => signal !== undefined),
+      hasMoved: () => placement.find(name)?.owner !== host,
+      send,
+      onClose: () => {
+        if (this.#readers.get(id) === reader) this.#readers.delete(id);
+        from?.openCalls?.delete(id);
+      },
+    });
+    this.#readers.set(id, reader);
+    call.resolve(reader);
+    from?.openCalls?.set(id, name);
+    reader.repeat();
+  }
+
+  /** Sends each open call again whose actor has a new owner. */
+  #ownersChanged(isAfterCrash: boolean): void {
+    for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
+    for (const call of [...this.#open.values()]) {
+      const present = this.#options.placement.find(call.fields.name);
+      if (call.receivedBy !== null && call.receivedBy !== present?.token) {
+        call.receivedBy = null;
+        if (isAfterCrash && !call.countCrash()) continue;
+      }
+      if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);
+    }
+  }
+
+  #restart(call: Call): void {
+    call.backoff = null;
+    this.#send(call);
+  }
+
+  #repeatSoon(call: Call, attempt: number): void {
+    if (call.attempt !== attempt || call.isReleased || call.isWaiting || holdBack(call)) return;
+    const { environment } = this.#options;
+    call.backoff ??= new Backoff(environment);
+    call.backoff.fail(null);
+    this.#repeatAt(call, environment.clock.nowMs() + call.backoff.remainingMs);
+  }
+
+  #repeatAt(call: Call, atMs: number): void {
+    call.repeatMs = atMs;
+    this.#alarm.setFor(Math.max(atMs, this.#options.environment.clock.nowMs() + CHECK_MS));
+  }
+
+  #repeatDue(): void {
+    const nowMs = this.#options.environment.clock.nowMs();
+    for (const call of [...this.#open.values()]) {
+      if (call.repeatMs > nowMs) this.#repeatAt(call, call.repeatMs);
+      else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
+    }
+  }
+}
+
+const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
+
+/**
+ * Whether a call has a lane from `Lanes`. Otherwise its lane is from `CallingMethod.placeOf`, and has only this call,
+ * with the number 0.
+ */
+const isOwnLane = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;

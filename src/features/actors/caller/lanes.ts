@@ -1,0 +1,59 @@
+/**
+ * Gives each call that a client makes a lane, a number and a generation. The cluster recognizes repeated attempts by
+ * these: see `features/actors/machine/saved-calls.ts`.
+ */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { actors } from "../machine/machine.ts";
+import { type CallAttempt, GENERATION_MS } from "../machine/saved-calls.ts";
+
+/**
+ * The generation is read again after this time, so that a call's generation is not deleted before the call times out.
+ */
+const READ_AGAIN_MS = GENERATION_MS / 4;
+
+export class Lanes {
+  readonly #environment: ClientEnvironment;
+  readonly #machine: () => ClientOf<typeof actors>;
+  readonly #id: string;
+  readonly #free: string[] = [];
+  #lastNumber = 0;
+  #generation: { readonly sinceMs: number; readonly nowMs: number; readonly timeMs: number } | null = null;
+
+  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof actors>) {
+    this.#environment = environment;
+    this.#machine = machine;
+    this.#id = environment.random.id();
+  }
+
+  /** The start of a recent generation; null if `readGeneration` has to be called first. */
+  get sinceMs(): number | null {
+    if (this.#generation === null) return null;
+    const { clock } = this.#environment;
+    const { sinceMs, nowMs, timeMs } = this.#generation;
+    // The monotonic clock might stand still while the computer sleeps, so the time of day is checked too.
+    return Math.max(clock.nowMs() - nowMs, clock.timeMs() - timeMs) < READ_AGAIN_MS ? sinceMs : null;
+  }
+
+  /** @param name an actor that the client has access to */
+  async readGeneration(name: string, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#environment;
+    const [nowMs, timeMs] = [clock.nowMs(), clock.timeMs()];
+    this.#generation = { sinceMs: await this.#machine().generation({ name }, { signal }), nowMs, timeMs };
+  }
+
+  /** Returns the lane and the number for a new call. */
+  take(): Pick<CallAttempt, "lane" | "number"> {
+    const number = ++this.#lastNumber;
+    return { lane: this.#free.pop() ?? `${this.#id}-${number}`, number };
+  }
+
+  /**
+   * Lets a later call reuse the lane of a call that has its answer. The lane of a call without an answer is not reused,
+   * because that call might still run, and saving a higher number in its lane would reject it.
+   */
+  free(lane: string): void {
+    this.#free.push(lane);
+  }
+}

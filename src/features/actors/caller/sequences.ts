@@ -1,0 +1,97 @@
+/**
+ * The caller's side of the order of calls. The open calls from one client or method to one actor form a sequence. The
+ * calls are sent without waiting for answers, and each call names the previous call. See `call-order.ts` for the
+ * actor's side.
+ */
+
+import type { MethodRun } from "../host/method-run.ts";
+import { type CallPlace, SEQUENCE_WINDOW } from "../messages.ts";
+import type { Call, SequenceLink } from "./open-call.ts";
+
+interface Sequence {
+  first: SequenceLink;
+  last: SequenceLink;
+}
+
+export class Sequences {
+  /** The sequences of the calls that no method has made, by the name of the called actor. */
+  readonly #ofClient = new Map<string, Sequence>();
+  readonly #ofMethods = new WeakMap<MethodRun, Map<string, Sequence>>();
+
+  add(call: Call): void {
+    const sequence = this.#find(call);
+    const previous = sequence?.last ?? null;
+    const link = { call, position: (previous?.position ?? 0) + 1, previous, next: null };
+    call.link = link;
+    if (previous !== null) previous.next = link;
+    if (sequence !== undefined) sequence.last = link;
+    else this.#allOf(call).set(call.fields.name, { first: link, last: link });
+  }
+
+  /** Removes a call from its sequence. Returns a later call that can be sent now, or null. */
+  remove(call: Call): Call | null {
+    const { link } = call;
+    const sequence = link && this.#find(call);
+    if (link === null || !sequence) return null;
+    const { previous, next } = link;
+    call.link = null;
+    if (previous !== null) previous.next = next;
+    else if (next !== null) sequence.first = next;
+    if (next !== null) next.previous = previous;
+    else if (previous !== null) sequence.last = previous;
+    else this.#allOf(call).delete(call.fields.name);
+    if (next === null || next.call.isWaiting) return next?.call ?? null;
+    if (previous !== null || !sequence.last.call.isWaiting) return null;
+    // The first call has ended, so one more call fits into `SEQUENCE_WINDOW`. A call that is held back does not wait
+    // for the window, but for its previous call.
+    let waiting: SequenceLink | null = next;
+    while (waiting !== null && !waiting.call.isWaiting) waiting = waiting.next;
+    return waiting?.call.isHeldBack === false ? waiting.call : null;
+  }
+
+  /**
+   * Whether a call has to wait, because its previous call is not sent yet, or `SEQUENCE_WINDOW` calls are already sent.
+   */
+  mustWait(call: Call): boolean {
+    const { link } = call;
+    if (link?.previous == null || call.hasEnded) return false;
+    return link.previous.call.isWaiting || link.position - this.#firstPosition(call) >= SEQUENCE_WINDOW;
+  }
+
+  /** Returns the `place` to send with a call. Returns null if the call is not ordered, or has ended. */
+  placeOf(call: Call): CallPlace | null {
+    const { link } = call;
+    if (link === null || call.hasEnded) return null;
+    const { position, previous } = link;
+    return previous === null ? [position, position, null] : [position, this.#firstPosition(call), previous.call.id];
+  }
+
+  #firstPosition(call: Call): number {
+    return this.#find(call)?.first.position ?? 0;
+  }
+
+  #find(call: Call): Sequence | undefined {
+    return this.#allOf(call).get(call.fields.name);
+  }
+
+  #allOf({ from }: Call): Map<string, Sequence> {
+    if (from === null) return this.#ofClient;
+    const all = this.#ofMethods.get(from) ?? new Map();
+    this.#ofMethods.set(from, all);
+    return all;
+  }
+}
+
+/**
+ * Handles a call that the actor's process has not accepted. Holds back all later calls of its sequence, and also the
+ * call itself unless it is the first. A call that is held back is sent when its previous call is sent again, or has
+ * ended. Returns whether the call itself is held back.
+ */
+export function holdBack({ link, hasEnded }: Call): boolean {
+  if (link === null || hasEnded) return false;
+  for (let later = link.previous === null ? link.next : link; later !== null; later = later.next) {
+    if (later.call.isWaiting) break;
+    if (!later.call.hasEnded) later.call.holdBack();
+  }
+  return link.previous !== null;
+}

@@ -1,0 +1,168 @@
+/**
+ * Implements `client.actors`: lists saved actors and calls that are set aside, and asks the processes that run actors
+ * what their actors are doing.
+ */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../../client/options.ts";
+import { decodeUntrusted } from "../../../platform/codec/value-codec.ts";
+import { checkOptions } from "../../../platform/options.ts";
+import { sleep } from "../../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { ANSWERS } from "../../../transport/protocol/topics.ts";
+import type { Actor } from "../definition.ts";
+import type { actors, HostRequest } from "../machine/machine.ts";
+import { SLOTS } from "../machine/state.ts";
+import { type AwakeActorStatus, isStatusAnswer, type Messenger, type StatusAnswer } from "../messages.ts";
+
+/** A process that runs actors, as `client.actors.status` returns it. */
+export interface ActorProcess {
+  /** A random id, which is new after each start. */
+  readonly id: string;
+  /** Its host name, process id and program, such as `web-1, pid 4711, server.js`; null in a browser. */
+  readonly name: string | null;
+  readonly zone: string | null;
+  /** The names of the types that it can run. */
+  readonly types: readonly string[];
+  /** The number of actors in its memory; null if it does not answer. */
+  readonly awake: number | null;
+  /**
+   * Up to 100 actors, sorted by their waiting calls. Among equals, running actors come first, then actors with an
+   * error, and then the actors that have handled the most calls.
+   */
+  readonly busiest: readonly AwakeActorStatus[];
+}
+
+/**
+ * A call that is kept, but no longer runs. It is a scheduled or one-way call that has crashed its process repeatedly,
+ * or a one-way call whose method has thrown for a day.
+ */
+export interface SetAsideCall {
+  /** For a scheduled call, the id that `schedule` has returned. */
+  readonly id: string;
+  /** The type and the id of its actor, such as `order/7`. */
+  readonly actor: string;
+  readonly method: string;
+  readonly args: readonly unknown[];
+  /** At least this many processes have ended while it ran. */
+  readonly crashes: number;
+  /** When it was set aside, in milliseconds since 1970. */
+  readonly setAsideAt: number;
+}
+
+/** The existing actors and their present work, as returned by `client.actors`. */
+export interface ActorsStatus {
+  /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
+  list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
+  /** Returns the processes that run actors, with the actors that are awake. */
+  status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
+  /** Yields the calls that are set aside, oldest first. */
+  listSetAside(options?: ReadOptions): AsyncGenerator<SetAsideCall, void, undefined>;
+  /**
+   * Runs a call that is set aside again. If it fails in the same way, it is set aside again. Returns false if no call
+   * with this id is set aside.
+   */
+  retry(id: string, options?: CallOptions): Promise<boolean>;
+  /** Deletes a call that is set aside, without running it. Returns false if no call with this id is set aside. */
+  remove(id: string, options?: CallOptions): Promise<boolean>;
+  /**
+   * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled call is
+   * repeated later.
+   */
+  abort<State, M>(definition: Actor<State, M>, id: string, options?: CallOptions): Promise<number>;
+}
+
+export interface ActorsStatusOptions {
+  readonly environment: ClientEnvironment;
+  readonly messenger: Messenger;
+  abort(type: string, id: string, options: CallOptions): Promise<number>;
+  machine(): ClientOf<typeof actors>;
+}
+
+/** A process that has not answered within this time counts as unreachable. */
+const MAX_ANSWER_MS = 1_000;
+
+export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsStatusOptions): ActorsStatus => ({
+  async abort(definition, id, options = {}) {
+    checkOptions("actors.abort", options, CALL_OPTIONS);
+    return abort(definition?.name, id, options);
+  },
+
+  async *list({ name }, options = {}) {
+    checkOptions("actors.list", options, READ_OPTIONS);
+    for (let slot = 0; slot < SLOTS; slot++) {
+      for (let skip = 0, more = true; more; ) {
+        const page = await machine().list({ name: `${name}/`, slot, skip }, options);
+        yield* page.ids;
+        skip += page.ids.length;
+        more = page.more;
+      }
+    }
+  },
+
+  status: async (options = {}) => {
+    checkOptions("actors.status", options, READ_OPTIONS);
+    const hosts = await machine().hosts(undefined, options);
+    const answers = await askHosts(environment, messenger, hosts);
+    return hosts.map(({ host: id, process: name = null, zone, types }) => {
+      const { awake = null, busiest = [] } = answers.get(id) ?? {};
+      return { id, name, zone, types: types.map(({ name }) => name), awake, busiest };
+    });
+  },
+
+  async *listSetAside(options = {}) {
+    checkOptions("actors.listSetAside", options, READ_OPTIONS);
+    for (let skip = 0, more = true; more; ) {
+      const page = await machine().setAside({ skip }, options);
+      for (const call of page.calls) yield { ...call, args: decodeArgs(call.args) };
+      skip += page.calls.length;
+      more = page.more;
+    }
+  },
+
+  retry: async (id, options = {}) => {
+    checkOptions("actors.retry", options, CALL_OPTIONS);
+    return machine().resumeSetAside({ id, isDiscarded: false }, options);
+  },
+
+  remove: async (id, options = {}) => {
+    checkOptions("actors.remove", options, CALL_OPTIONS);
+    return machine().resumeSetAside({ id, isDiscarded: true }, options);
+  },
+});
+
+/**
+ * Decodes the arguments. Returns an empty list if they can't be read, so that the call can still be listed and removed.
+ */
+function decodeArgs(bytes: Uint8Array | null): readonly unknown[] {
+  try {
+    const args = bytes && decodeUntrusted(bytes);
+    return Array.isArray(args) ? args : [];
+  } catch {
+    return [];
+  }
+}
+
+/** Returns the answers that arrive in time, by host. */
+async function askHosts(
+  { clock }: ClientEnvironment,
+  messenger: Messenger,
+  hosts: readonly HostRequest[],
+): Promise<ReadonlyMap<string, StatusAnswer>> {
+  const answers = new Map<string, StatusAnswer>();
+  if (hosts.length === 0) return answers;
+  const ended = new AbortController();
+  const { signal } = ended;
+  const receive = (answer: unknown): void => {
+    if (isStatusAnswer(answer)) answers.set(answer.host, answer);
+    if (hosts.every(({ host }) => answers.has(host))) ended.abort();
+  };
+  try {
+    await messenger.listen({ kind: "answer", topic: ANSWERS }, receive, { signal });
+    for (const { host } of hosts) messenger.send({ type: "ask-host", topic: host, id: host }, null).catch(() => {});
+    await sleep(clock, MAX_ANSWER_MS, signal);
+    return answers;
+  } finally {
+    ended.abort();
+  }
+}

@@ -1,0 +1,363 @@
+/**
+ * The state of an awake actor: it is loaded once, and saved after the calls that change it.
+ *
+ * While a save is in progress, the next calls already run, and their changes go into the next save together. An answer
+ * or a broadcast is sent only after all changes that it depends on are saved. A save contains only what has changed
+ * since the previous save: see `changes.ts`.
+ *
+ * Each call gets its own copy of the state, which equals what decoding the saved bytes would give. A method therefore
+ * behaves the same whether or not its actor was just loaded.
+ */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { Rejection } from "../../../machine/typed/definition.ts";
+import { textBytes } from "../../../platform/codec/bytes.ts";
+import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
+import { decodeState } from "../../../platform/codec/value-codec.ts";
+import { checkSize, hasCode } from "../../../platform/errors.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../../platform/retry.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { translateRejection } from "../../shared/rejections.ts";
+import type { AnyActor } from "../definition.ts";
+import { describeChange } from "../machine/changes.ts";
+import type { actors } from "../machine/machine.ts";
+import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
+import type { Receipt } from "../machine/sent-calls.ts";
+import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "../machine/state.ts";
+import {
+  type ActorAnswer,
+  type ActorCall,
+  attemptOf,
+  failed,
+  InvalidCall,
+  MOVED,
+  OMITTED_RESULT,
+} from "../messages.ts";
+import type { MethodOutcome } from "./call-method.ts";
+import type { AcceptedCalls } from "./call-order.ts";
+import { encodeState, readState, writeState } from "./saved-state.ts";
+
+export interface ActorStoreOptions {
+  readonly environment: ClientEnvironment;
+  readonly definition: AnyActor;
+  /** The type and the id, as in `room/lobby`. */
+  readonly name: string;
+  /** The fencing token of the actor's slot, see `machine.ts`. */
+  readonly token: number;
+  /** Aborted before another process can run the actor. */
+  readonly lease: AbortSignal;
+  machine(): ClientOf<typeof actors>;
+  /** Sends an encoded message to the subscribers. */
+  broadcast(message: Uint8Array): void;
+}
+
+interface StoreOwner {
+  /** Whether the actor has stopped, or the lease under which this process runs actors has ended. */
+  isLost(): boolean;
+  /** Stops the actor, because its state in memory may differ from the saved state. */
+  stop(): void;
+  /**
+   * Called when the cluster has rejected a save. The waiting calls have to be dropped too, because they would otherwise
+   * overtake the calls of that save.
+   */
+  onRejected(): void;
+}
+
+/** A call that has ended, and whose answer waits until its changes and those of all earlier calls are saved. */
+export interface PendingAnswer {
+  /** Null if the save stores no result, which is the case for a scheduled call, a one-way call, and a stream. */
+  readonly call: ActorCall | null;
+  readonly answer: ActorAnswer;
+  readonly broadcasts: readonly Uint8Array[];
+  readonly resolve: (answer: ActorAnswer) => void;
+}
+
+/** The largest encoded result of a call that changes the state. */
+const MAX_RESULT_BYTES = 256 * 1024;
+/** While more than this many bytes of results and one-way calls wait for a save, the actor starts no further call. */
+const MAX_UNSAVED_BYTES = 256 * 1024;
+/** Returns the approximate size of a call in a save, without its result. */
+const sizeOfAttempt = ({ lane, root = "" }: CallAttempt): number => 100 + textBytes(lane) + textBytes(root);
+/**
+ * The work that is counted for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
+ * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
+ */
+const REJECTED_SAVE_MS = 250;
+const OVERTAKEN_MESSAGE =
+  "The call has changed nothing. Its answer was lost, and it can't run again after later calls. Make a new call.";
+/** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
+const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
+
+export class ActorStore {
+  readonly #options: ActorStoreOptions;
+  readonly #owner: StoreOwner;
+  /** The state after the most recent call, saved or not. Null if the next call has to decode it from `#bytes`. */
+  #state: object | null = null;
+  #bytes: Uint8Array = new Uint8Array();
+  timers: readonly ActorTimer[] = [];
+  #revision = 0;
+  /** The most recently saved state, which methods that interleave read. Null if the actor has no saved state. */
+  #savedBytes: Uint8Array | null = null;
+  /**
+   * The actor as the cluster stores it. The next save is a patch to it. Its state differs from `#savedBytes` if another
+   * version of the actor's type has saved it.
+   */
+  #stored: SavedActor | null = null;
+  #hasChanged = false;
+  /** True if the actor has no state, because no call has changed it yet, or the most recent change was `destroy`. */
+  #isDestroyed = true;
+  #pendingAnswers: PendingAnswer[] = [];
+  /** This list and the next three collect the content of the next save. See their fields in `SaveRequest`. */
+  readonly #sent: SentCall[] = [];
+  readonly #receipts: Receipt[] = [];
+  readonly #overtaken: OvertakenCall[] = [];
+  readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
+  /**
+   * The `secretIds` of the calls that have made changes since the previous save began. If one of these ids is revoked,
+   * the cluster rejects the next save.
+   */
+  readonly #secretIds = new Set<string>();
+  #unsavedBytes = 0;
+  saving: Promise<void> | null = null;
+  hasLoaded = false;
+  /** True after a save was rejected. Until `rollBack`, the state has changes that will never be saved. */
+  isRejected = false;
+
+  constructor(options: ActorStoreOptions, owner: StoreOwner) {
+    this.#options = options;
+    this.#owner = owner;
+  }
+
+  /** The size of the encoded state. */
+  get byteLength(): number {
+    return this.#bytes.byteLength;
+  }
+
+  /** The encoded state for a method that interleaves. */
+  get savedBytes(): Uint8Array {
+    return this.#savedBytes ?? this.#encodeState(this.#options.definition.state());
+  }
+
+  /** Whether the unsaved changes are so large that the next call has to wait for the save. */
+  get isFull(): boolean {
+    return this.#unsavedBytes > MAX_UNSAVED_BYTES;
+  }
+
+  async load(): Promise<void> {
+    const { definition, name, environment, machine, lease: signal } = this.#options;
+    const { actor, revision } = await retryUntilAvailable(
+      environment,
+      () => machine().load({ name }, { signal }),
+      signal,
+    );
+    this.#revision = revision;
+    this.#savedBytes = actor && readState(definition, name, actor);
+    this.#stored = actor;
+    this.rollBack();
+    this.hasLoaded = true;
+  }
+
+  /** Drops all unsaved changes. Must not be called during a save, or while a method that can change the state runs. */
+  rollBack(): void {
+    this.#isDestroyed = this.#savedBytes === null;
+    this.#bytes = this.#savedBytes ?? this.#bytes;
+    this.#state = null;
+    this.timers = this.#stored?.timers ?? [];
+    this.#hasChanged = false;
+    this.#unsavedBytes = 0;
+    this.isRejected = false;
+    this.#secretIds.clear();
+    for (const list of [this.#sent, this.#receipts, this.#overtaken, this.#setAside]) list.length = 0;
+  }
+
+  /** Returns the state for the next method. Its changes are dropped, unless `commit` follows. */
+  takeState(): object {
+    if (this.#isDestroyed) this.#bytes = this.#encodeState(this.#options.definition.state());
+    const state = this.#state ?? (decodeState(this.#bytes) as object);
+    this.#state = null;
+    return state;
+  }
+
+  /**
+   * Keeps the changes of a method that has returned, for the next save. Returns whether its call will be saved.
+   *
+   * @throws ConclaveError `TOO_LARGE`
+   */
+  commit({ result, state, effects }: MethodOutcome, mustSave: boolean, call: ActorCall): boolean {
+    const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
+    const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
+    const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
+    if (hasChanged && call.isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
+    if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
+    this.#bytes = bytes;
+    this.timers = effects.timers;
+    if (hasChanged) this.#isDestroyed = effects.isDestroyed;
+    if (!this.#isDestroyed) this.#state = copyOfPlain(state) as object;
+    this.#hasChanged ||= hasChanged;
+    if (hasChanged) this.#unsavedBytes += sizeOfAttempt(call) + result.byteLength + effects.sentBytes;
+    if (hasChanged) this.#addSecretIds(call);
+    for (const sent of effects.sent) this.#sent.push(sent);
+    return hasChanged;
+  }
+
+  #addSecretIds({ secretIds }: ActorCall): void {
+    for (const id of secretIds) {
+      if (!this.#secretIds.has(id)) this.#unsavedBytes += textBytes(id);
+      this.#secretIds.add(id);
+    }
+  }
+
+  /** Adds the outcome of a one-way call that this actor has run to the next save. */
+  addReceipt({ id, failures }: ActorTimer, hasFailed: boolean): void {
+    this.#receipts.push({ id, failures, repeatMs: hasFailed ? repeatDelayMs(failures) : null });
+    this.#hasChanged = true;
+  }
+
+  repeatLater(timer: ActorTimer): void {
+    const atMs = this.#options.environment.clock.timeMs() + repeatDelayMs(timer.failures);
+    const later = { ...timer, atMs, failures: timer.failures + 1 };
+    this.timers = this.timers.map((other) => (other === timer ? later : other));
+    this.#hasChanged = true;
+  }
+
+  /** Asks the cluster, with the next save, not to repeat a scheduled or one-way call that has just failed. */
+  setAside({ id, failures }: ActorTimer): void {
+    this.#setAside.push({ id, failures: failures + 1 });
+  }
+
+  /** Deletes a scheduled or one-way call that has not run. */
+  discard(timer: ActorTimer, resolve: PendingAnswer["resolve"]): void {
+    if (isSentCall(timer.id)) this.addReceipt(timer, false);
+    this.timers = this.timers.filter((other) => other !== timer);
+    this.#hasChanged = true;
+    const answer = { type: "done", result: new Uint8Array(), isSaved: true } as const;
+    this.answer({ call: null, answer, broadcasts: [], resolve });
+  }
+
+  /**
+   * Answers a call that has ended, as soon as everything before it is saved. @param accepted the series of calls to
+   * which it belongs
+   */
+  answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {
+    if (this.isRejected) {
+      ended.resolve(MOVED);
+      return;
+    }
+    for (const call of accepted?.end(ended.call, ended.answer) ?? []) {
+      this.#overtaken.push(call);
+      this.#unsavedBytes += sizeOfAttempt(call[0]) + call[1].byteLength;
+    }
+    this.#pendingAnswers.push(ended);
+    this.#saveSoon();
+  }
+
+  /** Answers `MOVED` to the calls whose save has not begun, so that their callers send them again. */
+  stop(): void {
+    for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
+  }
+
+  /** Whether encoding `state` gives `bytes`. @throws ConclaveError `TOO_LARGE` */
+  isEqual(state: object, bytes: Uint8Array): boolean {
+    return isSame(this.#encodeState(state), bytes);
+  }
+
+  /** Starts the loop that saves and answers the finished calls, unless it is already running. */
+  #saveSoon(): void {
+    this.saving ??= this.#saveAndAnswer().finally(() => {
+      this.saving = null;
+      if (this.#pendingAnswers.length > 0) this.#saveSoon();
+    });
+  }
+
+  /**
+   * Saves the changes of all finished calls, and answers these calls. Repeats that for the calls that finish during the
+   * save.
+   */
+  async #saveAndAnswer(): Promise<void> {
+    while (this.#pendingAnswers.length > 0) {
+      const ended = this.#pendingAnswers.splice(0);
+      if (this.#hasChanged) {
+        this.#hasChanged = false;
+        this.#unsavedBytes = 0;
+        try {
+          await this.#save(ended);
+        } catch (error) {
+          const { code, details: lane } = error instanceof Rejection ? error : { code: null, details: null };
+          if (code === "REPEATED")
+            ended.find(({ call }) => call?.lane === lane)?.call?.usage?.addTime(REJECTED_SAVE_MS);
+          const isLost = this.#owner.isLost() || code === "LOST" || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
+          // `REPEATED` and `REVOKED` may concern only one call of the save, so all callers are asked to send their
+          // calls again.
+          const canRetry = isLost || code === "REPEATED" || code === "REVOKED";
+          for (const { resolve } of ended) resolve(canRetry ? MOVED : failed(translateRejection(error)));
+          this.isRejected = true;
+          this.stop();
+          if (isLost) this.#owner.stop();
+          else this.#owner.onRejected();
+          return;
+        }
+      }
+      // If this process has lost the actor, a call that has only read gets `MOVED` instead of its answer, because
+      // another process may have changed the state.
+      const isValid = !this.#owner.isLost();
+      for (const { answer, broadcasts, resolve } of ended) {
+        const isFinal = isValid || (answer.type === "done" && answer.isSaved);
+        if (isFinal) for (const message of broadcasts) this.#options.broadcast(message);
+        resolve(isFinal ? answer : MOVED);
+      }
+    }
+  }
+
+  async #save(ended: readonly PendingAnswer[]): Promise<void> {
+    const { definition, name, token, environment, machine } = this.#options;
+    const state = this.#bytes;
+    const results = ended.flatMap(({ call, answer }) => {
+      if (call === null || answer.type !== "done" || !answer.isSaved) return [];
+      const hasRoom = call.usage?.reserveResult(answer.result.byteLength) ?? true;
+      return [[attemptOf(call), hasRoom ? answer.result : OMITTED_RESULT] as const];
+    });
+    const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
+    const actor = saved && { ...saved, timers: this.timers };
+    const saveId = Math.floor(environment.random.next() * 2 ** 48);
+    const request = {
+      name,
+      token,
+      revision: this.#revision,
+      saveId,
+      actor: actor && describeChange(this.#stored, actor),
+      results,
+      timeMs: environment.clock.timeMs(),
+      ...(this.#secretIds.size > 0 && { secretIds: [...this.#secretIds] }),
+      ...(this.#overtaken.length > 0 && { overtaken: this.#overtaken.splice(0) }),
+      ...(this.#sent.length > 0 && { sent: this.#sent.splice(0) }),
+      ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
+      ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
+    };
+    this.#secretIds.clear();
+    const backoff = new Backoff(environment);
+    for (let unknown: unknown = null; ; ) {
+      try {
+        this.#revision = await machine().save(request);
+        this.#savedBytes = actor === null ? null : state;
+        this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });
+        return;
+      } catch (error) {
+        // Sending the save again is safe even after an unknown outcome, because the machine recognizes its `saveId`.
+        if (hasCode(error, "UNKNOWN_OUTCOME")) unknown = error;
+        if (!isRetryable(error) || this.#owner.isLost()) throw unknown ?? error;
+        await backoff.wait(error);
+      }
+    }
+  }
+
+  /** @throws ConclaveError `TOO_LARGE` */
+  #encodeState(state: object): Uint8Array {
+    return encodeState(this.#options.name, state);
+  }
+}
+
+function isSame(one: Uint8Array, other: Uint8Array): boolean {
+  if (one.byteLength !== other.byteLength) return false;
+  for (let i = 0; i < one.byteLength; i++) if (one[i] !== other[i]) return false;
+  return true;
+}

@@ -1,0 +1,195 @@
+/**
+ * Decides which attempts of calls a host runs. A host is a process that runs actors, and each sending of a call is an
+ * attempt. The state machine already guarantees that a call is saved at most once. This class avoids running the method
+ * of a repeated call again. It also ensures that a late attempt can't change the state after the caller was told that
+ * its call has changed nothing.
+ */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { decodeValue } from "../../../platform/codec/value-codec.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
+import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import type { actors } from "../machine/machine.ts";
+import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, failed, idOf, MOVED } from "../messages.ts";
+import { givenUpError } from "./method-run.ts";
+import { RecentAnswers } from "./recent-answers.ts";
+
+export interface AttemptsOptions {
+  readonly clock: Clock;
+  machine(): ClientOf<typeof actors>;
+  /** Runs the method. Never rejects. */
+  run(call: ActorCall): Promise<ActorAnswer>;
+  /** Ends a call that waits or runs. */
+  cancel(call: ActorCall): void;
+}
+
+/** A call that waits or runs. */
+interface OpenAttempt {
+  /** The attempt that has arrived most recently. Earlier attempts are answered with `MOVED`. */
+  call: ActorCall;
+  resolve(answer: ActorAnswer): void;
+  /** Resolves when the call has been passed to its actor. Null after that. */
+  starting: Promise<void> | null;
+  /** Whether the call was already open at the previous sweep. */
+  isOld: boolean;
+  /** The number of sweeps since the most recent attempt of the call arrived. */
+  silentSweeps: number;
+}
+
+/**
+ * The interval of the sweep, which tells the cluster that long calls are still open, and cancels the calls of silent
+ * callers.
+ */
+const SWEEP_MS = GENERATION_MS / 8;
+/** A call is cancelled if its caller has not repeated it for this many sweeps, which is about a minute. */
+const MAX_SILENT_SWEEPS = 4;
+
+/** The maximum size of `#repeated`. */
+export const MAX_REPEATED = 10_000;
+
+export class Attempts {
+  readonly #options: AttemptsOptions;
+  /** Calls in progress, by id. */
+  readonly #running = new Map<string, OpenAttempt>();
+  #sweepTimer: Timer | null = null;
+  #hasStopped = false;
+  readonly #recentAnswers: RecentAnswers;
+  /**
+   * The `sinceMs` of each call for which a repeated attempt has arrived, by id, oldest first. If the first attempt of
+   * such a call arrives late, the call might already have run, so the host asks the cluster for its status first.
+   */
+  readonly #repeated = new Map<string, number>();
+  /**
+   * The highest `sinceMs` that was evicted from `#repeated`. A call that is not newer is treated as if it were listed
+   * there.
+   */
+  #forgottenMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: AttemptsOptions) {
+    this.#options = options;
+    this.#recentAnswers = new RecentAnswers(options.clock);
+  }
+
+  /** Never rejects. */
+  handle(call: ActorCall): Promise<ActorAnswer> {
+    if (call.attempt === 1) return this.#answer(call);
+    // `#repeated` makes the host read the status of a late first attempt before it runs the method. Two kinds of calls
+    // need no entry in it, because their status is always read: calls made by a scheduled or one-way method, which
+    // start at attempt 2, and calls that a user with an access token has caused.
+    if (call.timer === null && !isCausedByUser(call)) this.#rememberRepeated(call);
+    return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
+  }
+
+  stop(): void {
+    this.#recentAnswers.stop();
+    this.#hasStopped = true;
+    this.#sweepTimer?.cancel();
+  }
+
+  #answer(call: ActorCall): Promise<ActorAnswer> {
+    const id = idOf(call);
+    if (call.kind === "cancel") this.#options.cancel(call);
+    const recent = this.#recentAnswers.get(call);
+    if (recent !== null) return Promise.resolve(recent);
+    const present = this.#running.get(id);
+    if (present !== undefined) return this.#join(present, call);
+    if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
+    // A call caused by a user with an access token never counts as a first attempt, because such a user can send any
+    // `attempt` and reuse an id. The method would then call other actors with the same ids as before.
+    const isFirst = call.attempt === 1 && !isCausedByUser(call);
+    const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
+    // The call must not reach the actor before its caller's previous call, whose status may still be being read.
+    const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;
+    return new Promise((resolve) => {
+      const open: OpenAttempt = { call, resolve, starting: null, isOld: false, silentSweeps: 0 };
+      const end = (answer: ActorAnswer): void => {
+        this.#running.delete(id);
+        if (isUnsaved(answer)) this.#recentAnswers.add(call, answer);
+        open.resolve(answer);
+      };
+      this.#running.set(id, open);
+      this.#sweepLater();
+      if (mayHaveRun || earlier !== null) open.starting = this.#start(open, mayHaveRun, earlier, end);
+      else void this.#options.run(call).then(end);
+    });
+  }
+
+  #join(open: OpenAttempt, call: ActorCall): Promise<ActorAnswer> {
+    open.resolve(MOVED);
+    open.call = call;
+    open.silentSweeps = 0;
+    return new Promise((resolve) => {
+      open.resolve = resolve;
+    });
+  }
+
+  /** @param mayHaveRun true if another attempt might have been saved, by this process or by another one */
+  async #start(
+    open: OpenAttempt,
+    mayHaveRun: boolean,
+    earlier: Promise<void> | null,
+    end: (answer: ActorAnswer) => void,
+  ): Promise<void> {
+    const { machine, run } = this.#options;
+    const { call } = open;
+    const status = mayHaveRun ? await orNull(machine().status({ name: call.name, call: attemptOf(call) })) : NEW;
+    await earlier;
+    open.starting = null;
+    const known = answerOf(call, status) ?? (open.call.kind === "cancel" ? failed(givenUpError(call)) : null);
+    if (known !== null) end(known);
+    else void run(status?.type === "overtaken" ? { ...call, place: null, isOvertaken: true } : call).then(end);
+  }
+
+  #sweepLater(): void {
+    if (!this.#hasStopped) this.#sweepTimer ??= this.#options.clock.setTimer(SWEEP_MS, () => this.#sweep());
+  }
+
+  #sweep(): void {
+    const { machine, cancel } = this.#options;
+    this.#sweepTimer = null;
+    if (this.#running.size > 0) this.#sweepLater();
+    for (const open of this.#running.values()) {
+      const { call, isOld } = open;
+      open.isOld = true;
+      if (++open.silentSweeps > MAX_SILENT_SWEEPS) cancel(call);
+      // A failure of `keepCall` is ignored, because the next sweep repeats it early enough.
+      if (isOld && call.root !== undefined) void orNull(machine().keepCall({ name: call.name, call: attemptOf(call) }));
+    }
+  }
+
+  /**
+   * Sends `closeCall` for a repeated call that has changed nothing, before the caller gets that answer. Otherwise an
+   * earlier attempt could still be saved afterwards.
+   */
+  async #close(call: ActorCall, answer: ActorAnswer): Promise<ActorAnswer> {
+    const status = this.#options.machine().closeCall({ name: call.name, call: attemptOf(call) });
+    return answerOf(call, await orNull(status)) ?? answer;
+  }
+
+  #rememberRepeated(call: ActorCall): void {
+    this.#repeated.set(idOf(call), call.sinceMs);
+    for (const [id, sinceMs] of this.#repeated) {
+      if (this.#repeated.size <= MAX_REPEATED) return;
+      this.#repeated.delete(id);
+      this.#forgottenMs = Math.max(this.#forgottenMs, sinceMs);
+    }
+  }
+}
+
+const NEW: CallStatus = { type: "new" };
+
+const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() => null);
+
+export const isUnsaved = (answer: ActorAnswer): boolean =>
+  answer.type === "failed" || (answer.type === "done" && !answer.isSaved);
+
+/** Returns the answer that follows from the status of a call; null if its method has to run. */
+function answerOf({ name, method }: ActorCall, status: CallStatus | null): ActorAnswer | null {
+  if (status === null || status.type === "closed") return MOVED;
+  if (status.type === "new") return null;
+  if (status.type === "overtaken") return decodeValue(status.answer) as ActorAnswer | null;
+  if (status.type === "saved") return { type: "done", result: status.result, isSaved: true };
+  const why = "it is so old that the cluster no longer knows whether it has taken effect";
+  return failed(new ConclaveError("UNKNOWN_OUTCOME", `${name}.${method} was rejected, because ${why}.`));
+}

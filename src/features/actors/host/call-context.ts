@@ -1,0 +1,230 @@
+/** The first argument of a method. Collects its effects, which happen only if the method returns. */
+
+import * as v from "valibot";
+import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
+import { validateArgs } from "../../../machine/typed/validate-args.ts";
+import { textBytes } from "../../../platform/codec/bytes.ts";
+import { encodeValue, TooManyBytes } from "../../../platform/codec/value-codec.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
+import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
+import { checkOptions } from "../../../platform/options.ts";
+import { warn } from "../../../platform/runtime/warning.ts";
+import {
+  type Actor,
+  type ActorClient,
+  type ActorContext,
+  type AnyActor,
+  nameOfActor,
+  type OneWayClient,
+} from "../definition.ts";
+import { MAX_TIME_MS, MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
+import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
+import { bindToRun, type GetMachine } from "./machine-calls.ts";
+import type { MethodRun } from "./method-run.ts";
+
+export interface CallContextOptions {
+  readonly id: string;
+  readonly caller: string | null;
+  readonly token: number;
+  readonly now: number;
+  readonly state: object;
+  /** The actor's scheduled calls. Null if the method interleaves, and so can't schedule calls. */
+  readonly timers: readonly ActorTimer[] | null;
+  readonly methods: Readonly<Record<string, unknown>>;
+  readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
+  readonly getMachine: GetMachine;
+  createId(): string;
+  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
+}
+
+export interface CallEffects {
+  readonly timers: readonly ActorTimer[];
+  /** Whether the method has scheduled or cancelled a call. */
+  readonly hasTimers: boolean;
+  readonly isDestroyed: boolean;
+  /** The encoded messages. */
+  readonly broadcasts: readonly Uint8Array[];
+  readonly sent: readonly SentCall[];
+  /** The size of `sent` in a save. */
+  readonly sentBytes: number;
+}
+
+type Receiver = Pick<AnyActor, "name" | "args">;
+
+/** The largest encoded arguments of a scheduled or one-way call. */
+const MAX_ARGS_BYTES = 32 * 1024;
+/**
+ * The maximum total size of the one-way calls that one run of a method sends. They have to fit into its save, beside
+ * the state.
+ */
+const MAX_SENT_BYTES = 256 * 1024;
+/** An upper bound for the bytes that a one-way call adds to a save, apart from its names and arguments. */
+const SENT_OVERHEAD_BYTES = 32;
+/** The largest encoded message to subscribers. */
+const MAX_MESSAGE_BYTES = 1_000_000;
+
+/**
+ * The context of one call. Its functions are arrow functions, so that methods can destructure it, as in
+ * `{ broadcast }`.
+ */
+export class CallContext implements ActorContext<object> {
+  readonly id: string;
+  readonly caller: string | null;
+  readonly fencingToken: number;
+  readonly now: number;
+  state: object;
+  readonly #options: CallContextOptions;
+  readonly #broadcasts: Uint8Array[] = [];
+  /** The bytes that this call may still broadcast. */
+  #bytesLeft = MAX_ANSWER_BYTES;
+  readonly #sent: SentCall[] = [];
+  #sentBytes = 0;
+  #timers: readonly ActorTimer[];
+  #hasTimers = false;
+  #isDestroyed = false;
+  #hasEnded = false;
+
+  constructor(options: CallContextOptions) {
+    this.#options = options;
+    this.id = options.id;
+    this.caller = options.caller;
+    this.fencingToken = options.token;
+    this.now = options.now;
+    this.state = options.state;
+    this.#timers = options.timers ?? [];
+  }
+
+  get signal(): AbortSignal {
+    return this.#options.run.signal;
+  }
+
+  get effects(): CallEffects {
+    const isDestroyed = this.#isDestroyed;
+    return {
+      timers: isDestroyed ? [] : this.#timers,
+      hasTimers: this.#hasTimers,
+      isDestroyed,
+      broadcasts: this.#broadcasts,
+      sent: this.#sent,
+      sentBytes: this.#sentBytes,
+    };
+  }
+
+  /**
+   * Returns and clears the effects since the previous item of a stream. `destroy` takes effect only when the stream
+   * ends.
+   */
+  takeEffects(): CallEffects {
+    const { hasTimers, sentBytes } = this.effects;
+    this.#hasTimers = false;
+    this.#sentBytes = 0;
+    this.#bytesLeft = MAX_ANSWER_BYTES;
+    const [broadcasts, sent] = [this.#broadcasts.splice(0), this.#sent.splice(0)];
+    return { timers: this.#timers, hasTimers, isDestroyed: false, broadcasts, sent, sentBytes };
+  }
+
+  readonly broadcast = (message: unknown): void => {
+    if (!this.#checkRunning()) return;
+    const bytes = encode("message", message, Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft));
+    this.#bytesLeft -= bytes.byteLength;
+    this.#broadcasts.push(bytes);
+  };
+
+  readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
+    if (!this.#checkRunning()) return "";
+    const atMs = Number(at);
+    if (this.#options.timers === null) throw interleavingError("schedule calls");
+    if (!(atMs >= 0 && atMs <= MAX_TIME_MS))
+      throw invalidArgument(
+        `${at} is not a time at which a call can be scheduled. Pass a date object, or milliseconds since 1970.`,
+      );
+    if (!Object.hasOwn(this.#options.methods, method))
+      throw invalidArgument(`There is no method "${method}" to schedule.`);
+    if (this.#timers.length >= MAX_TIMERS) {
+      const remedy = "Cancel some, or schedule only the next call and let that call schedule its successor.";
+      throw new ConclaveError("BUSY", `An actor can have at most ${MAX_TIMERS} scheduled calls. ${remedy}`);
+    }
+    const id = this.#options.createId();
+    const encoded = encode("arguments of a scheduled call", args, MAX_ARGS_BYTES);
+    this.#timers = [...this.#timers, { id, atMs, method, args: encoded, failures: 0 }];
+    this.#hasTimers = true;
+    return id;
+  };
+
+  readonly cancel = (id: string): boolean => {
+    if (!this.#checkRunning()) return false;
+    const left = this.#timers.filter((timer) => timer.id !== id);
+    const existed = left.length < this.#timers.length;
+    this.#timers = left;
+    this.#hasTimers ||= existed;
+    return existed;
+  };
+
+  readonly destroy = (): void => {
+    if (!this.#checkRunning()) return;
+    if (this.#options.timers === null) throw interleavingError("destroy the actor");
+    this.#isDestroyed = true;
+  };
+
+  readonly actor = <State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> => {
+    checkOptions("actor", options, CALL_OPTIONS);
+    return this.#options.getActor(definition, id, options);
+  };
+
+  readonly machine: GetMachine = (definition) => bindToRun(this.#options.getMachine(definition), this.#options.run);
+
+  readonly send = <State, M>(definition: Actor<State, M>, id: string): OneWayClient<M> => {
+    const name = nameOfActor(definition, id);
+    const client: Record<string, unknown> = {};
+    for (const method of Object.keys(definition.methods as object)) {
+      client[method] = (...args: readonly unknown[]) => this.#send(definition as Receiver, name, method, args);
+    }
+    return client as OneWayClient<M>;
+  };
+
+  #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
+    if (!this.#checkRunning()) return;
+    if (this.#options.timers === null) throw interleavingError("send calls");
+    const call = [name, method, encode("arguments of a one-way call", args, MAX_ARGS_BYTES)] as const;
+    if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
+    // Checked here, because the receiver can't report invalid arguments back to this method.
+    validateArgs(receiver, method, args);
+    const bytes = this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method) + call[2].byteLength;
+    checkSize("list of one-way calls of one method", bytes, MAX_SENT_BYTES);
+    this.#sentBytes = bytes;
+    this.#sent.push(call);
+  }
+
+  /** From now on, the context has no effects. */
+  end(): void {
+    this.#hasEnded = true;
+  }
+
+  /**
+   * Returns false if the method has ended or was aborted. It does not throw, because a late use comes from a callback,
+   * where an error would crash the process.
+   */
+  #checkRunning(): boolean {
+    if (this.#options.run.isAborted) return false;
+    if (this.#hasEnded) warnOfLateUse(this.#options.run.call);
+    return !this.#hasEnded;
+  }
+}
+
+const interleavingError = (action: string): ConclaveError =>
+  invalidArgument(`A method that interleaves can't ${action}, because it only reads. Remove it from \`interleave\`.`);
+
+function warnOfLateUse({ name, method }: MethodRun["call"]): void {
+  const what = `${splitName(name)[0]}.${method} has used its context after it had returned, which has no effect`;
+  warn("context-used-late", `${what}. Await the work in the method, or use \`schedule\` for later work.`);
+}
+
+/** @throws ConclaveError `TOO_LARGE` */
+export function encode(what: string, value: unknown, maxBytes: number): Uint8Array {
+  try {
+    return encodeValue(value, { maxBytes });
+  } catch (error) {
+    if (!(error instanceof TooManyBytes)) throw error;
+    throw new ConclaveError("TOO_LARGE", `The ${what} exceeds the limit of ${maxBytes} bytes.`);
+  }
+}

@@ -1,0 +1,94 @@
+/** Calls the function of a method, with checked arguments. */
+
+import { ConclaveError } from "../../../platform/errors.ts";
+import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
+import { withoutContext } from "../../../platform/runtime/async-context.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { type TraceContexts, tracing } from "../../../platform/runtime/tracing.ts";
+import { warn } from "../../../platform/runtime/warning.ts";
+import { formatStack } from "../../../platform/stack.ts";
+import type { AnyActor } from "../definition.ts";
+import { isSentCall } from "../machine/state.ts";
+import type { ActorCall } from "../messages.ts";
+import { type CallContext, type CallEffects, encode } from "./call-context.ts";
+import { checkCall } from "./check-call.ts";
+import type { MethodRun } from "./method-run.ts";
+
+/** The outcome of a method that has returned. */
+export interface MethodOutcome {
+  /** The encoded return value. */
+  readonly result: Uint8Array;
+  readonly state: object;
+  readonly effects: CallEffects;
+}
+
+const FAILED = new ConclaveError("ABORTED", "The method has failed.");
+
+/**
+ * Checks the arguments of a call, runs its method, and returns the result with the method's changes.
+ *
+ * @param produce sends the items of a streaming method to the caller. Null for a scheduled or one-way call, which has
+ * no caller
+ */
+export async function callMethod(
+  { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
+  from: MethodRun,
+  context: CallContext,
+  produce: ((items: AsyncIterable<unknown>) => Promise<void>) | null,
+): Promise<MethodOutcome> {
+  const { call } = from;
+  const { name, method, traceparent, usage } = call;
+  from.throwIfAborted();
+  const startMs = environment.clock.nowMs();
+  let args: readonly unknown[];
+  try {
+    args = checkCall(definition, call, produce === null);
+  } finally {
+    usage?.addTime(environment.clock.nowMs() - startMs);
+  }
+  const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
+  from.builtIns.inspect(args);
+  const run = async (): Promise<unknown> => {
+    const value = await from.waitFor(from.builtIns.run(() => body(context, ...args)));
+    if (!isAsyncIterable(value)) return value;
+    return produce === null ? from.waitFor(dropItems(value, from)) : produce(value);
+  };
+  const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
+  try {
+    const running = withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
+    environment.clock.test?.trackHandler(running);
+    const value = await running;
+    const result = encode("result", value, MAX_ANSWER_BYTES);
+    usage?.addBytes(result.byteLength);
+    return { result, state: context.state, effects: context.effects };
+  } catch (error) {
+    // An aborted method might ignore its signal and keep its memory, so the rate limits how often a user can cause that.
+    if (from.isAborted) usage?.addBytes(usage.memoryBytes);
+    from.abort(FAILED); // Cancels the method's open calls of other actors, and prevents new calls.
+    throw error;
+  } finally {
+    from.end();
+    context.end();
+  }
+}
+
+/** Warns that the method of a scheduled or one-way call has failed, because no caller gets its error. */
+export function warnOfFailure(
+  { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
+  { name, method, lane }: ActorCall,
+  error: unknown,
+): void {
+  const kind = isSentCall(lane) ? "one-way" : "scheduled";
+  (environment.warn ?? warn)(
+    `call-repeated ${definition.name}`,
+    `A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`,
+    `${name}: ${formatStack(error)}`,
+  );
+}
+
+const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>
+  typeof value === "object" && value !== null && Symbol.asyncIterator in value;
+
+async function dropItems(items: AsyncIterable<unknown>, { signal }: MethodRun): Promise<void> {
+  for await (const _ of items) if (signal.aborted) return;
+}

@@ -1,0 +1,150 @@
+/**
+ * Keeps calls in order in the process that runs the actor. Each call names the previous call of its caller. An actor
+ * accepts a call only directly after that previous call, and drops it if it has dropped the previous call. The caller
+ * then sends both again. See `sequences.ts` for the caller's side.
+ *
+ * A call that has changed nothing is not saved. If its answer is lost, the call could run again, and this time take
+ * effect after a later call. To prevent that, the save of the later call includes such answers, unless the caller is
+ * known to have them.
+ */
+
+import { encodeValue } from "../../../platform/codec/value-codec.ts";
+import { shorten } from "../../../platform/errors.ts";
+import type { Clock } from "../../../platform/runtime/environment.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
+import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, idOf, REPEAT_MS, SEQUENCE_WINDOW } from "../messages.ts";
+
+interface UnsavedAnswer {
+  readonly position: number;
+  readonly call: CallAttempt;
+  /** Null if the result is larger than `MAX_OVERTAKEN_BYTES`. */
+  readonly answer: ActorAnswer | null;
+}
+
+/**
+ * The largest result that is saved for an `OvertakenCall`. If the result is larger, a repetition runs the method again,
+ * but can't change anything.
+ */
+export const MAX_OVERTAKEN_BYTES = 1_024;
+const MAX_MESSAGE_LENGTH = 200;
+const NONE: readonly OvertakenCall[] = [];
+
+/** An unbroken series of calls from one caller that one awake actor has accepted. */
+export class AcceptedCalls {
+  readonly actor: symbol;
+  readonly user: string | null;
+  /** The number of calls in this series that have no answer yet. */
+  open = 0;
+  /**
+   * True if the actor has dropped one of the calls, or too many answers are unsaved. The later calls must then not run.
+   */
+  isBroken = false;
+  /** True if no call was answered since the previous sweep. */
+  isIdle = false;
+  readonly #unsaved: UnsavedAnswer[] = [];
+  /** The calls up to this position have run. */
+  #ranPosition = 0;
+
+  constructor(actor: symbol, user: string | null) {
+    this.actor = actor;
+    this.user = user;
+  }
+
+  get unsavedCount(): number {
+    return this.#unsaved.length;
+  }
+
+  /** Returns the function that answers a call, whether or not it has run. */
+  watch(call: ActorCall, resolve: (answer: ActorAnswer) => void): (answer: ActorAnswer) => void {
+    this.open++;
+    return (answer) => {
+      this.open--;
+      this.isIdle = false;
+      if (answer.type === "moved") this.isBroken = true;
+      else if ((call.place?.[0] ?? 0) > this.#ranPosition) this.#addUnsaved(call, answer);
+      resolve(answer);
+    };
+  }
+
+  /**
+   * Records that a call has run. If it is saved, returns the earlier unsaved calls that have to be saved with it.
+   *
+   * @param call null for an item or the end of a stream
+   */
+  end(call: ActorCall | null, answer: ActorAnswer): readonly OvertakenCall[] {
+    if (call === null) return answer.type === "done" && answer.isSaved ? this.#takeUnsaved() : NONE;
+    const [position = 0, first = 0] = call.place ?? [];
+    this.#ranPosition = position;
+    while ((this.#unsaved[0]?.position ?? first) < first) this.#unsaved.shift();
+    if (answer.type === "done" && answer.isSaved) return this.#takeUnsaved();
+    this.#addUnsaved(call, answer);
+    return NONE;
+  }
+
+  #addUnsaved(call: ActorCall, answer: ActorAnswer): void {
+    const isLarge = answer.type === "done" && answer.result.byteLength > MAX_OVERTAKEN_BYTES;
+    const position = call.place?.[0] ?? 0;
+    const count = this.#unsaved.push({
+      position,
+      call: attemptOf(call),
+      answer: isLarge ? null : withSmallError(answer),
+    });
+    if (count > 2 * SEQUENCE_WINDOW) this.isBroken = true;
+  }
+
+  #takeUnsaved(): readonly OvertakenCall[] {
+    if (this.#unsaved.length === 0) return NONE;
+    return this.#unsaved.splice(0).map(({ call, answer }) => [call, encodeValue(answer)]);
+  }
+}
+
+export class CallOrder {
+  readonly #clock: Clock;
+  /** The series of accepted calls, each by the id of its most recent call. */
+  readonly #accepted = new Map<string, AcceptedCalls>();
+  #sweptMs = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Adds a call to the series of its previous call. Returns null if the actor has not accepted the previous call, or
+   * has forgotten it.
+   */
+  accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
+    this.#sweep();
+    const after = call.place?.[2] ?? null;
+    const accepted = after === null ? new AcceptedCalls(actor, call.user) : this.#accepted.get(after);
+    if (accepted?.actor !== actor || accepted.isBroken) return null;
+    if (after !== null) this.#accepted.delete(after);
+    this.#accepted.set(idOf(call), accepted);
+    return accepted;
+  }
+
+  /**
+   * Forgets idle series. A series is kept for a moment after all its calls are answered, because the caller might send
+   * another call of the series before the final answer reaches it.
+   */
+  #sweep(): void {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs - this.#sweptMs < REPEAT_MS) return;
+    this.#sweptMs = nowMs;
+    // A malicious user might never acknowledge an answer.
+    const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedAnswers);
+    for (const [id, accepted] of this.#accepted) {
+      if (!unsaved.hasRoom(accepted.user) || (accepted.isIdle && accepted.open === 0)) this.#accepted.delete(id);
+      else unsaved.add(accepted.user, accepted.unsavedCount);
+      accepted.isIdle = true;
+    }
+  }
+}
+
+function withSmallError(answer: ActorAnswer): ActorAnswer {
+  if (answer.type !== "failed" || encodeValue(answer).byteLength <= MAX_OVERTAKEN_BYTES) return answer;
+  const [code = "", message = ""] = [answer.error.code, answer.error.message].map((text) =>
+    shorten(text, MAX_MESSAGE_LENGTH),
+  );
+  return { type: "failed", error: { ...answer.error, code, message, details: null } };
+}

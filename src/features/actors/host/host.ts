@@ -1,0 +1,366 @@
+/**
+ * Runs the actors that the state machine has assigned to this process. Such a process is a *host*, see `machine.ts`.
+ */
+
+import type { LeaseHandle } from "../../../client/lease.ts";
+import type { Leases } from "../../../client/leases.ts";
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { encodeValue } from "../../../platform/codec/value-codec.ts";
+import { hasCode, messageOf } from "../../../platform/errors.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../../platform/retry.ts";
+import { onAbort, sleep } from "../../../platform/runtime/abort.ts";
+import { withoutContext } from "../../../platform/runtime/async-context.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { warn } from "../../../platform/runtime/warning.ts";
+import type { Forwarded } from "../../../transport/protocol/topics.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import { Turns } from "../../shared/turns.ts";
+import type { AnyActor } from "../definition.ts";
+import type { actors } from "../machine/machine.ts";
+import { splitName } from "../machine/state.ts";
+import {
+  type ActorAnswer,
+  type ActorCall,
+  type AnswerMessage,
+  GAP,
+  idOf,
+  MAX_BUSIEST,
+  type Messenger,
+  MOVED,
+  REPEAT_MS,
+  type StatusAnswer,
+  sortByWork,
+} from "../messages.ts";
+import type { Placement } from "../placement.ts";
+import { readStreamRequest, STREAM, type StreamItems } from "../stream-messages.ts";
+import { Attempts, isUnsaved } from "./attempts.ts";
+import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
+import { CallOrder } from "./call-order.ts";
+import { type Probe, readProbe } from "./deadlocks.ts";
+import { DueCalls } from "./due-calls.ts";
+import { RemoteCalls, readCall } from "./remote-calls.ts";
+import { Revocations } from "./revocations.ts";
+import { type RunningSlot, RunningSlots } from "./running-slots.ts";
+import { warnOfConversion } from "./saved-state.ts";
+import { Streams } from "./streams.ts";
+
+export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "getMachine" | "sendProbe"> {
+  readonly environment: ClientEnvironment;
+  readonly definitions: readonly AnyActor[];
+  readonly zone: string | null;
+  readonly placement: Placement;
+  readonly messenger: Messenger;
+  readonly leases: Pick<Leases, "create">;
+  /** The time to live of the host's lease. The simulator uses shorter times. Default: the `ttlMs` of the client. */
+  readonly ttlMs?: number | undefined;
+  machine(): ClientOf<typeof actors>;
+}
+
+/** Runs the actors of this process. Registers the process as a host again whenever it has lost its lease. */
+export class ActorHost {
+  #options: ActorHostOptions;
+  /** Aborted by `replace` and `close`. */
+  #ending = new AbortController();
+  #isClosed = false;
+  /**
+   * The loops of `#joinUntil` that have not ended. The constructor starts the first loop, and each `replace` another.
+   */
+  readonly #runs = new Set<Promise<void>>();
+  #membership: Membership | null = null;
+
+  constructor(options: ActorHostOptions) {
+    this.#options = options;
+    this.#start();
+  }
+
+  /** The present id of this process as a host. It changes with each new lease. */
+  get id(): string | null {
+    return this.#membership?.id ?? null;
+  }
+
+  /** The streams of the actors that this process runs now. */
+  get streams(): Streams | null {
+    return this.#membership?.streams ?? null;
+  }
+
+  /** Runs a method of an actor. Never rejects. */
+  handle(call: ActorCall): Promise<ActorAnswer> {
+    return this.#membership?.handle(call) ?? Promise.resolve(MOVED);
+  }
+
+  /** Passes a deadlock probe to an actor, if the actor is awake. */
+  receiveProbe(name: string, probe: Probe): void {
+    this.#membership?.receiveProbe(name, probe);
+  }
+
+  /**
+   * Registers this process again with other types of actors. The running actors are handed over to the new registration
+   * as they would be to another process.
+   */
+  replace(definitions: readonly AnyActor[]): void {
+    if (this.#isClosed) return;
+    this.#options = { ...this.#options, definitions };
+    this.#leave();
+    this.#ending = new AbortController();
+    this.#start();
+  }
+
+  /** Waits for the running calls, and hands the actors over to other processes. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#leave();
+    await Promise.all(this.#runs);
+  }
+
+  #leave(): void {
+    if (!this.#ending.signal.aborted) void this.#membership?.leave();
+    this.#ending.abort();
+  }
+
+  #start(): void {
+    const run = this.#joinUntil(this.#ending.signal).then(() => void this.#runs.delete(run));
+    this.#runs.add(run);
+  }
+
+  async #joinUntil(signal: AbortSignal): Promise<void> {
+    const backoff = new Backoff(this.#options.environment);
+    while (!signal.aborted) {
+      try {
+        this.#membership = new Membership(this.#options);
+        await this.#membership.run();
+      } catch (error) {
+        if (hasCode(error, "CLOSED") || signal.aborted) break;
+        // The cluster has rejected this host, for example because its secret lacks the right, or there are too many
+        // types.
+        warn(
+          "actor-host-failed",
+          `This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`,
+        );
+        await backoff.wait(error, signal);
+      }
+    }
+  }
+}
+
+/**
+ * One registration of this process as a host, from the command `join` until its lease ends. Each membership has a new
+ * id, so it owns none of the slots of an earlier membership.
+ */
+class Membership {
+  readonly id: string;
+  readonly streams: Streams;
+  readonly #options: ActorHostOptions;
+  readonly #lease: LeaseHandle;
+  readonly #definitions: ReadonlyMap<string, AnyActor>;
+  readonly #slots: RunningSlots;
+  readonly #order: CallOrder;
+  readonly #turns: Turns;
+  readonly #revocations: Revocations;
+  readonly #attempts: Attempts;
+  readonly #remoteCalls: RemoteCalls;
+  readonly #dueCalls: DueCalls;
+  /** The actors whose subscribers will soon get `GAP`. */
+  readonly #gaps = new Set<string>();
+  #hasJoined = false;
+
+  constructor(options: ActorHostOptions) {
+    this.#options = options;
+    this.#lease = options.leases.create(options.ttlMs, "The right of this process to run actors");
+    this.id = options.environment.random.id();
+    const { environment, machine } = options;
+    this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
+    this.#turns = new Turns(environment.clock);
+    this.#revocations = new Revocations({ environment, lease: this.#lease, machine });
+    this.streams = new Streams({ clock: environment.clock, turns: this.#turns, revocations: this.#revocations });
+    this.#order = new CallOrder(environment.clock);
+    const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
+    this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
+    this.#remoteCalls = new RemoteCalls(options.environment, (call) =>
+      this.#attempts.handle(call).then(this.#markLost),
+    );
+    const wake = (name: string): AwakeActor | null => {
+      const slot = this.#slots.findOpen(name);
+      return slot && this.#wake(name, slot);
+    };
+    this.#dueCalls = new DueCalls({ environment, host: this.id, lease: this.#lease, machine, wake });
+    this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
+  }
+
+  get #status(): StatusAnswer {
+    const all = this.#slots.actors.map(({ status }) => status);
+    return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, MAX_BUSIEST) };
+  }
+
+  /**
+   * Registers this process as a host, and runs actors until the lease ends. @throws the reason if the cluster rejects
+   * this process
+   */
+  async run(): Promise<void> {
+    const { environment, definitions, messenger, placement } = this.#options;
+    const { signal } = this.#lease;
+    const receive = (forwarded: Forwarded): void => void this.#receive(forwarded);
+    const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal });
+    try {
+      await retryUntilAvailable(environment, subscribe, signal);
+      const converted = await this.#join(definitions);
+      this.#hasJoined = true;
+      for (const one of definitions) if (converted.includes(one.name)) warnOfConversion(one, environment.warn);
+      const stopWatching = placement.onChange(() => this.#slots.update());
+      this.#slots.update();
+      void this.#dueCalls.run();
+      if (!signal.aborted) await new Promise<void>((resolve) => onAbort(signal, resolve));
+      stopWatching();
+    } catch (thrown) {
+      const error = signal.aborted ? signal.reason : thrown;
+      if (!hasCode(error, "LOST", "RELEASED")) throw error;
+    } finally {
+      void this.#lease.release();
+      this.#stop();
+    }
+  }
+
+  /** Hands the actors over to other processes, each after its present call. Does not wait for the cluster. */
+  async leave(): Promise<void> {
+    // Joining with no types marks this host as closing, so that it gets no new slots.
+    if (this.#hasJoined) this.#join([]).catch(() => {});
+    await this.#slots.leave();
+    void this.#lease.release();
+  }
+
+  #join(definitions: readonly AnyActor[]): Promise<readonly string[]> {
+    const { environment, zone, machine } = this.#options;
+    const types = definitions.map(({ name, version = 1, downgrade, prefer = null }) => ({
+      name,
+      version,
+      hasDowngrade: downgrade !== undefined,
+      prefer,
+    }));
+    const options = { lease: this.#lease, signal: this.#lease.signal };
+    const process = environment.processName;
+    const join = () => translateRejections(machine().join({ host: this.id, types, zone, process }, options));
+    return retryUntilAvailable(environment, join, options.signal);
+  }
+
+  /** Stops all actors, without waiting for their calls. */
+  #stop(): void {
+    this.#attempts.stop();
+    this.#slots.stop();
+    this.streams.stop();
+  }
+
+  handle(call: ActorCall): Promise<ActorAnswer> {
+    return withoutContext(() => this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost)));
+  }
+
+  readonly #markLost = (answer: ActorAnswer): ActorAnswer =>
+    answer.type === "moved" && !this.#lease.isHeld ? { type: "moved", isLost: true } : answer;
+
+  async #run(call: ActorCall): Promise<ActorAnswer> {
+    if (call.kind === "abort") return this.#abort(call);
+    if (this.streams.has(call)) return STREAM;
+    const slot = this.#slots.findOpen(call.name, call.chain);
+    if (slot === null || slot.token !== call.token) return MOVED;
+    return this.#wake(call.name, slot).handle(call);
+  }
+
+  /** Aborts the running methods of an actor, even while the actor moves. Answers with the number of aborted methods. */
+  #abort({ name, token }: ActorCall): ActorAnswer {
+    if (this.#slots.find(name)?.token !== token) return MOVED;
+    return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
+  }
+
+  receiveProbe(name: string, probe: Probe | null): void {
+    if (probe !== null) this.#findAwake(name)?.deadlocks.receive(probe);
+  }
+
+  #findAwake(name: string): AwakeActor | undefined {
+    return this.#slots.find(name)?.actors.get(splitName(name)[1]);
+  }
+
+  async #receive(forwarded: Forwarded): Promise<void> {
+    const { name, caller, user, secretIds, replyTo } = forwarded;
+    const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
+      this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
+    if (name === null) return void send(this.#status).catch(() => {});
+    const message = readCall(forwarded);
+    const request = message === null ? readStreamRequest(forwarded) : null;
+    if (request !== null) return this.streams.read(forwarded, request, send);
+    if (message === null) return this.receiveProbe(name, readProbe(forwarded));
+    const receivedAtMs = this.#options.environment.clock.nowMs();
+    const call = { ...message, name, caller, user, secretIds, receivedAtMs, usage: null };
+    // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
+    void this.#revocations.refresh(call);
+    const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
+    await this.#slots.keepUntil(name, this.#answer(call, forwarded, reply));
+  }
+
+  async #answer(call: ActorCall, forwarded: Forwarded, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
+    const answer = await this.#remoteCalls.handle(call, forwarded);
+    try {
+      if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
+    } catch (error) {
+      if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(answer);
+      // If the call was saved, any code but `UNKNOWN_OUTCOME` would wrongly tell the caller that nothing has changed.
+      const code = answer.type === "done" && answer.isSaved ? "UNKNOWN_OUTCOME" : error.code;
+      const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
+      await reply({ type: "failed", error: failure }).catch(() => {});
+    }
+  }
+
+  /**
+   * Delays the move of an actor after an answer could not be delivered. The caller will repeat the call, and only this
+   * process knows an answer that was not saved.
+   */
+  async #waitForRepetition(answer: ActorAnswer): Promise<void> {
+    if (isUnsaved(answer)) await sleep(this.#options.environment.clock, REPEAT_MS, this.#lease.signal);
+  }
+
+  /** Returns an actor, and loads it first if it is not in memory. */
+  #wake(name: string, slot: RunningSlot): AwakeActor {
+    const { actors, token } = slot;
+    const [type, id] = splitName(name);
+    const present = actors.get(id);
+    if (present !== undefined) return present;
+    const { environment, machine, getActor, getMachine, sendProbe } = this.#options;
+    const definition = this.#definitions.get(type);
+    if (definition === undefined) throw new TypeError(`this process can't run "${name}"`);
+    const actor = new AwakeActor({
+      environment,
+      definition,
+      name,
+      id,
+      token,
+      lease: this.#lease.signal,
+      machine,
+      broadcast: (message) => void this.#broadcast(name, message),
+      order: this.#order,
+      streams: this.streams,
+      turns: this.#turns,
+      revocations: this.#revocations,
+      getActor,
+      getMachine,
+      sendProbe,
+      onStopped: () => this.#slots.remove(name, slot),
+    });
+    actors.set(id, actor);
+    return actor;
+  }
+
+  /**
+   * Sends an actor's message to its subscribers. If the message might be lost, they get `GAP` as soon as the cluster
+   * answers again.
+   */
+  async #broadcast(name: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
+    const { environment, messenger } = this.#options;
+    try {
+      await messenger.send({ type: "broadcast", topic: name }, message);
+    } catch (error) {
+      if (!isRetryable(error) || this.#gaps.has(name)) return;
+      this.#gaps.add(name);
+      const backoff = earlier ?? new Backoff(environment);
+      await backoff.wait(error);
+      this.#gaps.delete(name);
+      void this.#broadcast(name, GAP, backoff);
+    }
+  }
+}

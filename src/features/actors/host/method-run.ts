@@ -1,0 +1,177 @@
+/**
+ * One run of a method, with its signal and its deadline. JavaScript can't stop a function, so an aborted run is
+ * abandoned: the actor no longer waits for the method, and ignores everything that the method still does.
+ */
+
+import { ConclaveError } from "../../../platform/errors.ts";
+import { exposeSignal } from "../../../platform/runtime/abort.ts";
+import type { BuiltInGuard } from "../../../platform/runtime/built-in-guard.ts";
+import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import type { AnyActor } from "../definition.ts";
+import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "../messages.ts";
+import { CallingMethod } from "./calling-method.ts";
+
+/** The parts of the actor that a run needs. */
+export interface RunOwner {
+  readonly clock: Clock;
+  readonly definition: AnyActor;
+  readonly builtIns: BuiltInGuard;
+  /** Returns the signal that is aborted before another process can run the actor. */
+  getLostSignal(): AbortSignal;
+}
+
+/** The `timeoutMs` of a user with an access token extends the default deadline of a method to at most this time. */
+const MAX_USER_RUN_MS = 300_000;
+
+/**
+ * Returns the error for a call whose caller no longer waits. Its code is `UNKNOWN_OUTCOME`, because the caller reports
+ * the same at its own deadline, and because an earlier run of the method might have called other actors.
+ */
+export const givenUpError = ({ name, method }: ActorCall): ConclaveError =>
+  new InvalidCall("UNKNOWN_OUTCOME", `${name}.${method} was ended, because its caller has cancelled it or timed out.`);
+
+export class MethodRun extends CallingMethod {
+  readonly #owner: RunOwner;
+  /** The longest time that the method may run. A streaming method has this time for each item. */
+  readonly limitMs: number;
+  #endsAtMs: number;
+  /** The time at which the caller stops waiting. */
+  #expiresAtMs: number;
+  /** Created when the signal is first used, because most methods do not need it. */
+  #controller: AbortController | null = null;
+  #reason: ConclaveError | null = null;
+  /** The error that the caller gets; null until the run is aborted. */
+  #error: ConclaveError | null = null;
+  #timer: Timer | null = null;
+  #abandon: ((reason: ConclaveError) => void) | null = null;
+  #hasEnded = false;
+  /** Null unless the method streams to a caller. */
+  stream: { readonly hasLeft: boolean; readonly end: (answer: ActorAnswer) => void } | null = null;
+
+  /** @param expiresAtMs when the caller no longer waits; infinite if there is no caller */
+  constructor(owner: RunOwner, call: ActorCall, expiresAtMs: number, sinceMs: number | null) {
+    super(call, sinceMs, owner.getLostSignal);
+    this.#owner = owner;
+    this.#expiresAtMs = expiresAtMs;
+    const requestedMs = call.user === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
+    this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
+    this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
+  }
+
+  get builtIns(): BuiltInGuard {
+    return this.#owner.builtIns;
+  }
+
+  get isAborted(): boolean {
+    return this.#reason !== null;
+  }
+
+  /**
+   * The signal of the method. Reading `aborted` checks the clock, because timers are late after a pause or a long
+   * computation.
+   */
+  get signal(): AbortSignal {
+    if (this.#controller !== null) return this.#controller.signal;
+    const controller = new AbortController();
+    this.#controller = controller;
+    if (this.#reason !== null) controller.abort(this.#reason);
+    const lost = this.getLostSignal();
+    return exposeSignal(controller, () => {
+      if (this.#reason === null && lost.aborted) this.#abort(lost.reason);
+      this.#checkTime();
+    });
+  }
+
+  override startStreaming(): void {
+    super.startStreaming();
+    this.#expiresAtMs = Number.POSITIVE_INFINITY;
+  }
+
+  restartDeadline(): void {
+    this.#endsAtMs = this.#owner.clock.nowMs() + this.limitMs;
+  }
+
+  suspendDeadline(): void {
+    this.#endsAtMs = Number.POSITIVE_INFINITY;
+  }
+
+  /** Aborts a streaming method that might still be running after its stream has failed. */
+  abandon(): void {
+    this.abort(new ConclaveError("ABORTED", "The stream has failed."));
+  }
+
+  throwIfAborted(): void {
+    if (this.#error !== null) throw this.#error;
+  }
+
+  /** Returns the result of the method, or a promise for it. Fails as soon as the run is aborted. */
+  waitFor(result: unknown): unknown {
+    if (!isThenable(result)) {
+      this.throwIfAborted();
+      return result;
+    }
+    return new Promise((resolve, reject) => {
+      Promise.resolve(result).then(resolve, reject);
+      this.#abandon = reject;
+      if (this.#error !== null) reject(this.#error);
+      else if (this.#timer === null) this.#setTimer();
+    });
+  }
+
+  /**
+   * Aborts the run because its caller has cancelled or timed out. Calls to other actors can't be undone. So once the
+   * method has made such a call, neither a timeout nor a user with an access token can abort it.
+   */
+  cancel(hasTimedOut = false): void {
+    this.#expiresAtMs = Number.POSITIVE_INFINITY;
+    if (this.#hasEnded || (this.hasCalled && (hasTimedOut || this.call.user !== null))) return;
+    this.#abort(
+      new ConclaveError("ABORTED", "The caller has cancelled the call or timed out."),
+      givenUpError(this.call),
+    );
+  }
+
+  /** Aborts the run. Returns false if it has already ended. */
+  abort(reason: ConclaveError): boolean {
+    if (this.#hasEnded) return false;
+    const unknown = `${reason.message} It has not changed its actor, but its calls of others may take effect.`;
+    this.#abort(reason, this.hasCalled && !this.isStreaming ? new InvalidCall("UNKNOWN_OUTCOME", unknown) : reason);
+    return true;
+  }
+
+  /** From now on, the run can't be aborted. */
+  end(): void {
+    this.#hasEnded = true;
+    this.#timer?.cancel();
+  }
+
+  #abort(reason: ConclaveError, error = reason): void {
+    this.#reason = reason; // Set first, because some runtimes read `signal.aborted` while they abort the signal.
+    this.#error = error;
+    this.end();
+    this.#abandon?.(error);
+    this.#controller?.abort(reason);
+  }
+
+  #checkTime(): void {
+    if (this.#hasEnded) return;
+    const nowMs = this.#owner.clock.nowMs();
+    if (nowMs >= this.#expiresAtMs) this.cancel(true);
+    if (nowMs < this.#endsAtMs) return;
+    const what = `${this.call.name}.${this.call.method} was aborted after ${Math.round(this.limitMs)} ms`;
+    this.abort(new InvalidCall("TIMEOUT", `${what}. If it needs more time, raise \`maxRunMs\` of its type.`));
+  }
+
+  #setTimer(): void {
+    const { clock } = this.#owner;
+    const delayMs = Math.min(this.#expiresAtMs, this.#endsAtMs) - clock.nowMs();
+    this.#timer = null;
+    if (delayMs === Number.POSITIVE_INFINITY) return;
+    this.#timer = clock.setTimer(Math.max(0, delayMs), () => {
+      this.#checkTime();
+      if (!this.#hasEnded) this.#setTimer();
+    });
+  }
+}
+
+const isThenable = (value: unknown): boolean => typeof (value as PromiseLike<unknown> | null)?.then === "function";

@@ -1,0 +1,100 @@
+/**
+ * The recent answers of calls that have changed nothing, and that are therefore not saved. If such an answer is late or
+ * lost, the caller sends its call again. The process that runs the actor then repeats the answer, instead of running
+ * the method a second time.
+ */
+
+import { encodeValue } from "../../../platform/codec/value-codec.ts";
+import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import { type ActorAnswer, type ActorCall, MAX_REPEAT_MS } from "../messages.ts";
+
+interface RecentAnswer {
+  readonly answer: ActorAnswer;
+  readonly number: number;
+  readonly attempt: number;
+  readonly bytes: number;
+  readonly endMs: number;
+}
+
+/**
+ * How long an answer is kept. It covers the longest delay before a caller repeats a call, plus a pause of either
+ * process.
+ */
+const KEPT_MS = 2 * MAX_REPEAT_MS;
+const MAX_BYTES = 16 * 1024 * 1024;
+/** About the memory that an answer takes without its result. */
+const ANSWER_BYTES = 500;
+
+const sizeOf = (answer: ActorAnswer): number =>
+  ANSWER_BYTES + (answer.type === "done" ? answer.result : encodeValue(answer)).byteLength;
+
+/**
+ * If a scheduled or one-way method has made the call, the key includes how often that method has failed. Its next run
+ * must not get the answers of the failed run.
+ */
+const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `${lane}.${timer.failures}`);
+
+export class RecentAnswers {
+  readonly #clock: Clock;
+  /**
+   * The most recent answer of each lane (see `saved-calls.ts`), oldest first. Older answers are never requested again,
+   * because a caller reuses a lane only after it has the answer.
+   */
+  readonly #answers = new Map<string, RecentAnswer>();
+  #bytes = 0;
+  #timer: Timer | null = null;
+  #hasStopped = false;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Returns the answer to an earlier attempt of this call, or null. An attempt whose number is not higher than the
+   * answered one comes from a second run of the calling method, and needs a new answer.
+   */
+  get(call: ActorCall): ActorAnswer | null {
+    const recent = this.#answers.get(keyOf(call));
+    return recent?.number === call.number && call.attempt > recent.attempt ? recent.answer : null;
+  }
+
+  add(call: ActorCall, answer: ActorAnswer): void {
+    const id = keyOf(call);
+    if (this.#hasStopped || (this.#answers.get(id)?.number ?? 0) > call.number) return;
+    this.#remove(id);
+    const bytes = sizeOf(answer);
+    this.#answers.set(id, {
+      answer,
+      bytes,
+      number: call.number,
+      attempt: call.attempt,
+      endMs: this.#clock.nowMs() + KEPT_MS,
+    });
+    this.#bytes += bytes;
+    this.#removeOld();
+    this.#timer ??= this.#clock.setTimer(KEPT_MS, () => this.#expire());
+  }
+
+  stop(): void {
+    this.#hasStopped = true;
+    this.#timer?.cancel();
+  }
+
+  #expire(): void {
+    this.#removeOld();
+    this.#timer = this.#answers.size === 0 ? null : this.#clock.setTimer(KEPT_MS, () => this.#expire());
+  }
+
+  #removeOld(): void {
+    const nowMs = this.#clock.nowMs();
+    for (const [id, { endMs }] of this.#answers) {
+      if (endMs > nowMs && this.#bytes <= MAX_BYTES) return;
+      this.#remove(id);
+    }
+  }
+
+  #remove(id: string): void {
+    this.#bytes -= this.#answers.get(id)?.bytes ?? 0;
+    this.#answers.delete(id);
+  }
+}

@@ -1,0 +1,231 @@
+/**
+ * The calls that a host, which is a process that runs actors, gets from other processes. The host trusts only the
+ * fields that the leader has added, such as `user`. A user, who is a caller with an access token, has separate lanes,
+ * is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
+ */
+
+import * as v from "valibot";
+import { decodeFromUser } from "../../../platform/codec/value-codec.ts";
+import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { warn } from "../../../platform/runtime/warning.ts";
+import { NOT_FOR_TOKENS } from "../../../platform/security/rights.ts";
+import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../../platform/security/token-limits.ts";
+import { isTraceparent } from "../../../transport/protocol/entry.ts";
+import type { Forwarded } from "../../../transport/protocol/topics.ts";
+import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
+import { CALLING_TIMER } from "../machine/arguments.ts";
+import { GENERATION_MS, laneOf } from "../machine/saved-calls.ts";
+import { splitName } from "../machine/state.ts";
+import {
+  type ActorAnswer,
+  type ActorCall,
+  type CallMessage,
+  type CallUsage,
+  failed,
+  InvalidCall,
+  idOf,
+  MOVED,
+} from "../messages.ts";
+import { MAX_OVERTAKEN_BYTES } from "./call-order.ts";
+
+/** The longest chain of calls from actor to actor. */
+const MAX_CHAIN = 1_000;
+const PERIOD_MS = GENERATION_MS / 2;
+/** The approximate memory of a saved call, without its lane and its result. */
+const SAVED_CALL_BYTES = 300;
+
+export const callSchema = v.object({
+  kind: v.picklist(["call", "cancel", "abort"]),
+  lane: text(64),
+  number: COUNT,
+  attempt: COUNT,
+  sinceMs: COUNT,
+  timer: CALLING_TIMER,
+  root: v.optional(text(512)),
+  place: v.nullable(v.strictTuple([COUNT, COUNT, v.nullable(text(512))])),
+  version: COUNT,
+  method: text(512),
+  args: BYTES,
+  token: COUNT,
+  timeoutMs: v.number(),
+  chain: list(text(512), MAX_CHAIN),
+  traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
+});
+
+/** Returns null if the body is not a valid call. */
+export function readCall({ body }: Forwarded): CallMessage | null {
+  try {
+    return v.parse(callSchema, decodeFromUser(body), { abortEarly: true });
+  } catch {
+    return null;
+  }
+}
+
+/** Counts what the calls of users leave in memory within one `PERIOD_MS`: awake actors, and saved results. */
+class Period {
+  readonly endMs: number;
+  readonly #actors = new TokenLimit(TOKEN_LIMITS.actors);
+  readonly #resultBytes: TokenLimit;
+  readonly #names = new Set<string>();
+  /** The size of the largest result in each lane of each type. The cluster keeps one result for each. */
+  readonly #lanes = new Map<string, number>();
+
+  constructor(endMs: number, quotaBytes: number) {
+    this.endMs = endMs;
+    this.#resultBytes = new TokenLimit(TOKEN_LIMITS.resultBytes(quotaBytes));
+  }
+
+  hasRoom(user: string, factor = 1): boolean {
+    return this.#actors.hasRoom(user, factor) && this.#resultBytes.hasRoom(user, factor);
+  }
+
+  addActor({ user, name }: ActorCall): void {
+    if (!this.#names.has(name)) this.#actors.add(user, 1);
+    this.#names.add(name);
+  }
+
+  /**
+   * Checks the limit again, because many methods might have started before the first of them returned. A small result
+   * always has room.
+   */
+  reserveResult(call: ActorCall, bytes: number): boolean {
+    if (bytes > MAX_OVERTAKEN_BYTES && !this.#resultBytes.hasRoom(call.user)) return false;
+    this.#addResult(call, bytes);
+    return true;
+  }
+
+  /** Counts every answer, because an answer that is not saved now can be saved with a later call (`call-order.ts`). */
+  addAnswer(call: ActorCall, answer: ActorAnswer): void {
+    if (answer.type === "done") this.#addResult(call, Math.min(answer.result.byteLength, MAX_OVERTAKEN_BYTES));
+    if (answer.type === "failed") this.#addResult(call, MAX_OVERTAKEN_BYTES);
+  }
+
+  #addResult({ user, name, lane }: ActorCall, resultBytes: number): void {
+    const key = `${splitName(name)[0]}/${lane}`;
+    const before = this.#lanes.get(key) ?? 0;
+    const bytes = Math.max(before, SAVED_CALL_BYTES + 2 * lane.length + resultBytes);
+    this.#resultBytes.add(user, bytes - before);
+    this.#lanes.set(key, bytes);
+  }
+}
+
+interface OpenAttempts {
+  count: number;
+  /** The size of the largest attempt. */
+  bytes: number;
+  /** See `CallUsage.memoryBytes`. */
+  memoryBytes: number;
+}
+
+export class RemoteCalls {
+  readonly #environment: ClientEnvironment;
+  readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
+  readonly #calls = new TokenLimit(TOKEN_LIMITS.calls);
+  readonly #callBytes = new TokenLimit(TOKEN_LIMITS.callBytes);
+  readonly #methodBytes = new TokenLimit(TOKEN_LIMITS.methodBytes);
+  readonly #rate: TokenRate;
+  /**
+   * The open attempts of each call, by its id. They are counted together, because the host keeps a call's first attempt
+   * in memory even after a later attempt has arrived.
+   */
+  readonly #attempts = new Map<string, OpenAttempts>();
+  #period = new Period(Number.NEGATIVE_INFINITY, 0);
+
+  /** @param run never rejects */
+  constructor(environment: ClientEnvironment, run: (call: ActorCall) => Promise<ActorAnswer>) {
+    this.#environment = environment;
+    this.#run = run;
+    this.#rate = new TokenRate(environment.clock);
+  }
+
+  /** Never rejects. */
+  async handle(sent: ActorCall, { body, quotaBytes }: Forwarded): Promise<ActorAnswer> {
+    const { user } = sent;
+    if (user === null) return this.#run(sent);
+    if (sent.kind === "abort") return failed(new InvalidCall("FORBIDDEN", NOT_FOR_TOKENS));
+    const nowMs = this.#environment.clock.nowMs();
+    if (nowMs >= this.#period.endMs) this.#period = new Period(nowMs + PERIOD_MS, quotaBytes);
+    // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
+    // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
+    if (!this.#hasRoom(user, sent.kind === "cancel" ? 2 : 1)) return MOVED;
+    const call = withoutClaims(sent, user);
+    this.#period.addActor(call);
+    const attempts = this.#addAttempt(call, body.byteLength);
+    const answer = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
+    this.#removeAttempt(call, attempts);
+    this.#period.addAnswer(call, answer);
+    return withoutInternals(answer, call);
+  }
+
+  #hasRoom(user: string, factor: number): boolean {
+    if (this.#period.hasRoom(user, factor))
+      return this.#calls.hasRoom(user, factor) && this.#callBytes.hasRoom(user, factor);
+    (this.#environment.warn ?? warn)(
+      "token-limits",
+      `The calls of user "${user}" wait for up to a minute, because this user, or all users together, have called too ` +
+        "many actors or saved too many results. Return less from methods that change the state, or raise `quotaBytes`.",
+    );
+    return false;
+  }
+
+  #addAttempt(call: ActorCall, bytes: number): OpenAttempts {
+    const id = idOf(call);
+    const attempts = this.#attempts.get(id) ?? { count: 0, bytes: 0, memoryBytes: 0 };
+    this.#attempts.set(id, attempts);
+    const growth = Math.max(0, bytes - attempts.bytes);
+    attempts.count++;
+    attempts.bytes += growth;
+    this.#calls.add(call.user, 1);
+    this.#callBytes.add(call.user, growth);
+    return attempts;
+  }
+
+  #removeAttempt(call: ActorCall, attempts: OpenAttempts): void {
+    this.#calls.add(call.user, -1);
+    if (--attempts.count > 0) return;
+    this.#attempts.delete(idOf(call));
+    this.#callBytes.add(call.user, -attempts.bytes);
+    this.#methodBytes.add(call.user, -attempts.memoryBytes);
+  }
+
+  #usageOf(call: ActorCall, user: string, attempts: OpenAttempts): CallUsage {
+    const rate = this.#rate;
+    const hasRoom = (): boolean => this.#period.hasRoom(user) && this.#methodBytes.hasRoom(user);
+    return {
+      get canStart() {
+        return rate.waitMs(user) <= 0 && hasRoom();
+      },
+      get waitMs() {
+        return rate.waitMs(user);
+      },
+      get memoryBytes() {
+        return attempts.memoryBytes;
+      },
+      addMemory: (bytes) => {
+        attempts.memoryBytes += bytes;
+        this.#methodBytes.add(user, bytes);
+      },
+      addTime: (workMs) => rate.add(user, workMs),
+      addBytes: (bytes) => rate.add(user, bytes / HANDLED_BYTES_PER_MS),
+      reserveResult: (bytes) => this.#period.reserveResult(call, bytes),
+    };
+  }
+}
+
+/**
+ * Replaces the fields that a user could forge. Only calls from methods have a `chain` or a `timer`. Each call from a
+ * user gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
+ */
+function withoutClaims(call: ActorCall, user: string): ActorCall {
+  const lane = laneOf(user, call.lane);
+  const place = call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(user, call.place[2])] as const);
+  return { ...call, lane, root: idOf({ lane, number: call.number }), place, chain: [], timer: null };
+}
+
+export function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {
+  if (answer.type !== "failed" || answer.error.isPublic) return answer;
+  const code = isErrorCode(answer.error.code) ? answer.error.code : "ACTOR_FAILED";
+  const message = `${name}.${method}: ${ERROR_CODES[code]}`;
+  return { type: "failed", error: { ...answer.error, code, message, details: {} } };
+}

@@ -1,0 +1,85 @@
+/**
+ * The revoked secrets, as a host knows them. A host is a process that runs actors. A call can wait for minutes after
+ * the leader has checked its secret. So the host checks the secret again before the method starts, and before each item
+ * of a stream.
+ *
+ * The host asks the cluster, because a notification could be lost. A secret can still be revoked just after the answer,
+ * so the machine also checks each save.
+ */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { actors } from "../machine/machine.ts";
+import type { ActorCall } from "../messages.ts";
+
+export interface RevocationsOptions {
+  readonly environment: ClientEnvironment;
+  /** The host's lease. Releasing it stops all actors of the host. */
+  readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
+  machine(): ClientOf<typeof actors>;
+}
+
+/** All methods that start within this time share one query. */
+const VALID_MS = 10;
+
+export class Revocations {
+  readonly #options: RevocationsOptions;
+  readonly #ids = new Set<string>();
+  readonly #waited = new WeakSet<ActorCall>();
+  #readAtMs = Number.NEGATIVE_INFINITY;
+  #reading: Promise<void> | null = null;
+
+  constructor(options: RevocationsOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Returns null if the list is fresh enough for `check`. Otherwise returns a promise, after which this function has to
+   * be called again. A call waits for only one query, because on a busy host each answer could be outdated before the
+   * call has its turn.
+   */
+  wait(call: ActorCall): Promise<void> | null {
+    const reading = this.refresh(call);
+    if (reading === null || this.#waited.has(call)) return null;
+    this.#waited.add(call);
+    return reading;
+  }
+
+  /** Returns false if the secret of a call is revoked. The next item of its stream has to `wait` again. */
+  check(call: ActorCall): boolean {
+    this.#waited.delete(call);
+    return !call.secretIds.some((id) => this.#ids.has(id));
+  }
+
+  /**
+   * Reads the revoked secrets from the cluster. Returns null instead if the secret of the call was checked a moment
+   * ago.
+   */
+  refresh({ secretIds, user, receivedAtMs }: ActorCall): Promise<void> | null {
+    if (secretIds.length === 0) return null;
+    // For a trusted caller, whose `user` is null, the leader's check on arrival counts too, so that a call that
+    // starts at once needs no query.
+    const checkedAtMs = user === null ? Math.max(this.#readAtMs, receivedAtMs) : this.#readAtMs;
+    if (this.#options.environment.clock.nowMs() - checkedAtMs < VALID_MS) return null;
+    this.#reading ??= this.#read();
+    return this.#reading;
+  }
+
+  async #read(): Promise<void> {
+    const { environment, lease, machine } = this.#options;
+    const { signal } = lease;
+    const readPage = () => machine().revokedSecrets({ skip: this.#ids.size }, { signal });
+    try {
+      for (let hasMore = true; hasMore; ) {
+        const { ids, more } = await retryUntilAvailable(environment, readPage, signal);
+        for (const id of ids) this.#ids.add(id);
+        hasMore = more;
+      }
+    } catch {
+      await lease.release();
+    }
+    this.#readAtMs = environment.clock.nowMs();
+    this.#reading = null;
+  }
+}

@@ -1,0 +1,328 @@
+/**
+ * The streams that the actors of this process produce. See `stream-messages.ts`, and `stream-reader.ts` for the
+ * caller's side.
+ */
+
+import { ConclaveError, hasCode } from "../../../platform/errors.ts";
+import { sleep } from "../../../platform/runtime/abort.ts";
+import { Alarm } from "../../../platform/runtime/alarm.ts";
+import type { Clock } from "../../../platform/runtime/environment.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
+import type { Forwarded } from "../../../transport/protocol/topics.ts";
+import type { Turns } from "../../shared/turns.ts";
+import { laneOf } from "../machine/saved-calls.ts";
+import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "../messages.ts";
+import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
+import { encode } from "./call-context.ts";
+import type { MethodRun } from "./method-run.ts";
+import { withoutInternals } from "./remote-calls.ts";
+import type { Revocations } from "./revocations.ts";
+
+/** Sends items to the caller. */
+export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
+
+export interface StreamsOptions {
+  readonly clock: Clock;
+  readonly turns: Turns;
+  readonly revocations: Revocations;
+}
+
+type SaveItem = (item: Uint8Array) => Promise<void> | null;
+
+/** The maximum number of streams in one process. */
+const MAX_STREAMS = 10_000;
+/** At this multiple of `TOKEN_LIMITS.streamBytes`, a method waits until its caller has read each item. */
+const ITEMS_FACTOR = 1.5;
+/** The largest encoded item. It has to fit into one message together with up to `WINDOW_BYTES` of other items. */
+const MAX_ITEM_BYTES = 512 * 1024;
+/** A stream ends if its caller sends nothing for this time. */
+const SILENT_MS = 10 * REPEAT_MS;
+
+export class Streams {
+  readonly #options: StreamsOptions;
+  /** The open streams, by the id of their call. */
+  readonly #open = new Map<string, Stream>();
+  readonly #ofUsers = new TokenLimit(TOKEN_LIMITS.streams);
+  readonly #memory = new TokenLimit(TOKEN_LIMITS.streamBytes);
+
+  constructor(options: StreamsOptions) {
+    this.#options = options;
+  }
+
+  has(call: ActorCall): boolean {
+    return this.#open.size > 0 && this.#open.has(idOf(call));
+  }
+
+  /** @param onClose called when the caller has received all items, or is gone. @throws ConclaveError `BUSY` */
+  open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
+    const { user, args, usage } = run.call;
+    const bytes = args.byteLength + (usage?.memoryBytes ?? 0);
+    if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasRoom(user)) {
+      throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
+    }
+    if (!this.#memory.hasRoom(user)) {
+      throw new InvalidCall(
+        "BUSY",
+        "The streams of this user, or of all users, take too much memory. End some, or retry later.",
+      );
+    }
+    const count = (change: 1 | -1): void => {
+      this.#ofUsers.add(user, change);
+      this.#memory.add(user, change * bytes);
+    };
+    const id = idOf(run.call);
+    const stream = new Stream(this.#options, this.#memory, run, isExclusive, () => {
+      if (this.#open.get(id) === stream) this.#open.delete(id);
+      // The stream counts toward its user's limit until its method has ended, because the method might continue without
+      // its reader.
+      void stream.produced.then(() => count(-1));
+      onClose();
+    });
+    this.#open.set(id, stream);
+    count(1);
+    return stream;
+  }
+
+  read({ name, user }: Pick<Forwarded, "name" | "user">, request: StreamRequest, send: SendItems): void {
+    const stream = this.#open.get(user === null ? request.stream : laneOf(user, request.stream));
+    if (stream?.run.call.name === name && stream.read(request, send)) return;
+    if (request.action === "close") return;
+    // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
+    send({ stream: request.stream, start: request.received, items: [], end: MOVED })?.catch(() => {});
+  }
+
+  stop(): void {
+    for (const stream of [...this.#open.values()]) stream.leave();
+  }
+}
+
+export class Stream {
+  readonly run: MethodRun;
+  readonly #clock: Clock;
+  readonly #turns: Turns;
+  readonly #revocations: Revocations;
+  /** The memory of the streams of all users. */
+  readonly #memory: TokenLimit;
+  /** Whether the other calls of the actor wait for this stream. False if its method interleaves. */
+  readonly #isExclusive: boolean;
+  readonly #onClose: () => void;
+  readonly #alarm: Alarm;
+  /** Null until the caller's first `StreamRequest`. */
+  #reader: { readonly id: string; readonly send: SendItems } | null = null;
+  /** The items that can be sent, from `#received` on. */
+  readonly #items: Uint8Array[] = [];
+  /** The sizes of the items from `#consumed` on, including the items that still wait for a save. */
+  readonly #sizes: number[] = [];
+  #bytes = 0;
+  #consumed = 0;
+  #received = 0;
+  #sent = 0;
+  #end: ActorAnswer | null = null;
+  #willSend = false;
+  #onRead: (() => void) | null = null;
+  #heardAtMs: number;
+  /** The time at which the stream fails, because its method has waited too long for the caller to read. */
+  #stallsAtMs = Number.POSITIVE_INFINITY;
+  /** The time at which this process, which is closing, stops waiting for the stream. */
+  #closesAtMs = Number.POSITIVE_INFINITY;
+  /** Whether the stream has ended for the caller, which then gets no further items. */
+  hasLeft = false;
+  /** Resolves when the method has ended. */
+  produced = Promise.resolve();
+
+  constructor(
+    { clock, turns, revocations }: StreamsOptions,
+    memory: TokenLimit,
+    run: MethodRun,
+    isExclusive: boolean,
+    onClose: () => void,
+  ) {
+    this.#clock = clock;
+    this.#turns = turns;
+    this.#revocations = revocations;
+    this.#memory = memory;
+    this.run = run;
+    this.#isExclusive = isExclusive;
+    this.#onClose = onClose;
+    this.#heardAtMs = clock.nowMs();
+    this.#alarm = new Alarm(clock, () => this.#checkTime());
+    this.#checkTime();
+  }
+
+  /**
+   * Runs the method to its end.
+   *
+   * @param save saves the method's changes before an item, and then passes the item to `add`. If it returns a promise,
+   * the method waits for that
+   */
+  produce(items: AsyncIterable<unknown>, save: SaveItem): Promise<void> {
+    const result = this.#produce(items, save);
+    this.produced = result.catch(() => {});
+    return result;
+  }
+
+  async #produce(items: AsyncIterable<unknown>, save: SaveItem): Promise<void> {
+    const { run } = this;
+    const iterator = items[Symbol.asyncIterator]();
+    try {
+      for (;;) {
+        while (this.#isFull) await this.#waitForReader();
+        const waitMs = Math.max(run.call.usage?.waitMs ?? 0, this.hasLeft ? 1 : 0);
+        if (waitMs > 0) await run.waitFor(sleep(this.#clock, waitMs));
+        if (!this.hasLeft) run.suspendDeadline();
+        for (let delay = this.#waitToContinue(); delay !== null; delay = this.#waitToContinue())
+          await run.waitFor(delay);
+        if (!this.#revocations.check(run.call))
+          run.abort(new ConclaveError("SECRET_EXPIRED", "The secret of the caller is revoked."));
+        run.throwIfAborted();
+        if (!this.hasLeft) run.restartDeadline();
+        const next = run.builtIns.run(() => iterator.next());
+        const { done, value } = (await run.waitFor(next)) as IteratorResult<unknown>;
+        run.throwIfAborted();
+        if (done === true) return;
+        const item = encode("item of a stream", value, MAX_ITEM_BYTES);
+        if (!this.hasLeft) {
+          this.#sizes.push(item.byteLength);
+          this.#addBytes(item.byteLength);
+        }
+        const saving = save(item);
+        if (saving !== null) await run.waitFor(saving);
+      }
+    } catch (error) {
+      // Aborts the method, and lets it run its `finally` block: at once, or when it reaches its next `yield`.
+      run.abandon();
+      void (async () => run.builtIns.run(() => iterator.return?.()))().catch(() => {});
+      throw error;
+    }
+  }
+
+  /**
+   * Returns null if the method can continue now. Otherwise returns a promise, after which this function has to be
+   * called again.
+   */
+  #waitToContinue(): Promise<void> | null {
+    return this.#revocations.wait(this.run.call) ?? this.#turns.wait("item");
+  }
+
+  /** Queues an item for the caller. It is called in order, after the changes before the item are saved. */
+  readonly add = (answer: ActorAnswer): void => {
+    if (this.#end !== null || this.hasLeft) return;
+    if (answer.type === "done") this.#items.push(answer.result);
+    else this.end(answer);
+    this.#sendSoon();
+  };
+
+  /** Queues the end of the stream, with the method's result or error. */
+  readonly end = (answer: ActorAnswer): void => {
+    const { call } = this.run;
+    this.#end ??= call.user === null ? answer : withoutInternals(answer, call);
+    this.#sendSoon();
+  };
+
+  /**
+   * Handles a request of the caller. Returns false if the caller closes the stream, or asks for items that are already
+   * deleted.
+   */
+  read({ stream: id, action, received, consumed }: StreamRequest, send: SendItems): boolean {
+    if (action === "close") this.leave();
+    if (action === "close" || received < this.#received) return false;
+    this.#reader = { id, send };
+    this.#heardAtMs = this.#clock.nowMs();
+    this.#received += this.#items.splice(0, received - this.#received).length;
+    const freed = this.#sizes.splice(0, Math.max(0, Math.min(consumed, this.#received) - this.#consumed));
+    this.#consumed += freed.length;
+    for (const bytes of freed) this.#addBytes(-bytes);
+    const canRepeat = action === "repeat" && (this.run.call.usage?.waitMs ?? 0) <= 0;
+    this.#sent = canRepeat ? this.#received : Math.max(this.#sent, this.#received);
+    if (canRepeat) this.#sendSoon();
+    if (freed.length > 0 || !this.#isFull) this.#onRead?.();
+    return true;
+  }
+
+  /**
+   * Limits the remaining time of the stream, because the process closes. The stream gets as long as one item may take.
+   */
+  limit(closingSince: number): void {
+    this.#closesAtMs = closingSince + this.run.limitMs;
+    this.#alarm.setFor(this.#closesAtMs);
+  }
+
+  /**
+   * Ends the stream for its caller. If `MethodRun.cancel` refuses to abort the method, the method continues until its
+   * deadline.
+   */
+  leave(): void {
+    if (this.hasLeft) return;
+    this.hasLeft = true;
+    this.#addBytes(-this.#bytes);
+    this.#alarm.cancel();
+    this.run.cancel();
+    this.run.restartDeadline();
+    this.#onRead?.();
+    this.#onClose();
+  }
+
+  #addBytes(bytes: number): void {
+    this.#bytes += bytes;
+    this.#memory.add(this.run.call.user, bytes);
+  }
+
+  get #isFull(): boolean {
+    if (this.hasLeft) return false;
+    if (this.#sizes.length > 0 && !this.#memory.hasRoom(this.run.call.user, ITEMS_FACTOR)) return true;
+    return this.#reader === null || this.#sizes.length >= WINDOW_ITEMS || this.#bytes >= WINDOW_BYTES;
+  }
+
+  async #waitForReader(): Promise<void> {
+    this.run.suspendDeadline();
+    if (this.#isExclusive) this.#stallsAtMs = this.#clock.nowMs() + this.run.limitMs;
+    this.#alarm.setFor(this.#stallsAtMs);
+    try {
+      await this.run.waitFor(new Promise<void>((resolve) => (this.#onRead = resolve)));
+    } finally {
+      this.#stallsAtMs = Number.POSITIVE_INFINITY;
+      this.#onRead = null;
+    }
+  }
+
+  #checkTime(): void {
+    const nowMs = this.#clock.nowMs();
+    const { name, method } = this.run.call;
+    if (nowMs >= this.#closesAtMs) {
+      this.run.abort(new ConclaveError("LOST", `The process that runs "${name}" closes.`));
+      this.#fail(MOVED);
+    } else if (nowMs >= this.#stallsAtMs) {
+      const why = `its caller has not read for ${Math.round(this.run.limitMs)} ms, while other calls have to wait`;
+      const remedy = "Read faster, let the method interleave, or raise `maxRunMs` of its type";
+      this.#fail(failed(new InvalidCall("TIMEOUT", `${name}.${method} was aborted, because ${why}. ${remedy}.`)));
+    } else if (nowMs >= this.#heardAtMs + SILENT_MS) this.leave();
+    else this.#alarm.setFor(Math.min(this.#heardAtMs + SILENT_MS, this.#stallsAtMs, this.#closesAtMs));
+  }
+
+  /**
+   * Ends the stream with an error. If that message is lost, the caller learns at its next request that the stream is
+   * gone.
+   */
+  #fail(end: ActorAnswer, items: readonly Uint8Array[] = this.#items): void {
+    this.#reader?.send({ stream: this.#reader.id, start: this.#received, items, end })?.catch(() => {});
+    this.leave();
+  }
+
+  #sendSoon(): void {
+    if (this.#willSend) return;
+    this.#willSend = true;
+    this.#clock.defer(() => this.#send());
+  }
+
+  #send(): void {
+    this.#willSend = false;
+    const start = this.#sent;
+    const items = this.#items.slice(start - this.#received);
+    if (this.#reader === null || this.hasLeft || (items.length === 0 && this.#end === null)) return;
+    this.#sent += items.length;
+    for (const { byteLength } of items) this.run.call.usage?.addBytes(byteLength);
+    this.#reader.send({ stream: this.#reader.id, start, items, end: this.#end })?.catch((error) => {
+      if (hasCode(error, "TOO_LARGE")) this.#fail(failed(new InvalidCall(error.code, error.message)), []);
+    });
+  }
+}

@@ -1,0 +1,119 @@
+/** The arguments of the commands and queries that clients can send to the machine of actors. */
+
+import * as v from "valibot";
+import {
+  args,
+  BOOLEAN,
+  BYTES,
+  COUNT,
+  declare,
+  fields,
+  integer,
+  list,
+  matching,
+  NAME,
+  number,
+  PROCESS,
+  text,
+} from "../../shared/arguments.ts";
+import { isName } from "../../shared/checks.ts";
+import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
+import { type ActorTimer, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
+
+export const MAX_TYPES = 100;
+/** The maximum number of scheduled calls that one actor can have. */
+export const MAX_TIMERS = 100;
+export const MAX_TIME_MS = 8_640_000_000_000_000;
+const MAX_ACTOR_NAME_LENGTH = 1_024;
+const MAX_LANE_LENGTH = 300;
+const MAX_ROOT_LENGTH = 512;
+
+const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
+/** The type and the id of an actor, such as `room/lobby`, or only `room/`. */
+const ACTOR = matching<string>(
+  (name) => typeof name === "string" && name.length <= MAX_ACTOR_NAME_LENGTH && name.indexOf("/") > 0,
+  `a type, "/" and an id, with at most ${MAX_ACTOR_NAME_LENGTH} characters`,
+);
+const VERSION = integer(1, 2 ** 31);
+const SLOT = integer(0, SLOTS - 1);
+const KEPT_SLOT = text(64);
+const RELEASED_SLOT = fields({
+  type: TYPE,
+  slot: v.union([SLOT, KEPT_SLOT], "must be a slot"),
+  token: COUNT,
+  kept: v.optional(list(KEPT_SLOT, MAX_KEPT)),
+});
+const TIME = number(0, MAX_TIME_MS);
+
+/**
+ * The process that runs an actor also checks this schema before it runs a call, because an invalid value would fail a
+ * save that includes other calls.
+ */
+export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
+
+const CALL = fields({
+  lane: text(MAX_LANE_LENGTH),
+  number: COUNT,
+  attempt: COUNT,
+  sinceMs: COUNT,
+  timer: CALLING_TIMER,
+  root: v.optional(text(MAX_ROOT_LENGTH)),
+});
+const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
+const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
+/** The process that runs an actor also checks this schema in `send`, for the same reason as `CALLING_TIMER`. */
+export const SENT_CALL = v.strictTuple([ACTOR, NAME, BYTES], "must be an actor, a method and its arguments");
+const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
+
+export const ACTOR_ARGS = {
+  join: args({
+    host: NAME,
+    types: list(
+      fields({ name: TYPE, version: VERSION, hasDowngrade: v.optional(BOOLEAN), prefer: v.nullable(NAME) }),
+      MAX_TYPES,
+    ),
+    zone: v.nullable(NAME),
+    process: PROCESS,
+  }),
+  release: args({ host: NAME, slots: list(RELEASED_SLOT, MAX_TYPES * SLOTS) }),
+  save: args({
+    name: ACTOR,
+    token: COUNT,
+    revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
+    saveId: COUNT,
+    actor: v.nullable(
+      fields({
+        version: VERSION,
+        baseId: v.optional(COUNT),
+        state: BYTES,
+        previous: v.optional(BYTES),
+        timers: list(
+          v.lazy((timer) => (typeof timer === "number" ? COUNT : TIMER)) as v.GenericSchema<ActorTimer | number>,
+          MAX_TIMERS,
+        ),
+      }),
+    ),
+    timeMs: TIME,
+    results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
+    overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
+    secretIds: v.optional(list(v.string("must be a string"))),
+    sent: v.optional(list<SentCall>(SENT_CALL)),
+    setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
+    receipts: v.optional(list(RECEIPT)),
+  }),
+  keepCall: args({ name: ACTOR, call: CALL }),
+  closeCall: args({ name: ACTOR, call: CALL }),
+  placement: args({ name: ACTOR }),
+  load: args({ name: ACTOR }),
+  generation: args({ name: ACTOR }),
+  status: args({ name: ACTOR, call: CALL }),
+  takeCalls: args({ host: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
+  returnCalls: args({ host: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
+  resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
+  setAside: args({ skip: COUNT }),
+  revokedSecrets: args({ skip: COUNT }),
+  list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),
+  hosts: declare(v.undefined("there must be no arguments")),
+  sentCounts: declare(v.undefined("there must be no arguments")),
+  counts: declare(v.undefined("there must be no arguments")),
+};

@@ -1,0 +1,69 @@
+/**
+ * The content of a save, which is only what has changed since the previous save. The previous save is called the base.
+ * The process that runs the actor describes the change, and the state machine rebuilds the whole actor from the change
+ * and the base.
+ */
+
+import { Rejection } from "../../../machine/typed/definition.ts";
+import { applyPatch, createPatch } from "./patch.ts";
+import { type ActorContent, type ActorTimer, MAX_STATE_BYTES, type SavedActor } from "./state.ts";
+
+export interface ActorChange extends Omit<ActorContent, "timers"> {
+  /** The `saveId` of the base. If it is set, `state` and `previous` are patches to the same fields of the base. */
+  readonly baseId?: number | undefined;
+  /** The scheduled calls. A number stands for the unchanged timer at that position in the base. */
+  readonly timers: readonly (ActorTimer | number)[];
+}
+
+/** An actor up to this size is saved without a patch, unless it has scheduled calls. */
+const SMALL_BYTES = 128;
+const EMPTY = new Uint8Array();
+
+/** Returns a size by which two saves of an actor can be compared. */
+export const sizeOfActor = ({ state, previous, timers }: ActorContent): number =>
+  timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + state.byteLength + (previous?.byteLength ?? 0));
+
+/** @param base the actor as the cluster stores it; null if the actor is not stored */
+export function describeChange(base: SavedActor | null, actor: ActorContent): ActorChange {
+  const { version, state, previous, timers } = actor;
+  if (base === null || (timers.length === 0 && sizeOfActor(actor) <= SMALL_BYTES)) return actor;
+  return {
+    version,
+    baseId: base.saveId,
+    state: createPatch(base.state, state),
+    ...(previous !== undefined && { previous: createPatch(base.previous ?? EMPTY, previous) }),
+    timers: timers.map((timer) => (base.timers.includes(timer) ? base.timers.indexOf(timer) : timer)),
+  };
+}
+
+/**
+ * Returns the whole actor after a change. It checks the base by `saveId`, because a revision can be used again after a
+ * deletion or a restore.
+ *
+ * @throws Rejection `LOST` if the change has another base; `INVALID_ARGUMENT`
+ */
+export function applyChange(name: string, base: SavedActor | undefined, change: ActorChange): ActorContent {
+  const { version, baseId, state, previous } = change;
+  if (baseId !== undefined && baseId !== base?.saveId) {
+    throw new Rejection("LOST", undefined, `"${name}" has another state than the one that was changed.`);
+  }
+  const invalid = (): never => {
+    throw new Rejection("INVALID_ARGUMENT", undefined, `The change of "${name}" does not fit its state.`);
+  };
+  const restore = (bytes: Uint8Array, before: Uint8Array = EMPTY): Uint8Array => {
+    try {
+      return applyPatch(before, bytes, MAX_STATE_BYTES);
+    } catch {
+      return invalid();
+    }
+  };
+  const findTimer = (i: number): ActorTimer => ({ ...((baseId === undefined ? null : base?.timers[i]) ?? invalid()) });
+  const timers = change.timers.map((timer) => (typeof timer === "number" ? findTimer(timer) : timer));
+  if (baseId === undefined) return { version, state, previous, timers };
+  return {
+    version,
+    state: restore(state, base?.state),
+    previous: previous && restore(previous, base?.previous),
+    timers,
+  };
+}

@@ -1,0 +1,77 @@
+/**
+ * The part of the state machine that stores one-way calls. The sender's save adds a call, and the receiver's save
+ * removes it, so the call takes effect once.
+ *
+ * A one-way call is due at once, and is then handled like a scheduled call of the receiver: see `due-actors.ts`. If its
+ * method fails, a timer makes it due again. After too many failures it is set aside, because no method can cancel a
+ * one-way call.
+ *
+ * A call counts in the quota for the sender's type. A flood of calls therefore stops the sender, and not the receiver.
+ */
+
+import { type CommandContext, Rejection } from "../../../machine/typed/definition.ts";
+import { addDueCall, removeDueCalls } from "./due-actors.ts";
+import { releaseTimerCalls, setIn } from "./saved-calls.ts";
+import { timerOf } from "./scheduled-calls.ts";
+import { type DueNotice, findSentCall, type PendingCall, type SentCall, type State, splitName } from "./state.ts";
+
+/** The outcome of a one-way call, in the save of its receiver. */
+export interface Receipt extends Pick<PendingCall, "failures"> {
+  readonly id: string;
+  /** The delay until the method runs again; null if it has returned. */
+  readonly repeatMs: number | null;
+}
+
+/** A one-way call is set aside after this many failures. The delays between them add up to about a day. */
+export const MAX_FAILURES = 36;
+
+/** Stores one-way calls, and makes them due for their receivers. */
+export function addSentCalls(
+  state: State,
+  sender: string,
+  calls: readonly SentCall[],
+  context: CommandContext<DueNotice>,
+): void {
+  const [type] = splitName(sender);
+  for (const [name, method, args] of calls) {
+    const id = `${type}/${context.fencingToken()}`;
+    setIn(state.sentCalls, type, id, { name, method, args, failures: 0 });
+    addDueCall(state, { name, id, failures: 0 }, context);
+  }
+}
+
+/** Removes the calls that an actor has run, and repeats those that have failed. */
+export function saveReceipts(
+  state: State,
+  name: string,
+  receipts: readonly Receipt[],
+  context: CommandContext<DueNotice>,
+): void {
+  const ids = receipts.map(({ id }) => id);
+  removeDueCalls(state, name, ids, context);
+  for (const { id, failures, repeatMs } of receipts) {
+    const call = findSentCall(state, id);
+    if (call?.name !== name || call.failures !== failures) {
+      throw new Rejection("REPEATED", undefined, `A call that was sent to "${name}" has run before.`);
+    }
+    if (repeatMs === null) {
+      removeCall(state, id);
+      continue;
+    }
+    const next = { name, id, failures: failures + 1 };
+    setIn(state.sentCalls, splitName(id)[0], id, { ...call, failures: next.failures });
+    if (next.failures < MAX_FAILURES) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
+    else {
+      const due = { ...next, crashes: 0, returns: 0, isDiscarded: false };
+      state.setAside.set(id, { call: due, setAsideAt: context.loggedAt });
+    }
+  }
+}
+
+function removeCall(state: State, id: string): void {
+  const [type] = splitName(id);
+  const calls = state.sentCalls.get(type);
+  calls?.delete(id);
+  if (calls?.size === 0) state.sentCalls.delete(type);
+  releaseTimerCalls(state, id);
+}
