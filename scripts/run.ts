@@ -24,7 +24,7 @@ async function run() {
   enableCompileCache?.(`${nodeModules}/.cache/conclave`);
   const name = basename(script, ".ts");
   const command = COMMANDS.get(name);
-  if (name === "simulate") await import("../test/tools/simulation/command.ts");
+  if (name === "simulate") await import("../test/simulator/command/main.ts");
   else if (name === "bench") await import("./bench/command.ts");
   else if (command === undefined) await import("../src/tools/cli/main.ts");
   else {

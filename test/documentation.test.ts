@@ -11,8 +11,8 @@ import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
 import { freePorts } from "../src/tools/cli/processes/ports.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "./end-to-end/cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal } from "./end-to-end/terminal.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./simulator/mutants/mutants.ts";
 import { suite } from "./support/suite.ts";
-import { DETECTED_MUTANTS, MUTANTS } from "./tools/simulation/mutants/mutants.ts";
 
 const test = suite("documentation");
 test.after(closeTerminals);

@@ -8,7 +8,7 @@ import { parseConfig } from "../src/platform/config/index.ts";
 import { ERROR_CODES } from "../src/platform/errors.ts";
 import { DEFAULT_LIMIT_SETTINGS } from "../src/platform/limits.ts";
 import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
-import { INVARIANTS } from "../src/tools/simulation/invariants.ts";
+import { INVARIANTS } from "./simulator/invariants.ts";
 import { findDeadLinks, MARKDOWN } from "./support/links.ts";
 import { suite } from "./support/suite.ts";
 

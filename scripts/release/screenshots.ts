@@ -4,11 +4,11 @@ import { writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { chromium, type Page } from "playwright-core";
-import { serveReplay } from "../../src/tools/cli/replay-page.ts";
-import { RecordedRun } from "../../src/tools/cli/simulate/recorded-run.ts";
-import { simulate } from "../../src/tools/simulation/index.ts";
 import { closeTerminals } from "../../test/end-to-end/terminal.ts";
 import { followTutorial } from "../../test/end-to-end/tutorial.ts";
+import { RecordedRun } from "../../test/simulator/command/recorded-run.ts";
+import { serveReplay } from "../../test/simulator/command/replay-page.ts";
+import { simulate } from "../../test/simulator/index.ts";
 import { encodePalettePng } from "./palette-png.ts";
 
 const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "guides", "images");

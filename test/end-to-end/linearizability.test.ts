@@ -1,6 +1,6 @@
 /** Checks that the results of clients are linearizable while leaders are killed. */
 
-import { RecordedClient } from "../../src/tools/testing/recorded-client.ts";
+import { RecordedClient } from "../simulator/history/recorded-client.ts";
 import { suite } from "../support/suite.ts";
 import { type Cluster, leaderOf, withCluster } from "./cluster.ts";
 import { assertLinearizable, RecordedLoad } from "./recorded-load.ts";

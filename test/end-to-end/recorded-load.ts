@@ -2,16 +2,16 @@
 
 import * as assert from "uvu/assert";
 import { type Client, ConclaveError } from "../../src/client.ts";
-import { History } from "../../src/tools/testing/history.ts";
+import { History } from "../simulator/history/history.ts";
 import {
   getStoreSpan,
   type KeyValueOperation,
   type KeyValueResult,
   keyValueModel,
-} from "../../src/tools/testing/key-value-model.ts";
-import { checkLinearizability } from "../../src/tools/testing/linearizability.ts";
-import { checkClientOrder, checkRealTimeOrder } from "../../src/tools/testing/order.ts";
-import { RecordedClient } from "../../src/tools/testing/recorded-client.ts";
+} from "../simulator/history/key-value-model.ts";
+import { checkLinearizability } from "../simulator/history/linearizability.ts";
+import { checkClientOrder, checkRealTimeOrder } from "../simulator/history/order.ts";
+import { RecordedClient } from "../simulator/history/recorded-client.ts";
 
 const CLIENTS = 4;
 /** More than one, so that the commands of a client overlap. */

@@ -6,7 +6,7 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { Prng } from "../../src/tools/simulation/engine/prng.ts";
+import { Prng } from "../simulator/engine/prng.ts";
 import { suite } from "../support/suite.ts";
 import { sleep, type VirtualHost } from "../support/virtual-time.ts";
 import { simulate } from "./short-lived/random.ts";

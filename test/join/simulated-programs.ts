@@ -2,10 +2,10 @@
 
 import { type Client, type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
-import { SimulatedNetwork } from "../../src/tools/simulation/engine/network.ts";
-import { Prng } from "../../src/tools/simulation/engine/prng.ts";
-import { Process } from "../../src/tools/simulation/engine/process.ts";
-import { Scheduler } from "../../src/tools/simulation/engine/scheduler.ts";
+import { SimulatedNetwork } from "../simulator/engine/network.ts";
+import { Prng } from "../simulator/engine/prng.ts";
+import { Process } from "../simulator/engine/process.ts";
+import { Scheduler } from "../simulator/engine/scheduler.ts";
 
 export interface Program {
   readonly process: Process;

@@ -1,7 +1,7 @@
 /** Turns the snapshots of a state machine into generators. */
 
 import type { StateMachine } from "../../src/machine/index.ts";
-import { overrideMachine } from "../../src/tools/simulation/checkers/observed-machine.ts";
+import { overrideMachine } from "../simulator/checkers/observed-machine.ts";
 
 /** Returns the machine with snapshots that are generators: they run only when their first piece is read. */
 export function withGenerators(machine: StateMachine): StateMachine {

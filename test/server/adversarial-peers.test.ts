@@ -12,12 +12,12 @@ import { type ConnectOptions, connect as connectClient } from "../../src/client.
 import type { Listener } from "../../src/platform/runtime/environment.ts";
 import { network } from "../../src/platform/runtime/network.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
-import { Prng } from "../../src/tools/simulation/engine/prng.ts";
 import { FIRST_FREE_KIND, join, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
 import { CloseCode } from "../../src/transport/link/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../src/transport/protocol/directory.ts";
 import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
+import { Prng } from "../simulator/engine/prng.ts";
 import { closed, connect, type End, Events, LISTEN, uncaught } from "../support/network.ts";
 import { frame, helloMessage, helloOf, shakeHands } from "../support/peers.ts";
 import { virtualSuite } from "../support/suite.ts";

@@ -1,8 +1,8 @@
 /** Changed copies of recorded messages, for tests of what a node does with invalid ones. */
 
 import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import type { Prng } from "../../src/tools/simulation/engine/prng.ts";
 import { join, parseFrames } from "../../src/transport/link/frame.ts";
+import type { Prng } from "../simulator/engine/prng.ts";
 import { frameOf } from "../support/peers.ts";
 
 /** The largest length, and the largest index or term. */

@@ -8,10 +8,10 @@ import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import type { Environment, Network } from "../../src/platform/runtime/environment.ts";
 import { startDirectory } from "../../src/server/directory/index.ts";
 import { startNode } from "../../src/server/index.ts";
-import { SimulatedNetwork } from "../../src/tools/simulation/engine/network.ts";
-import { Prng } from "../../src/tools/simulation/engine/prng.ts";
-import { Process } from "../../src/tools/simulation/engine/process.ts";
-import { Scheduler } from "../../src/tools/simulation/engine/scheduler.ts";
+import { SimulatedNetwork } from "../simulator/engine/network.ts";
+import { Prng } from "../simulator/engine/prng.ts";
+import { Process } from "../simulator/engine/process.ts";
+import { Scheduler } from "../simulator/engine/scheduler.ts";
 
 /** The messages of one connection, by the side that has sent them. */
 export interface Conversation {

@@ -17,8 +17,8 @@ import { MemoryNetwork } from "../../src/platform/runtime/memory-network.ts";
 import { network } from "../../src/platform/runtime/network.ts";
 import { resolver } from "../../src/platform/runtime/resolver.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
-import { Prng } from "../../src/tools/simulation/engine/prng.ts";
-import { Scheduler } from "../../src/tools/simulation/engine/scheduler.ts";
+import { Prng } from "../simulator/engine/prng.ts";
+import { Scheduler } from "../simulator/engine/scheduler.ts";
 
 /** A test has to pass with every seed. */
 const SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);

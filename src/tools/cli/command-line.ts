@@ -14,7 +14,7 @@ interface CommandModule {
 interface ListedCommand {
   readonly name: string;
   readonly summary: string;
-  /** Each command is a module of its own, so that a node does not load the simulator. */
+  /** Each command is a module of its own, so that a node does not load the prompt. */
   readonly load: () => Promise<CommandModule>;
 }
 
@@ -75,11 +75,6 @@ const COMMANDS: readonly ListedCommand[] = [
     name: "inspect",
     summary: "show and check the contents of a data directory or a backup",
     load: () => import("./inspect.ts"),
-  },
-  {
-    name: "simulate",
-    summary: "test simulated clusters with failures, and check every invariant",
-    load: () => import("./simulate.ts"),
   },
 ];
 

@@ -14,8 +14,4 @@
  */
 
 export { type CrashOptions, type DiskOperation, type Gate, MemoryDisk } from "../../platform/runtime/memory-disk.ts";
-export { type Call, History, type PendingCall } from "./history.ts";
-export { type KeyValueOperation, type KeyValueResult, keyValueModel } from "./key-value-model.ts";
-export { checkLinearizability, type Finding, type Model } from "./linearizability.ts";
-export { RecordedClient } from "./recorded-client.ts";
 export { type TestCluster, type TestClusterOptions, testCluster } from "./test-cluster.ts";

@@ -9,7 +9,7 @@
 import * as assert from "uvu/assert";
 import { type ClusterNode, connect, createSecret, defineMachine, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
-import { Prng } from "../../../src/tools/simulation/engine/prng.ts";
+import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine.ts";
 import { type Client, type Job, type Queue, realEnvironment } from "../../../src/index.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
-import { delayAnswers } from "../../../src/tools/simulation/workloads/features/slow-worker.ts";
+import { delayAnswers } from "../../simulator/workloads/features/slow-worker.ts";
 import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";

@@ -14,9 +14,9 @@ import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { resolver } from "../../../src/platform/runtime/resolver.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import type { ProcessWatch } from "../../../src/server/options.ts";
-import type { Prng } from "../../../src/tools/simulation/engine/prng.ts";
 import { MemoryDatabase } from "../../adapters/postgres/simulation/database.ts";
 import { Replica, type ReplicaOptions } from "../../adapters/postgres/simulation/replica.ts";
+import type { Prng } from "../../simulator/engine/prng.ts";
 import type { VirtualHost } from "../../support/virtual-time.ts";
 
 export interface Program {

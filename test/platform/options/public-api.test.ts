@@ -12,8 +12,8 @@ import { Redlock } from "../../../src/adapters/redlock.ts";
 import { createAdapter } from "../../../src/adapters/socket.io.ts";
 import * as conclave from "../../../src/index.ts";
 import { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
-import { shrink, simulate } from "../../../src/tools/simulation/index.ts";
 import * as testing from "../../../src/tools/testing/index.ts";
+import { shrink, simulate } from "../../simulator/index.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("options: the public API");

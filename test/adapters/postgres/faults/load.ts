@@ -3,11 +3,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import type { Client, ConclaveError, JobCounts } from "../../../../src/client.ts";
-import { History } from "../../../../src/tools/testing/history.ts";
-import { checkLinearizability, type Model } from "../../../../src/tools/testing/linearizability.ts";
-import { RecordedClient } from "../../../../src/tools/testing/recorded-client.ts";
 import { POLL_MS } from "../../../end-to-end/cluster.ts";
 import { type RecordedLoad, runUnderLoad } from "../../../end-to-end/recorded-load.ts";
+import { History } from "../../../simulator/history/history.ts";
+import { checkLinearizability, type Model } from "../../../simulator/history/linearizability.ts";
+import { RecordedClient } from "../../../simulator/history/recorded-client.ts";
 import type { Replica, Replicas } from "./replicas.ts";
 
 /** Between two calls of a caller, so that the load leaves processor time to other tests. */

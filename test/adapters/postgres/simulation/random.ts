@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { type ClusterNode, createSecret, type Lock } from "../../../../src/index.ts";
 import { standardRandom } from "../../../../src/platform/runtime/clock.ts";
-import type { Prng } from "../../../../src/tools/simulation/engine/prng.ts";
+import type { Prng } from "../../../simulator/engine/prng.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { MemoryDatabase } from "./database.ts";
 import { type Loss, Replica } from "./replica.ts";

@@ -1,0 +1,155 @@
+/** Wraps state machines to observe what the replicas apply. */
+
+import { crc32 } from "node:zlib";
+import type { ApplyContext, StateMachine } from "../../../src/machine/index.ts";
+import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
+import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+
+/** Returns a state machine that forwards to `machine` everything except the given methods. */
+export function overrideMachine(machine: StateMachine, overrides: Partial<StateMachine>): StateMachine {
+  const forwarded: Record<string, unknown> = { ...overrides };
+  for (let object: object = machine; object !== Object.prototype; object = Object.getPrototypeOf(object)) {
+    for (const name of Object.getOwnPropertyNames(object)) {
+      if (name === "constructor" || Object.hasOwn(forwarded, name)) continue;
+      const value: unknown = Reflect.get(machine, name);
+      if (typeof value === "function") forwarded[name] = value.bind(machine);
+      else Object.defineProperty(forwarded, name, { enumerable: true, get: () => Reflect.get(machine, name) });
+    }
+  }
+  return forwarded as unknown as StateMachine;
+}
+
+/** Calls `onApplied` after each command. */
+export const observeCommands = (
+  machine: StateMachine,
+  onApplied: (command: Uint8Array, context: ApplyContext, result: Uint8Array) => void,
+): StateMachine =>
+  overrideMachine(machine, {
+    apply: (command, context) => {
+      const result = machine.apply(command, context);
+      onApplied(command, context, result);
+      return result;
+    },
+  });
+
+export interface ReplicaObserver {
+  /** Returns true if `checkState` should be called before a command of the entry at `index`. */
+  needsState(index: number): boolean;
+  /** Receives the digest of the current state. */
+  checkState(digest: number): void;
+  /** Called after each command, timer and activation, and after `trim` has dropped old changes or cached keys. */
+  applied(index: number, command: Uint8Array, result: Uint8Array): void;
+  /** Called when the state is larger than the quota allows. */
+  exceeded(detail: string): void;
+  /** Returns true if the fault `double-apply` is due, so that the next command is applied twice. */
+  shouldApplyTwice(): boolean;
+  /** Called when a command was applied twice, and the second time has changed the state. */
+  diverged(): void;
+  /** Called after a snapshot was restored, with the digest of its state. */
+  restored(digest: number): void;
+}
+
+/**
+ * Wraps a state machine so that it reports to `observer`. The wrapper splits snapshots into small parts, so that even a
+ * small state is transferred in several parts.
+ */
+export function observeReplica(machine: StateMachine, observer: ReplicaObserver): StateMachine {
+  const beforeCommand = (index: number): void => {
+    if (observer.needsState(index)) observer.checkState(digestOf(machine));
+  };
+  /** Also reports a command that the quota rejects, because all replicas have to reject the same commands. */
+  const applyOrReject = (command: Uint8Array, context: ApplyContext): Uint8Array => {
+    try {
+      return machine.apply(command, context);
+    } catch (error) {
+      if (error instanceof OverQuota) observer.applied(context.index, command, NO_RESULT);
+      throw error;
+    }
+  };
+  const switchMachine = (entry: object, { index }: ApplyContext, run: () => boolean | undefined): boolean => {
+    beforeCommand(index);
+    const hasEffect = run() === true;
+    observer.applied(index, new ByteWriter().text(JSON.stringify(entry)).finish(), Uint8Array.of(Number(hasEffect)));
+    return hasEffect;
+  };
+  return overrideMachine(machine, {
+    trim: (room, getContext) => {
+      const context = getContext("");
+      const { index, quota } = context;
+      if (Number.isFinite(quota.bytes)) beforeCommand(index);
+      const before = machine.bytes;
+      machine.trim?.(room, () => context);
+      const { bytes = 0, cacheBytes = 0 } = machine;
+      if (bytes !== (before ?? 0)) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
+      if (bytes > quota.bytes * (cacheBytes > 0 ? 1 : QUOTA_WITH_RESERVES))
+        observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
+    },
+    apply: (command, context) => {
+      beforeCommand(context.index);
+      const result = applyOrReject(command, context);
+      if (observer.shouldApplyTwice()) {
+        const correct = digestOf(machine);
+        machine.apply(command, { ...context, quota: UNLIMITED });
+        if (digestOf(machine) !== correct) observer.diverged();
+      }
+      observer.applied(context.index, command, result);
+      return result;
+    },
+    fire: (id, data, context, kind) => {
+      beforeCommand(context.index);
+      machine.fire?.(id, data, context, kind);
+      observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
+    },
+    activate: (entry, context) => switchMachine(entry, context, () => machine.activate?.(entry, context)),
+    pin: (entry, context) => switchMachine(entry, context, () => machine.pin?.(entry, context)),
+    snapshot: () => {
+      observer.checkState(digestOf(machine));
+      return split(machine.snapshot());
+    },
+    restore: async (parts) => {
+      await machine.restore(joinParts(parts));
+      observer.restored(digestOf(machine));
+    },
+  });
+}
+
+/** Returns a CRC of the state's sizes and snapshot. Replicas with equal states must agree on both. */
+function digestOf(machine: StateMachine): number {
+  let digest = crc32(`${machine.bytes} ${machine.cacheBytes}`);
+  for (const piece of machine.snapshot()) digest = crc32(piece, digest);
+  return digest;
+}
+
+const NO_RESULT = new Uint8Array(0);
+const QUOTA_WITH_RESERVES = 1.125;
+const MAX_PART_BYTES = 512;
+/** The first byte of each part of a snapshot. It tells whether the part ends one of the machine's pieces. */
+const LAST_PART = 1;
+const OTHER_PART = 0;
+/** The first byte of a part that belongs to `HistoryChecker`, and not to the machine. */
+export const HISTORY_PART = 2;
+
+const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
+  new ByteWriter(1 + bytes.byteLength).u8(kind).raw(bytes).finish();
+
+function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
+  for (const piece of pieces) {
+    let offset = 0;
+    for (; offset + MAX_PART_BYTES < piece.byteLength; offset += MAX_PART_BYTES) {
+      yield toPart(OTHER_PART, piece.subarray(offset, offset + MAX_PART_BYTES));
+    }
+    yield toPart(LAST_PART, piece.subarray(offset));
+  }
+}
+
+const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
+  parts.reduce((piece, part) => piece.raw(part.subarray(1)), new ByteWriter()).finish();
+
+/** Joins the parts that `split` has made into the original pieces of the snapshot. */
+export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const pending: Uint8Array[] = [];
+  for await (const part of parts) {
+    if (part[0] !== HISTORY_PART) pending.push(part.slice());
+    if (part[0] === LAST_PART) yield concatParts(pending.splice(0));
+  }
+}

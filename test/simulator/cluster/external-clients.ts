@@ -1,0 +1,89 @@
+/** The clients that run on hosts of their own. */
+
+import type { AnyActor } from "../../../src/features/actors/definition.ts";
+import { Client } from "../../../src/features/client.ts";
+import { ActorSystem } from "../../../src/transport/mailbox/index.ts";
+import { type ClockRates, INACCURATE_CLOCKS, Process } from "../engine/process.ts";
+import type { ReportViolation } from "../invariants.ts";
+import { CLIENT_SECURITY } from "./secrets.ts";
+import { CLUSTER, type ClusterContext } from "./settings.ts";
+
+/** A client on a host of its own, or the `node.client` of a node. */
+export interface SimulatedClient {
+  /** Unique within the run. */
+  readonly name: string;
+  readonly process: Process;
+  readonly client: Client;
+  /** The URLs of the nodes with which it was started. */
+  readonly nodes: readonly string[];
+}
+
+/** Returns the virtual actors that a client runs. */
+export type GetActors = (client: Pick<SimulatedClient, "name" | "process">) => readonly AnyActor[];
+
+export interface ClientOptions {
+  /** The timeout of calls that have none of their own. */
+  readonly timeoutMs: number;
+  readonly clockRates?: ClockRates;
+}
+
+export class ExternalClients {
+  readonly #context: ClusterContext;
+  readonly #getActors: GetActors;
+  readonly #clients = new Map<string, SimulatedClient>();
+
+  constructor(context: ClusterContext, getActors: GetActors) {
+    this.#context = context;
+    this.#getActors = getActors;
+  }
+
+  /** The clients that are running, by name. */
+  get clients(): ReadonlyMap<string, SimulatedClient> {
+    return this.#clients;
+  }
+
+  /** Starts a client with the URLs of some nodes. */
+  start(name: string, nodes: readonly string[], options: ClientOptions): SimulatedClient {
+    const { timeoutMs, clockRates = INACCURATE_CLOCKS } = options;
+    const { directories } = this.#context;
+    const process = startClientProcess(this.#context, name, clockRates);
+    const actors = this.#getActors({ name, process });
+    const client = new Client({ directories, nodes, cluster: CLUSTER, timeoutMs, actors }, process.environment);
+    const started = { name, process, client, nodes };
+    this.#clients.set(name, started);
+    return started;
+  }
+
+  pause(name: string, forMs: number): void {
+    this.#clients.get(name)?.process.pause(forMs);
+  }
+
+  /** Kills a client. Its pending calls are never answered. */
+  kill(name: string): void {
+    this.#clients.get(name)?.process.kill(true);
+    this.#clients.delete(name);
+  }
+}
+
+/** Starts a process outside of the cluster, with the secret of the clients if there are secrets. */
+export const startClientProcess = (
+  { scheduler, network, prng, hasSecrets }: ClusterContext,
+  name: string,
+  clockRates = INACCURATE_CLOCKS,
+): Process =>
+  new Process(scheduler, network, prng.fork(), {
+    name,
+    clockRates,
+    security: hasSecrets ? CLIENT_SECURITY : undefined,
+  });
+
+/** Creates an actor system in a process outside of the cluster. Reports failures of its actors. */
+export const createActorSystem = ({ name, environment }: Process, report: ReportViolation): ActorSystem =>
+  new ActorSystem({
+    environment,
+    cluster: CLUSTER,
+    name,
+    onEvent: (event) => {
+      if (event.type === "handler-failed") report("no-unexpected-error", `the ${name} failed: ${event.error}`);
+    },
+  });

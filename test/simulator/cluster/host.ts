@@ -1,0 +1,187 @@
+/** A host (computer) of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
+
+import type { ClusterNode } from "../../../src/join/index.ts";
+import type { StateMachine } from "../../../src/machine/index.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import type { Raft } from "../../../src/raft/index.ts";
+import type { DurableLog } from "../checkers/durable-log.ts";
+import type { Prng } from "../engine/prng.ts";
+import type { Process } from "../engine/process.ts";
+import type { SimulatedClient } from "./external-clients.ts";
+
+/**
+ * The condition of the data on a disk:
+ *
+ * - `latent-corruption`: a bit has flipped while the node was running. The node is allowed to continue until it reads
+ *   the file.
+ * - `corrupt`: the node must not start.
+ * - `lost`: the disk was replaced by an empty one, and the node has to be admitted again.
+ * - `removed`: the node was removed from the cluster, and knows it.
+ */
+type DataState = "intact" | "latent-corruption" | "corrupt" | "lost" | "removed";
+
+export interface Host {
+  /** The name of its node. */
+  readonly id: string;
+  readonly isFoundingMember: boolean;
+  /** True if the node joins a running cluster. It is then started with the addresses of other nodes. */
+  isJoining: boolean;
+  port: number;
+  disk: MemoryDisk;
+  durableLog: DurableLog;
+  /** Null while the node is down. So are `node`, `machine` and `raft`. */
+  process: Process | null;
+  /** Null until `join` has returned. */
+  node: ClusterNode | null;
+  machine: StateMachine | null;
+  raft: Raft | null;
+  /** The client of the node, from its start until it shuts down or exits. */
+  client: SimulatedClient | null;
+  /** The number of times that the node was started. */
+  starts: number;
+  runsOldVersion: boolean;
+  isShuttingDown: boolean;
+  /** True while a long outage keeps the node from starting. */
+  isSwitchedOff: boolean;
+  dataState: DataState;
+  corruptByte: CorruptByte | null;
+  /** A flipped bit in a snapshot that is being received. It matters once the snapshot is complete. */
+  corruptPartByte: CorruptByte | null;
+  hasLostDisk: boolean;
+  /** True if the host has lost a disk that another node had registered. */
+  hasLostRegisteredDisk: boolean;
+  /** The active faults that slow down flushes. */
+  readonly slowdowns: Set<{ readonly minSyncMs: number; readonly maxSyncMs: number }>;
+  /** The active faults that fill the disk. */
+  readonly fillers: Set<object>;
+  /** The longest time that the state machine needs for a command. */
+  maxApplyMs: number;
+  /** The snapshots that the node has reported as received, and its state machine has not restored yet. */
+  readonly pendingRestores: { readonly index: number; readonly isRepair: boolean }[];
+  /** The digests of the states that the node restored while it started, before `raft` was set. */
+  readonly initialStates: number[];
+  /** True while the fault `double-apply` is due. Commands are applied twice until this has changed the state. */
+  appliesTwice: boolean;
+  onNextStart: (() => void) | null;
+}
+
+export const createHost = (id: string, port: number, durableLog: DurableLog, isFoundingMember: boolean): Host => ({
+  id,
+  isFoundingMember,
+  isJoining: !isFoundingMember,
+  port,
+  disk: new MemoryDisk(),
+  durableLog,
+  process: null,
+  node: null,
+  machine: null,
+  raft: null,
+  client: null,
+  starts: 0,
+  runsOldVersion: false,
+  isShuttingDown: false,
+  isSwitchedOff: false,
+  dataState: "intact",
+  corruptByte: null,
+  corruptPartByte: null,
+  hasLostDisk: false,
+  hasLostRegisteredDisk: false,
+  slowdowns: new Set(),
+  fillers: new Set(),
+  maxApplyMs: 0,
+  pendingRestores: [],
+  initialStates: [],
+  appliesTwice: false,
+  onNextStart: null,
+});
+
+/** The longest flush of a disk without faults. */
+const MAX_SYNC_MS = 10;
+
+/** Returns the shortest and the longest time that a flush can take. With several faults, the slowest one applies. */
+export function getSyncMs({ slowdowns }: Host): readonly [min: number, max: number] {
+  let [min, max] = [0, MAX_SYNC_MS];
+  for (const { minSyncMs, maxSyncMs } of slowdowns) [min, max] = [Math.max(min, minSyncMs), Math.max(max, maxSyncMs)];
+  return [min, max];
+}
+
+interface StoredIdentity {
+  readonly incarnation: string;
+  readonly clusterId: string | null;
+  readonly admitted: boolean;
+  /** The ids and incarnations of the nodes that this node has registered. */
+  readonly members: readonly (readonly [id: string, incarnation: string])[];
+}
+
+/** Returns the durable identity file of a node, or null if there is none that can be read. */
+export function readIdentity(disk: MemoryDisk, id: string): StoredIdentity | null {
+  const bytes = disk.durableBytesOf(`/${id}/identity.json`);
+  try {
+    return bytes === null ? null : JSON.parse(new TextDecoder().decode(bytes));
+  } catch {
+    return null;
+  }
+}
+
+/** Returns all log segments except the last. In the last segment, a corrupt frame can look like a torn write. */
+export const getClosedSegments = (disk: MemoryDisk): string[] =>
+  disk
+    .paths()
+    .filter((path) => path.includes("/wal-"))
+    .slice(0, -1);
+
+/** Returns the snapshot that a restart reads, if there is one. */
+export const getNewestSnapshot = (disk: MemoryDisk): string[] =>
+  disk
+    .paths()
+    .filter((path) => path.endsWith(".snap"))
+    .slice(-1);
+
+/** A byte in which a bit has flipped. */
+export interface CorruptByte {
+  readonly path: string;
+  readonly offset: number;
+  readonly value: number | undefined;
+}
+
+/** Returns null if there are no files, or the selected one is empty. */
+export function flipRandomBit(disk: MemoryDisk, files: readonly string[], prng: Prng): CorruptByte | null {
+  if (files.length === 0) return null;
+  const path = prng.pick(files);
+  const bits = disk.bytesOf(path).byteLength * 8;
+  if (bits === 0) return null;
+  const bit = prng.below(bits);
+  disk.flipBit(path, bit);
+  const offset = Math.floor(bit / 8);
+  return { path, offset, value: disk.bytesOf(path)[offset] };
+}
+
+/** Marks the data as corrupt if a bit flipped in a snapshot during its transfer, and the transfer is now complete. */
+export function checkReceivedSnapshot(host: Host): void {
+  const { corruptPartByte, disk } = host;
+  if (corruptPartByte === null || host.dataState !== "intact") return;
+  const path = corruptPartByte.path.replace(/-[^-/]*\.part$/, ".snap");
+  if (!getNewestSnapshot(disk).includes(path)) return;
+  if (disk.bytesOf(path)[corruptPartByte.offset] !== corruptPartByte.value) return;
+  host.corruptByte = { ...corruptPartByte, path };
+  host.corruptPartByte = null;
+  host.dataState = "latent-corruption";
+}
+
+/** Returns true if a restart would read the corrupt byte. The file might have been replaced after the bit flipped. */
+export function wouldReadCorruptByte({ corruptByte, disk }: Host): boolean {
+  if (corruptByte === null) return false;
+  const { path, offset, value } = corruptByte;
+  const files = path.endsWith(".snap") ? getNewestSnapshot(disk) : disk.paths();
+  return files.includes(path) && disk.bytesOf(path)[offset] === value;
+}
+
+export function measureFiles(disk: MemoryDisk): { readonly logBytes: number; readonly snapshotBytes: number[] } {
+  const sizesOf = (paths: readonly string[]): number[] => paths.map((path) => disk.bytesOf(path).byteLength);
+  const segments = disk.paths().filter((path) => path.includes("/wal-"));
+  const snapshots = disk.paths().filter((path) => path.includes(".snap") || path.endsWith(".part"));
+  // Leaves out the oldest segment. A large frame can make it as large as all other segments together, and it stays
+  // while one of its entries is needed.
+  const logBytes = sizesOf(segments.slice(1)).reduce((sum, bytes) => sum + bytes, 0);
+  return { logBytes, snapshotBytes: sizesOf(snapshots) };
+}

@@ -1,0 +1,242 @@
+/** Starts the process of a simulated node through `join`, and reports what it does to the checkers. */
+
+import { joinWithHooks } from "../../../src/join/join.ts";
+import type { JoinOptions } from "../../../src/join/options.ts";
+import type { StateMachine } from "../../../src/machine/index.ts";
+import type { Raft } from "../../../src/raft/index.ts";
+import type { NodeEvent } from "../../../src/server/index.ts";
+import { Recorder } from "../../../src/server/monitoring/recorder.ts";
+import type { EventChecker } from "../checkers/event-checker.ts";
+import type { HistoryChecker } from "../checkers/history-checker.ts";
+import { observeReplica } from "../checkers/observed-machine.ts";
+import { EDITED_MACHINE, type OutcomeChecker } from "../checkers/outcome-checker.ts";
+import type { RaftChecker } from "../checkers/raft-checker.ts";
+import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
+import { getVirtualClock, Process } from "../engine/process.ts";
+import type { GetActors, SimulatedClient } from "./external-clients.ts";
+import { getSyncMs, type Host } from "./host.ts";
+import { createNodeSecurity } from "./secrets.ts";
+import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
+
+/**
+ * A moment at which a fault is most likely to reveal a bug:
+ *
+ * - `election-started`, `leader-elected`: no other node knows of the event yet.
+ * - `snapshot-written`: a snapshot file has changed or a log segment was deleted, and this is not durable yet.
+ */
+export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-written";
+
+export interface NodeStarterOptions {
+  readonly raftChecker: RaftChecker;
+  readonly eventChecker: EventChecker;
+  readonly outcomeChecker: OutcomeChecker;
+  readonly historyChecker: HistoryChecker;
+  readonly readinessChecker: ReadinessChecker;
+  readonly getActors: GetActors;
+  getQuota(id: string): number | undefined;
+  /** Returns the URLs through which a new node joins. */
+  getJoinUrls(id: string): readonly string[];
+  onEvent(id: string, event: NodeEvent): void;
+  onLeader(id: string): void;
+  onDiverged(): void;
+  onMoment(moment: CriticalMoment, id: string): void;
+  /** Called with the client that `join` has returned. */
+  onClientStart(client: SimulatedClient): void;
+  onStartFailed(host: Host, error: unknown): void;
+  /** Called when a node has stopped by itself. */
+  onFailed(host: Host, error: unknown): void;
+  /**
+   * Receives the `Recorder` and the `Raft` state of every node process. Without it, nothing is recorded for the live
+   * page.
+   */
+  readonly onNodeStart?: ((recorder: Recorder, raft: Raft) => void) | undefined;
+}
+
+/** The probability that the state machine of a node is slow until its next restart. */
+const SLOW_MACHINE_CHANCE = 0.2;
+const MAX_SLOW_APPLY_MS = 4;
+
+export class NodeStarter {
+  readonly #context: ClusterContext;
+  readonly #options: NodeStarterOptions;
+  /** The nodes with which the cluster was founded, whatever the members and their addresses are now. */
+  readonly #peers: Readonly<Record<string, string>>;
+
+  constructor(context: ClusterContext, options: NodeStarterOptions) {
+    this.#context = context;
+    this.#options = options;
+    const ids = Array.from({ length: context.nodes }, (_, i) => `n${i + 1}`);
+    this.#peers = Object.fromEntries(ids.map((id) => [id, getUrl(id)]));
+  }
+
+  start(host: Host, machine: StateMachine, isOldVersion: boolean): void {
+    const { id } = host;
+    const { scheduler, network, prng, hasSecrets, clockRates } = this.#context;
+    const process = new Process(scheduler, network, prng.fork(), {
+      name: id,
+      security: hasSecrets ? createNodeSecurity() : undefined,
+      clockRates,
+      memoryDisk: host.disk,
+      disk: host.durableLog.observe(host.disk),
+      getSyncMs: () => getSyncMs(host),
+    });
+    host.process = process;
+    host.machine = machine;
+    host.runsOldVersion = isOldVersion;
+    host.isShuttingDown = false;
+    host.starts++;
+    host.maxApplyMs = prng.chance(SLOW_MACHINE_CHANCE) ? prng.between(0, MAX_SLOW_APPLY_MS) : 0;
+    host.disk.onOperation = (operation, path) => {
+      const isSegmentDeleted = operation === "remove" && path.includes("/wal-");
+      if (path.includes("/snapshot-") || isSegmentDeleted) this.#options.onMoment("snapshot-written", id);
+    };
+    host.onNextStart?.();
+    host.onNextStart = null;
+    network.hostUp(id);
+    this.#join(host, process, machine);
+  }
+
+  #join(host: Host, process: Process, machine: StateMachine): void {
+    const { onNodeStart, getActors, onClientStart, onStartFailed, onFailed } = this.#options;
+    const { scheduler, limits } = this.#context;
+    const recorder = onNodeStart === undefined ? undefined : new Recorder(getVirtualClock(scheduler));
+    const name = `${host.id}.${host.starts}`;
+    const environment = this.#options.readinessChecker.observe(host.id, process.environment);
+    const options = { ...this.getJoinOptions(host, process), environment, actors: getActors({ name, process }) };
+    const onStart = (raft: Raft): void => {
+      if (process.isAlive) this.#recovered(host, raft);
+      if (recorder !== undefined) onNodeStart?.(recorder, raft);
+    };
+    const hooks = { limits, recorder, onStart, quotaBytes: this.#options.getQuota(host.id) };
+    const { outcomeChecker, historyChecker } = this.#options;
+    const acceptReplay = outcomeChecker.getAcceptedIndex(host.id);
+    if (acceptReplay !== undefined && this.#options.raftChecker.configuration?.members.length === 1)
+      historyChecker.chosen.add(host.id);
+    const observed = this.#observeMachine(host, process, outcomeChecker.observe(host.id, machine));
+    joinWithHooks({ ...options, acceptReplay }, { ...hooks, machine: historyChecker.observe(host.id, observed) }).then(
+      async (node) => {
+        if (!process.isAlive) return;
+        host.node = node;
+        const nodes = [getUrl(host.id, host.port), ...Object.values(this.#peers)];
+        host.client = { name, process, client: node.client, nodes };
+        onClientStart(host.client);
+        const error = await node.stopped;
+        if (error !== null && process.isAlive) onFailed(host, error);
+      },
+      (error) => {
+        if (process.isAlive) onStartFailed(host, error);
+      },
+    );
+  }
+
+  getJoinOptions(host: Host, process: Process): JoinOptions {
+    const { id, isJoining } = host;
+    const { directories, timing, maxClockDrift, hasSecrets, hasDefaults } = this.#context;
+    const peers = this.#peers;
+    const config = {
+      cluster: CLUSTER,
+      nodes: Object.entries(peers).map(([id, url]) => ({ id, url })),
+      directories: directories.map((url) => ({ url })),
+      ...timing,
+      maxClockDrift,
+    };
+    return {
+      id,
+      ...(hasDefaults ? { peers, cluster: CLUSTER } : { config }),
+      url: getUrl(id, host.port),
+      joinUrls: isJoining ? this.#options.getJoinUrls(id) : [],
+      dataDir: "/",
+      environment: process.environment,
+      // Without `secret: "none"`, the node would use the secrets of the real process that runs the simulator.
+      ...(hasSecrets ? {} : { secret: "none", insecure: true }),
+      onEvent: (event) => {
+        if (process.isAlive) this.#handleEvent(host, event);
+      },
+    };
+  }
+
+  #observeMachine(host: Host, process: Process, machine: StateMachine): StateMachine {
+    const { id } = host;
+    const { raftChecker } = this.#options;
+    const { replicas } = raftChecker;
+    return observeReplica(machine, {
+      needsState: (index) => replicas.needsState(id, index),
+      checkState: (digest) => replicas.checkState(id, digest),
+      applied: (index, command, result) => {
+        process.spendTime(this.#context.prng.skewed(0, host.maxApplyMs));
+        raftChecker.commandApplied(id, index, command, result);
+      },
+      exceeded: (detail) => this.#context.report("quota-respected", `the state of ${id} has ${detail}`),
+      shouldApplyTwice: () => host.appliesTwice,
+      diverged: () => {
+        host.appliesTwice = false;
+        replicas.diverged(id);
+      },
+      restored: (digest) => {
+        if (process.isAlive) this.#stateRestored(host, digest);
+      },
+    });
+  }
+
+  /** Called when the node has created its Raft state from the data on its disk. */
+  #recovered(host: Host, raft: Raft): void {
+    const { raftChecker } = this.#options;
+    const { id, corruptByte, durableLog, initialStates } = host;
+    if (host.raft !== null) {
+      // The node has restarted within its process, to join the cluster of another node.
+      raftChecker.serverStopped(id);
+      durableLog.processExited();
+    }
+    host.raft = raft;
+    if (host.dataState === "corrupt") {
+      this.#context.report("corruption-detected", `${id} has started although ${corruptByte?.path} is corrupt`);
+    }
+    raftChecker.serverStarted(id, raft, durableLog);
+    for (const digest of initialStates.splice(0)) {
+      raftChecker.replicas.restored(id, raft.snapshot.index, digest, false);
+    }
+  }
+
+  /**
+   * Called when the state machine has restored a snapshot. While `raft` is null, that is the node's own snapshot. Later
+   * it is a snapshot from another node.
+   */
+  #stateRestored({ id, raft, initialStates, pendingRestores }: Host, digest: number): void {
+    if (raft === null) {
+      initialStates.push(digest);
+      return;
+    }
+    const next = pendingRestores.shift();
+    if (next === undefined)
+      this.#context.report("applied-in-order", `${id} restores a snapshot that it did not report`);
+    else this.#options.raftChecker.replicas.restored(id, next.index, digest, next.isRepair);
+  }
+
+  #handleEvent(host: Host, event: NodeEvent): void {
+    const { id } = host;
+    const { report } = this.#context;
+    const { onEvent, raftChecker } = this.#options;
+    onEvent(id, event);
+    if (event.type === "snapshot-installed" || event.type === "state-replaced") {
+      host.pendingRestores.push({ index: event.index, isRepair: event.type === "state-replaced" });
+    }
+    this.#options.eventChecker.check(id, event);
+    this.#options.outcomeChecker.check(id, event);
+    if (["diverged", "outcomes-differ", "state-adopted"].includes(event.type)) this.#options.onDiverged();
+    if (event.type === "leader-elected") {
+      raftChecker.checkEvent(id, event);
+      this.#options.onLeader(id);
+    }
+    if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
+    // If the error has stopped the node, `onFailed` decides whether the error was expected. A node with changed code
+    // can fail in its replay, before `join` has returned.
+    const mayStopEarly = event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`);
+    if (event.type === "handler-failed" && !(host.node === null ? mayStopEarly : host.node.status().failure)) {
+      report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
+    }
+    if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);
+    if (event.type === "machine-failed") {
+      report("no-unexpected-error", `the state machine of ${id} failed at entry ${event.index}: ${event.error}`);
+    }
+  }
+}

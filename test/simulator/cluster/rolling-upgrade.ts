@@ -1,0 +1,120 @@
+/**
+ * A rolling upgrade: the founding members start with an old version of the program, and are restarted one by one. A
+ * rollback takes a node back to the old version for some time. The workload can prepare the rollback by pinning the
+ * state machine to the old version.
+ */
+
+import type { StateMachine } from "../../../src/machine/index.ts";
+import type { Host } from "./host.ts";
+import type { ClusterContext } from "./settings.ts";
+
+export interface RollingUpgradeOptions {
+  createMachine(): StateMachine;
+  /** Creates the state machine of an old version, with which the cluster starts; null for the newest version. */
+  readonly createOldMachine: (() => StateMachine) | null;
+}
+
+/** The part of a simulated cluster that an upgrade uses. A node that was stopped starts again by itself. */
+export interface UpgradedCluster {
+  shutDown(id: string): boolean;
+  kill(id: string): boolean;
+}
+
+/** All nodes are upgraded within this time. */
+const MAX_UPGRADE_MS = 2_500;
+/**
+ * The share of upgrades with a rollback. Such an upgrade ends early, and its rollback starts at a time in the range
+ * `ROLLBACK_MS`.
+ */
+const ROLLBACK_CHANCE = 0.5;
+const ROLLBACK_MS = { min: 1_000, max: 1_600 };
+const RETRY_MS = 50;
+
+export class RollingUpgrade {
+  readonly #context: ClusterContext;
+  readonly #hosts: ReadonlyMap<string, Host>;
+  readonly #cluster: UpgradedCluster;
+  readonly #options: RollingUpgradeOptions;
+  /** For each node that runs the old version, the time of its upgrade. */
+  readonly #upgradesMs = new Map<string, number>();
+  readonly #hasRollback: boolean;
+  #isComplete = false;
+  /** For each member, returns whether the most recent pin still promises that the old version can start there. */
+  readonly #prepared = new Map<string, () => boolean>();
+
+  constructor(
+    context: ClusterContext,
+    hosts: ReadonlyMap<string, Host>,
+    cluster: UpgradedCluster,
+    options: RollingUpgradeOptions,
+  ) {
+    this.#context = context;
+    this.#hosts = hosts;
+    this.#cluster = cluster;
+    this.#options = options;
+    this.#hasRollback = options.createOldMachine !== null && context.prng.chance(ROLLBACK_CHANCE);
+  }
+
+  /** Lets a founding member start with the old version, if there is one. */
+  schedule(host: Host): void {
+    const { prng, scheduler } = this.#context;
+    this.#useOldVersion(host, prng.between(0, this.#hasRollback ? ROLLBACK_MS.min / 2 : MAX_UPGRADE_MS));
+    if (!this.#hasRollback) return;
+    const [atMs, forMs] = [prng.between(ROLLBACK_MS.min, ROLLBACK_MS.max), prng.between(0, MAX_UPGRADE_MS)];
+    scheduler.schedule(atMs, "workload", null, () => void (this.#isComplete || this.rollBack(host.id, forMs)));
+  }
+
+  /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
+  rollBack(id: string, forMs: number, stop: keyof UpgradedCluster = "shutDown"): boolean {
+    const host = this.#hosts.get(id);
+    if (host === undefined || host.runsOldVersion || host.node === null) return false;
+    return this.#useOldVersion(host, forMs) && this.#cluster[stop](id);
+  }
+
+  /** See `WorkloadContext.rollBack`. The members are killed, so that none can complete a snapshot. */
+  rollBackMembers(members: readonly { readonly id: string }[], forMs: number, isPrepared: () => boolean): void {
+    const { scheduler } = this.#context;
+    for (const { id } of members) {
+      this.#prepared.set(id, isPrepared);
+      scheduler.schedule(0, "workload", null, () => void (this.#isComplete || this.rollBack(id, forMs, "kill")));
+    }
+  }
+
+  /** Called when a node has stopped with `MACHINE_MISSING`. The node uses the new version from its next start on. */
+  handleOutdated(id: string): void {
+    if (this.#prepared.get(id)?.()) this.#context.report("rollback-prepared", `the older program stops on ${id}`);
+    this.#upgradesMs.delete(id);
+  }
+
+  /** Restarts all nodes that run the old version. */
+  complete(): void {
+    this.#isComplete = true;
+    this.#upgradesMs.clear();
+    for (const { id, runsOldVersion } of this.#hosts.values()) if (runsOldVersion) this.#cluster.kill(id);
+  }
+
+  /** Returns true if a node that starts now uses the old version. */
+  isOld(id: string): boolean {
+    return this.#context.scheduler.nowMs < (this.#upgradesMs.get(id) ?? 0);
+  }
+
+  createMachine(id: string): StateMachine {
+    const { createMachine, createOldMachine } = this.#options;
+    return createOldMachine !== null && this.isOld(id) ? createOldMachine() : createMachine();
+  }
+
+  /** Makes the host start the old version for the next `forMs`. Returns false if there is no old version. */
+  #useOldVersion(host: Host, forMs: number): boolean {
+    const { scheduler } = this.#context;
+    if (this.#options.createOldMachine === null) return false;
+    this.#upgradesMs.set(host.id, scheduler.nowMs + forMs);
+    scheduler.schedule(forMs, "workload", null, () => this.#restart(host));
+    return true;
+  }
+
+  #restart(host: Host): void {
+    if (!host.runsOldVersion || host.process === null || host.isShuttingDown) return;
+    if (this.#cluster.shutDown(host.id)) return;
+    this.#context.scheduler.schedule(RETRY_MS, "workload", null, () => this.#restart(host));
+  }
+}

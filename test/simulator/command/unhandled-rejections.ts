@@ -1,0 +1,27 @@
+/** Detects unhandled promise rejections in a simulated run. They would end a real process. */
+
+import { setImmediate } from "node:timers/promises";
+import { messageOf } from "../../../src/platform/errors.ts";
+import { type SimulationOptions, type SimulationResult, simulate } from "../index.ts";
+
+/** Runs `simulate`, and reports an unhandled rejection as a violation. */
+export async function simulateWithRejections(options: SimulationOptions): Promise<SimulationResult> {
+  const reasons: unknown[] = [];
+  const listener = (reason: unknown): void => void reasons.push(reason);
+  process.on("unhandledRejection", listener);
+  try {
+    // Runtimes report unhandled rejections only between turns of the event loop. Without pauses, a run is a single
+    // turn.
+    const onProgress = async (): Promise<void> => void (await setImmediate());
+    const result = await simulate({ onProgress, ...options });
+    await setImmediate();
+    if (reasons.length === 0 || result.violation !== null) return result;
+    const [reason] = reasons;
+    const text = reason instanceof Error ? (reason.stack ?? reason.message) : messageOf(reason);
+    const { virtualMs: atMs, events: event } = result;
+    const detail = `unhandled promise rejection: ${text}`;
+    return { ...result, violation: { invariant: "no-unexpected-error", detail, atMs, event } };
+  } finally {
+    process.off("unhandledRejection", listener);
+  }
+}

@@ -1,0 +1,93 @@
+/** Counts the situations that a run went through: a run without elections or truncated logs proves little. */
+
+import type { DirectoryEvent } from "../../src/server/directory/index.ts";
+import type { NodeEvent } from "../../src/server/index.ts";
+
+/** The counters at the start of a run. */
+export const NO_COVERAGE = {
+  /** Operations that clients have started. */
+  operations: 0,
+  elections: 0,
+  /** Terms in which more than one server was a candidate. */
+  contestedElections: 0,
+  leadershipTransfers: 0,
+  /** Times that a node removed entries because they conflicted with the log of a newer leader. */
+  logTruncations: 0,
+  logCompactions: 0,
+  snapshotsTaken: 0,
+  /** Snapshots received from another node. */
+  snapshotsInstalled: 0,
+  /** Snapshot transfers that continued after an interruption. */
+  snapshotsResumed: 0,
+  snapshotsCorrupted: 0,
+  /** Writes that a crash left incomplete on a disk. */
+  tornWrites: 0,
+  fullDisks: 0,
+  membershipChanges: 0,
+  /** Learners that became voters. */
+  promotions: 0,
+  nodesRemoved: 0,
+  /** Nodes that came back without their disk and joined again. */
+  rejoins: 0,
+  sessionsExpired: 0,
+  /** Locks, leases and jobs that clients were given. */
+  grants: 0,
+  /** Grants that ended before their clients released them. */
+  grantsLost: 0,
+  timersFired: 0,
+  /** Commands that were rejected because the memory quota had no room for them. */
+  quotaRejections: 0,
+  /** Calls of virtual actors that have succeeded. */
+  actorCalls: 0,
+  /** Times that a slot, which is a group of virtual actors, moved to another process. */
+  actorMoves: 0,
+  /** Comparisons of the replicas' states. */
+  comparisons: 0,
+  /** Replicas whose state was found to differ from that of a majority. */
+  divergences: 0,
+  repairs: 0,
+  /** Times that a node applied an operator's decision to adopt the state of one node. */
+  adoptions: 0,
+  /** Times that faults were postponed, because an election or a call was late. */
+  livenessWaits: 0,
+  /** Runs that ended early, because the faults had left no majority that could continue. */
+  unrecoverable: 0,
+};
+
+/** How often a run went through each situation that is worth testing. */
+export type Coverage = Readonly<typeof NO_COVERAGE>;
+
+/** Increments a counter. */
+export type Count = (counter: keyof Coverage) => void;
+
+/** The events of nodes that are counted. */
+const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof Coverage>> = {
+  "leadership-transfer-started": "leadershipTransfers",
+  "states-agree": "comparisons",
+  diverged: "divergences",
+  "state-adopted": "adoptions",
+  repaired: "repairs",
+  "snapshot-taken": "snapshotsTaken",
+  "snapshot-installed": "snapshotsInstalled",
+  "snapshot-damaged": "snapshotsCorrupted",
+  compacted: "logCompactions",
+  removed: "nodesRemoved",
+  unrecognized: "rejoins",
+  "disk-full": "fullDisks",
+};
+
+/** Counts an event that a node or the directory service has reported. */
+export function countEvent(
+  coverage: typeof NO_COVERAGE,
+  event: NodeEvent | DirectoryEvent,
+  isFromLeader: boolean,
+): void {
+  if (event.type === "recovered" && event.tornBytes > 0) coverage.tornWrites++;
+  if (event.type === "sessions-expired") coverage.sessionsExpired += event.count;
+  if (event.type === "fetching-snapshot" && event.resumedAt > 0) coverage.snapshotsResumed++;
+  if (event.type === "configuration-changed" && event.isCommitted && isFromLeader) {
+    coverage.promotions += event.configuration.members.filter(({ role }) => role === "incoming").length;
+  }
+  const counter = COUNTED_EVENTS[event.type];
+  if (counter !== undefined) coverage[counter]++;
+}

@@ -1,0 +1,12 @@
+/** The errors that are acceptable for a call while faults occur. */
+
+import { hasCode } from "../../src/platform/errors.ts";
+import { isRetryable } from "../../src/platform/retry.ts";
+
+/**
+ * Returns true if the error means that the cluster was not available. The excluded codes are internal: the client has
+ * to handle them itself, and must not pass them on to its caller.
+ */
+export const isUnavailable = (error: unknown): boolean =>
+  isRetryable(error) &&
+  !hasCode(error, "NOT_LEADER", "SESSION_EXPIRED", "UNKNOWN_ACTOR", "UNREACHABLE", "ACTOR_FAILED");

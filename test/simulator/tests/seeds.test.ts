@@ -1,0 +1,51 @@
+/**
+ * Simulates clusters with all profiles. To run one seed, or many:
+ *
+ *     SEED=42 node test/simulator/tests/seeds.test.ts
+ *     SEEDS=1000 node test/simulator/tests/seeds.test.ts
+ */
+
+// @full-tier @node-only @long
+
+import * as assert from "uvu/assert";
+import { IS_QUICK_RUN, suite } from "../../support/suite.ts";
+import { formatCommand } from "../command/report.ts";
+import { simulateWithRejections } from "../command/unhandled-rejections.ts";
+import { PROFILES, type Profile, type SimulationResult } from "../index.ts";
+
+const onlySeed = process.env["SEED"];
+const SEEDS = Number(process.env["SEEDS"] ?? (IS_QUICK_RUN ? 2 : 30));
+
+const test = suite("simulation: seeds");
+
+/** Fails with the command that repeats the run if an invariant is violated. */
+async function run(seed: number, profile: Profile): Promise<SimulationResult> {
+  const result = await simulateWithRejections({ seed, profile });
+  const { violation } = result;
+  const command = formatCommand({ seed, profile }, "node scripts/simulate.ts");
+  assert.is(violation, null, `${violation?.invariant}: ${violation?.detail}\n${command}`);
+  return result;
+}
+
+if (onlySeed !== undefined) {
+  for (const profile of PROFILES) {
+    test(`seed ${onlySeed}, ${profile}`, async () => void (await run(Number(onlySeed), profile)));
+  }
+} else {
+  const sums = { elections: 0, logTruncations: 0, tornWrites: 0 };
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const profile = PROFILES[seed % PROFILES.length] ?? "adversarial";
+    test(`seed ${seed}, ${profile}`, async () => {
+      const { coverage } = await run(seed, profile);
+      sums.elections += coverage.elections;
+      sums.logTruncations += coverage.logTruncations;
+      sums.tornWrites += coverage.tornWrites;
+    });
+  }
+
+  test.slow("the seeds cover elections, truncated logs and torn writes", () => {
+    assert.ok(sums.elections > SEEDS && sums.logTruncations > 0 && sums.tornWrites > 0, JSON.stringify(sums));
+  });
+}
+
+test.run();

@@ -1,0 +1,192 @@
+/**
+ * An attacker: a process that sends raw messages, without the checks of the real client. Reports a violation if a node
+ * accepts a message that the attacker's role does not allow, or sends confidential data to the attacker.
+ */
+
+import type { AnswerMessage } from "../../../../src/features/actors/messages.ts";
+import { ByteWriter } from "../../../../src/platform/codec/bytes.ts";
+import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
+import { ConclaveError, type ErrorCode } from "../../../../src/platform/errors.ts";
+import type { Network } from "../../../../src/platform/runtime/environment.ts";
+import type { Principal } from "../../../../src/platform/security/rights.ts";
+import { ActorSystem, type Protocol } from "../../../../src/transport/mailbox/index.ts";
+import { encodeBatch, withPrincipal } from "../../../../src/transport/protocol/entry.ts";
+import {
+  NODE_ACTOR,
+  type NodeAnswer,
+  type NodeMessage,
+  nodeProtocol,
+} from "../../../../src/transport/protocol/node.ts";
+import {
+  subscriberProtocol,
+  TOPICS_ACTOR,
+  type TopicRequest,
+  topicsProtocol,
+} from "../../../../src/transport/protocol/topics.ts";
+import { CLUSTER, getUrl } from "../../cluster/settings.ts";
+import type { ReportViolation } from "../../invariants.ts";
+import type { Worker } from "../../workload.ts";
+import { textOf } from "../features/feature.ts";
+import {
+  createActorCall,
+  createCommand,
+  createNodeMessage,
+  createTopicRequest,
+  type Knowledge,
+  mutateBytes,
+  NODE_TYPES,
+  TOPIC_TYPES,
+} from "./attacks.ts";
+import { SECRET } from "./names.ts";
+import type { Role } from "./roles.ts";
+
+export interface SendOptions {
+  /** The node that gets the message; the leader by default. */
+  readonly url?: string | undefined;
+  readonly timeoutMs?: number;
+  readonly isDamaged?: boolean;
+  /** Whether the message is sent without asking for an answer. */
+  readonly isTell?: boolean;
+}
+
+const TIMEOUT_MS = 1_000;
+const QUOTED_BYTES = 100;
+const MAX_MESSAGES = 32;
+const READS = ["queries", "queries", "poll"] as const;
+const SUBSCRIPTIONS = ["subscribe", "subscribe-broadcasts"] as const;
+/** The errors of a message that might not have reached a node, or whose answer is lost. */
+const UNDELIVERED: readonly ErrorCode[] = ["TIMEOUT", "UNREACHABLE", "CLOSED", "TOO_LARGE", "BUSY"];
+
+/** The methods return the answer to their message, or the code of its error. */
+export class Adversary {
+  readonly role: Role;
+  /** Whether a method of an actor has returned a result to the adversary. */
+  hasResult = false;
+  /** The id of the adversary's session. Undefined if it has to open a new session. */
+  session: number | undefined;
+  #lastCommand = 0;
+  readonly #worker: Worker;
+  readonly #report: ReportViolation;
+  readonly #system: ActorSystem;
+
+  constructor(worker: Worker, role: Role, report: ReportViolation) {
+    const { environment } = worker.process;
+    const network = role.canReadAll ? environment.network : findingSecrets(environment.network, report);
+    this.role = role;
+    this.#worker = worker;
+    this.#report = report;
+    this.#system = new ActorSystem({
+      environment: { ...environment, security: role.createSecurity(), network },
+      cluster: CLUSTER,
+      name: "adversary",
+    });
+    this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
+      for (const delivery of batch) {
+        if (role.canReadAll || delivery.type !== "message" || delivery.message.type !== "answer") continue;
+        this.hasResult ||= (decodeValue(delivery.message.value) as Partial<AnswerMessage>).answer?.type === "done";
+      }
+    });
+  }
+
+  /** Sends random messages of all kinds at once. */
+  async attack(knowledge: Knowledge): Promise<void> {
+    const { prng, nodes } = this.#worker;
+    const attacks: readonly ((options: SendOptions) => Promise<unknown>)[] = [
+      (options) => this.submit(createCommand(prng), options),
+      (options) => this.ask(createNodeMessage(prng, prng.pick(NODE_TYPES)), options),
+      (options) => this.ask(createNodeMessage(prng, prng.pick(READS)), options),
+      (options) => this.request(createTopicRequest(prng, prng.pick(TOPIC_TYPES), knowledge), options),
+      (options) => this.request(createTopicRequest(prng, prng.pick(SUBSCRIPTIONS), knowledge), options),
+      (options) => this.request(createActorCall(prng, knowledge), options),
+    ];
+    const url = prng.chance(0.2) ? getUrl(prng.pick(nodes)) : undefined;
+    const send = () => prng.pick(attacks)({ url, isDamaged: prng.chance(0.15), isTell: prng.chance(0.1) });
+    await Promise.all(Array.from({ length: 1 + prng.below(MAX_MESSAGES) }, send));
+  }
+
+  ask(message: NodeMessage, options: SendOptions = {}): Promise<NodeAnswer | ErrorCode> {
+    return this.#send(NODE_ACTOR, nodeProtocol, this.role.allowsMessage, message, options);
+  }
+
+  request(request: TopicRequest, options: SendOptions = {}): Promise<number | ErrorCode> {
+    return this.#send(TOPICS_ACTOR, topicsProtocol, this.role.allowsRequest, request, options);
+  }
+
+  async openSession(): Promise<number | undefined> {
+    const answer = await this.ask({ type: "open-session", secret: "" });
+    return typeof answer === "object" && answer.type === "session" ? answer.session : undefined;
+  }
+
+  /**
+   * Sends commands. If the adversary gets no session, it guesses the session of another client.
+   *
+   * @param principal a forged identity. The adversary appends it to the batch, which only the leader is allowed to do.
+   */
+  async submit(commands: readonly Uint8Array[], options: SendOptions = {}, principal?: Principal): Promise<void> {
+    this.session ??= await this.openSession();
+    const session = this.session ?? this.#worker.prng.below(100);
+    const first = this.#lastCommand + 1;
+    this.#lastCommand += commands.length;
+    const batch = withPrincipal(encodeBatch({ type: "commands", session, floor: first, first, commands }), principal);
+    if ((await this.ask({ type: "commands", batch }, options)) === "SESSION_EXPIRED") this.session = undefined;
+  }
+
+  close(): Promise<void> {
+    return this.#system.close();
+  }
+
+  async #send<M, A>(
+    actor: string,
+    protocol: Protocol<M, A>,
+    allows: (message: M) => boolean,
+    message: M,
+    { url = this.#worker.client.leader?.url, timeoutMs = TIMEOUT_MS, isDamaged, isTell }: SendOptions,
+  ): Promise<A | ErrorCode> {
+    if (url === undefined) return "UNREACHABLE";
+    const writer = new ByteWriter();
+    protocol.message.write(writer, message);
+    const bytes = isDamaged ? mutateBytes(this.#worker.prng, writer.finish()) : writer.finish();
+    const raw = { ...protocol, message: { ...protocol.message, write: (frame: ByteWriter) => void frame.raw(bytes) } };
+    const ref = this.#system.ref(`${url}/${actor}`, raw);
+    const isAllowed = (): boolean => allows(protocol.message.decode(bytes));
+    try {
+      if (isTell) return ref.tell(message) ? "TIMEOUT" : "UNREACHABLE";
+      const answer = await ref.ask(message, { timeoutMs });
+      this.#checkReply("an answer", bytes, isAllowed);
+      return answer;
+    } catch (error) {
+      if (!(error instanceof ConclaveError)) throw error;
+      if (!UNDELIVERED.includes(error.code)) this.#checkReply(error.code, bytes, isAllowed);
+      return error.code;
+    }
+  }
+
+  /** @param isAllowed throws if the message is not valid */
+  #checkReply(reply: ErrorCode | "an answer", sent: Uint8Array, isAllowed: () => boolean): void {
+    const isExpected = (): boolean => {
+      try {
+        return reply === "BAD_MESSAGE" || reply === "FORBIDDEN" || isAllowed();
+      } catch {
+        return false;
+      }
+    };
+    if (this.role.canConnect && isExpected()) return;
+    const quoted = JSON.stringify(textOf(sent.subarray(0, QUOTED_BYTES)));
+    this.#report("access-limited", `${this.role.name} gets ${reply} for the message ${quoted}`);
+  }
+}
+
+const findingSecrets = (network: Network, report: ReportViolation): Network => ({
+  ...network,
+  connect: (url, options, handlers) =>
+    network.connect(url, options, {
+      ...handlers,
+      onMessage: (message) => {
+        const text = textOf(message);
+        const end = text.indexOf(SECRET) + SECRET.length;
+        const quoted = text.slice(Math.max(0, end - QUOTED_BYTES), end);
+        if (text.includes(SECRET)) report("secrets-kept", `the adversary receives ${JSON.stringify(quoted)}`);
+        handlers.onMessage(message);
+      },
+    }),
+});

@@ -1,0 +1,395 @@
+/**
+ * Creates the messages of the adversary. They are generated from the declarations of all messages, commands and
+ * queries, so new ones are attacked too. Each message starts as a valid message for a random name. Then some of its
+ * parts are replaced, or get extreme values.
+ */
+
+import { callSchema } from "../../../../src/features/actors/host/remote-calls.ts";
+import { slotOf } from "../../../../src/features/actors/machine/state.ts";
+import type { CallMessage } from "../../../../src/features/actors/messages.ts";
+import { requestSchema } from "../../../../src/features/actors/stream-messages.ts";
+import {
+  type Command,
+  encodeCommand,
+  encodeQuery,
+  type KeyValueQuery,
+  MAX_KEY_TTL_MS,
+  MAX_LIST_LIMIT,
+  MAX_TRANSACTION_LENGTH,
+} from "../../../../src/features/key-value/payloads.ts";
+import { RATE_LIMITS } from "../../../../src/features/key-value/spaces.ts";
+import { FIELDS } from "../../../../src/features/rate-limit/machine.ts";
+import { type DeclaredSchema, fields } from "../../../../src/features/shared/arguments.ts";
+import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
+import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
+import { decodeValue, encodeValue } from "../../../../src/platform/codec/value-codec.ts";
+import { MAX_TOPIC_LENGTH } from "../../../../src/platform/limits.ts";
+import { encodeBatch, encodeList } from "../../../../src/transport/protocol/entry.ts";
+import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../src/transport/protocol/leases.ts";
+import { encodeCall } from "../../../../src/transport/protocol/machine-calls.ts";
+import { FIRST_RAFT_KIND, NODE_RIGHTS, type NodeMessage } from "../../../../src/transport/protocol/node.ts";
+import { readTarget, type Target, writeTarget } from "../../../../src/transport/protocol/target.ts";
+import { MAX_MEMBER_BYTES, TOPIC_RIGHTS, type TopicRequest } from "../../../../src/transport/protocol/topics.ts";
+import type { Prng } from "../../engine/prng.ts";
+import { COUNTS, extremesOf } from "./extremes.ts";
+import { ADVERSARY, INTRUDER, idOf, MACHINES, PUBLIC, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
+
+/** Facts that help the adversary to aim its messages. It is given more than its token would allow it to read. */
+export interface Knowledge {
+  readonly term: number;
+  readonly sinceMs: number;
+  readonly victimCall: Pick<CallMessage, "lane" | "number">;
+  /** Returns the process that runs an actor, and the fencing token of the actor's slot. */
+  find(name: string): { readonly owner: string | null; readonly token: number } | undefined;
+}
+
+const VALUE = "forged";
+const BYTES = encodeValue(VALUE);
+const TTL_MS = 500;
+const MUTATION_CHANCE = 0.15;
+const EXTREME_CHANCE = 0.5;
+const PAGE_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
+/** The longest valid id of a lease, or of a member of a topic. */
+const LONGEST_ID = "a".repeat(64);
+
+/**
+ * An object with the fields of all members of a union. When a member gets a new field, the compiler demands it here.
+ */
+type AllFields<Union> = Record<Union extends unknown ? keyof Union : never, unknown>;
+
+/** Returns either the usual value or one of the extremes. For fields that have no schema. */
+const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
+  prng.chance(EXTREME_CHANCE) ? prng.pick(extremes) : usual;
+
+const OWN_NAMES = [ADVERSARY, `${ADVERSARY}/`, `${ADVERSARY}/a`, `${ADVERSARY}/`.padEnd(MAX_TOPIC_LENGTH, "a")];
+const OTHER_NAMES = [
+  ...VICTIMS.flatMap((name) => [name, name, `${name}/`, `${name}\0`, `${name}:election`]),
+  ...[
+    ...Object.values(PUBLIC),
+    ...Object.values(PUBLIC),
+    "",
+    "other/",
+    "user",
+    "user/",
+    `${ADVERSARY}\0`,
+    `${ADVERSARY}:lock0`,
+    `${ADVERSARY}/../10`,
+  ],
+];
+
+const pickName = (prng: Prng): string => prng.pick(prng.chance(0.4) ? OWN_NAMES : OTHER_NAMES);
+const keysOf = <Key extends string>(record: Readonly<Record<Key, unknown>>) => Object.keys(record) as Key[];
+
+export const NODE_TYPES = keysOf(NODE_RIGHTS);
+export const TOPIC_TYPES = keysOf(TOPIC_RIGHTS);
+/** These lists are made from records, so that the compiler demands each new operation. */
+const STORE_QUERIES = keysOf<KeyValueQuery["op"]>({ get: 0, list: 0, changes: 0 });
+const STORE_COMMANDS = keysOf<Command["op"]>({
+  ...{ put: 0, delete: 0, cas: 0, increment: 0, append: 0 },
+  ...{ transaction: 0, update: 0, deletePrefix: 0, deleteFirst: 0 },
+});
+
+const callsOf = (kind: "commands" | "queries") =>
+  MACHINES.flatMap((one) =>
+    "create" in one ? [] : Object.keys(one[kind] ?? {}).map((name): [AnyMachine, string] => [one, name]),
+  );
+const CALLS = { command: callsOf("commands"), query: callsOf("queries") };
+
+const PAGE = { after: "", limit: 100 };
+const ATTEMPT = { lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
+
+/** The usual arguments of all commands and queries of each machine, apart from the key. */
+const ARGS: Readonly<Record<string, object>> = {
+  actors: {
+    ...{ host: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
+    ...{ id: "a", ids: ["a"], isDiscarded: true, maxActors: 1 },
+    ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0 },
+    ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [] },
+    ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
+  },
+  barriers: { owner: "a", parties: 2, departures: 0 },
+  locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
+  queues: {
+    ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, isPaused: true },
+    ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
+    ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, receipt: "a" }] },
+    ...{ round: 0, receipts: ["a"], serial: 1, lastSerial: null, group: "a", limits: { concurrency: 1 } },
+    ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
+    ...{
+      taker: "a",
+      client: "a",
+      acks: [{ id: "a", taker: "a 0", token: 1 }],
+      first: 0,
+      count: 2,
+      token: 1,
+      wait: false,
+      visibilityTimeoutMs: TTL_MS,
+      maxAttempts: 1,
+      stack: VALUE,
+      lastMs: 1,
+      nextMs: 2,
+    },
+    ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
+  },
+  schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
+  vault: { value: VALUE },
+};
+
+/**
+ * Returns the fields of `ARGS` that the schema of a command or query accepts.
+ *
+ * @throws RangeError if the schema needs a field that `ARGS` lacks
+ */
+function argsOf({ name: machine, key = "", args: schemas }: AnyMachine, name: string): object | undefined {
+  const findIssue = (value: unknown) => {
+    const result = schemas?.[name]?.["~standard"].validate(value) as { readonly issues?: readonly Issue[] } | undefined;
+    return result?.issues?.[0];
+  };
+  const args: Record<string, unknown> = { ...ARGS[machine], [key]: ADVERSARY };
+  for (let issue = findIssue(args); issue !== undefined; issue = findIssue(args)) {
+    const field = issue.path?.[0]?.key;
+    if (field === undefined && findIssue(undefined) === undefined) return undefined;
+    if (field === undefined || issue.message !== "is unknown") {
+      throw new RangeError(`the adversary has no arguments for ${machine}.${name}: ${field} ${issue.message}`);
+    }
+    delete args[field];
+  }
+  return args;
+}
+
+interface Issue {
+  readonly message: string;
+  readonly path?: readonly { readonly key: string }[];
+}
+
+/**
+ * Returns extreme arguments for a command or query.
+ *
+ * @throws RangeError if there is no value for a part of the schema
+ */
+export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string): object | undefined {
+  const usual = argsOf(machine, name);
+  const schema = machine.args?.[name] as DeclaredSchema | undefined;
+  if (schema === undefined || usual === undefined) return usual;
+  return extremesOf(schema.source, `${machine.name}.${name}`)(prng, usual) as object;
+}
+
+/** Encodes a call with a given target. The keys in the target need not match the keys in the arguments. */
+const withTarget = (target: Target, args: unknown): Uint8Array =>
+  writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
+
+/** Returns each query of each machine, and the request for its changes, for a name that the token allows. */
+export const createAllQueries = (): Uint8Array[] => [
+  ...CALLS.query.map(([machine, name]) => encodeCall(machine, { type: "query", name, args: argsOf(machine, name) })),
+  ...MACHINES.map((one) => encodeCall(one, { type: "changes", topic: ADVERSARY, fromRevision: 0, limit: 1 })),
+  ...SPACES.map((space) => encodeQuery({ op: "get", key: ADVERSARY }, space)),
+];
+
+/** Returns a batch for each command that has a schema, with extreme arguments. */
+export function createAllCommands(prng: Prng, key: string): Uint8Array[][] {
+  const id = "own";
+  return CALLS.command
+    .filter(([machine, name]) => machine.args?.[name] !== undefined)
+    .map(([machine, name]) => {
+      const args = { ...createExtremeArgs(prng, machine, name), [machine.key ?? ""]: key };
+      const call = encodeCall(machine, { type: "command", name, args });
+      return [
+        encodeLeaseCommand({ type: "open", id, ttlMs: MAX_TTL_MS }),
+        encodeLeaseCommand({ type: "call", id, handle: 1, call }),
+      ];
+    });
+}
+
+/** Returns a command of any machine, which sometimes uses a lease. */
+export function createCommand(prng: Prng): Uint8Array[] {
+  const lease = `lease-${prng.below(3)}`;
+  const call = mutateCall(prng, prng.chance(0.3) ? createStoreCommand(prng) : createCall(prng, "command"));
+  if (prng.chance(0.5)) return [call];
+  const id = prng.chance(MUTATION_CHANCE) ? prng.pick(["other", "grace period", "", LONGEST_ID]) : lease;
+  const last = prng.pick(["token", "token", "release", "end"] as const);
+  const handle = vary(prng, 1, COUNTS);
+  return [
+    encodeLeaseCommand({ type: "open", id, ttlMs: vary(prng, TTL_MS, [MIN_TTL_MS, MAX_TTL_MS, prng.pick(COUNTS)]) }),
+    encodeLeaseCommand({ type: "call", id, handle, call }),
+    encodeLeaseCommand({ type: last, id, handle }),
+  ];
+}
+
+/** Returns a query of any machine. */
+function createQuery(prng: Prng): Uint8Array {
+  if (prng.chance(0.5)) return mutateCall(prng, createCall(prng, "query"));
+  const key = pickName(prng);
+  const query = {
+    ...{ op: prng.pick(STORE_QUERIES), key, prefix: key, after: vary(prng, "", OTHER_NAMES) },
+    ...pickRange(prng),
+  } satisfies AllFields<KeyValueQuery>;
+  return mutateCall(prng, encodeQuery(query, pickSpace(prng)));
+}
+
+const pickRange = (prng: Prng) => ({ fromRevision: vary(prng, 1, COUNTS), limit: vary(prng, PAGE.limit, PAGE_LIMITS) });
+const pickSpace = (prng: Prng): string => (prng.chance(0.5) ? "" : prng.pick(SPACES));
+
+function createStoreCommand(prng: Prng): Uint8Array {
+  const op = prng.pick(STORE_COMMANDS);
+  const space = op === "update" ? vary(prng, RATE_LIMITS, SPACES) : pickSpace(prng);
+  const key = pickName(prng) + (op === "update" ? `\0${prng.pick(["", "#", "#0", "-1", "ffffffff"])}` : "");
+  if (op === "deletePrefix" || op === "deleteFirst") return encodeCommand({ op, prefix: key }, space);
+  const write = {
+    key,
+    value: vary<unknown>(prng, VALUE, ["", `${Number.MAX_SAFE_INTEGER}`, new Uint8Array()]),
+    by: vary(prng, 1, COUNTS) * prng.pick([1, -1]),
+    expiry: vary<unknown>(prng, undefined, ["lease", 1, MAX_KEY_TTL_MS, prng.pick(COUNTS)]),
+  };
+  const repeat = (item: object): unknown => Array(vary(prng, 1, [0, 2, MAX_TRANSACTION_LENGTH])).fill(item);
+  const type = prng.pick(keysOf(FIELDS));
+  const expected = { revision: vary(prng, 0, COUNTS) };
+  const command: Omit<AllFields<Command>, "prefix"> = {
+    ...{ ...write, op, expected, maxValueBytes: vary(prng, 100, COUNTS), maxBytes: vary(prng, 1_000, COUNTS) },
+    args: encodeValue({ ...(extremesOf(fields(FIELDS[type]), type)(prng) as object), type }),
+    compare: repeat({ key: ADVERSARY, relation: "not", ...prng.pick([{ value: "" }, expected]) }),
+    success: repeat({ ...write, op: prng.pick(["get", "delete", "put", "increment", "append"]) }),
+    failure: repeat({ op: "get", key: pickName(prng) }),
+  };
+  return encodeCommand(command as Command, space);
+}
+
+function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
+  const [machine, name] = prng.pick(CALLS[type]);
+  const key = pickName(prng);
+  if (type === "query" && prng.chance(0.25)) {
+    const changes = { type: "changes", topic: key || null, ...pickRange(prng) } as const;
+    return encodeCall(machine, prng.chance(0.1) ? { type: "interface" } : changes);
+  }
+  const field = machine.key ?? "";
+  const createArgs = () =>
+    prng.chance(EXTREME_CHANCE) ? createExtremeArgs(prng, machine, name) : argsOf(machine, name);
+  const given = machine.timerCommands?.includes(name) ? { ...ARGS[machine.name], [field]: key } : createArgs();
+  const args = given !== undefined && field in given ? { ...given, [field]: key } : given;
+  if (!prng.chance(MUTATION_CHANCE)) return encodeCall(machine, { type, name, args });
+  // The target names a key that the token allows, while the arguments might name a different key.
+  return withTarget({ type, machine: machine.name, name, keys: [ADVERSARY] }, args);
+}
+
+/** Sometimes replaces a part of the target, and keeps the arguments. */
+function mutateCall(prng: Prng, call: Uint8Array): Uint8Array {
+  if (!prng.chance(MUTATION_CHANCE)) return call;
+  const reader = new ByteReader(call);
+  const target = readTarget(reader);
+  const change = prng.pick([
+    { type: prng.pick(["bytes", "command", "query", "changes", "interface"] as const) },
+    { machine: prng.pick(["", "keys", "__proto__", ...MACHINES.map(({ name }) => name)]) },
+    { name: prng.pick(["", "changes", "constructor", "list", "put"]) },
+    { keys: prng.pick([[], [ADVERSARY, ...target.keys], [...target.keys, ADVERSARY]]) },
+  ]);
+  return writeTarget(new ByteWriter(), { ...target, ...change })
+    .raw(reader.raw(reader.remaining))
+    .finish();
+}
+
+/** Flips one random bit of the bytes, or cuts off their end. */
+export function mutateBytes(prng: Prng, bytes: Uint8Array): Uint8Array {
+  const at = prng.below(bytes.byteLength);
+  return prng.chance(0.2) ? bytes.slice(0, at) : bytes.with(at, (bytes[at] ?? 0) ^ (1 << prng.below(8)));
+}
+
+/** @param session the session for commands; a guess by default */
+export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session = prng.below(100)): NodeMessage {
+  const pickCount = (usual: number): number => vary(prng, usual, COUNTS);
+  switch (type) {
+    case "commands": {
+      const first = pickCount(1);
+      const numbers = { session: pickCount(session), first, floor: pickCount(first) };
+      return { type, batch: encodeBatch({ type, ...numbers, commands: createCommand(prng) }) };
+    }
+    case "queries": {
+      const allowed = encodeQuery({ op: "get", key: PUBLIC.key });
+      const queries = encodeList([allowed, allowed].toSpliced(prng.below(3), 0, createQuery(prng)));
+      const consistency = prng.pick(["linearizable", "lease", "stale"] as const);
+      return { type, consistency, anywhere: true, minIndex: prng.chance(0.1) ? pickCount(0) : 0, queries };
+    }
+    case "poll":
+      return { type, id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) };
+    default:
+      return {
+        ...{ type, id: type === "end-poll" ? pickCount(1) : INTRUDER, packed: Uint8Array.of(FIRST_RAFT_KIND) },
+        ...{ secret: vary(prng, INTRUDER, ["", LONGEST_ID]), session: pickCount(session) },
+        ...{ after: 0, index: 0, offset: 0, to: null, isFull: true, machines: [], name: INTRUDER, version: null },
+        changes: [{ type: "remove", id: "n1" }],
+      } as NodeMessage;
+  }
+}
+
+/**
+ * Returns a request to the leader's topics. Some requests subscribe to the calls that a process with actors receives,
+ * or answer another user's call.
+ */
+export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { term, find }: Knowledge): TopicRequest {
+  const host = find(prng.pick(VICTIMS))?.owner ?? "";
+  const aimed = { "subscribe-calls": host, answer: `${term}.${prng.below(10)}` }[type as string];
+  const id = prng.pick([host, host, "message", "call", "answer", "broadcast", "members", "", LONGEST_ID]);
+  return {
+    type,
+    topic: aimed ?? pickName(prng),
+    id,
+    value: vary(prng, BYTES, [new Uint8Array(), new Uint8Array(MAX_MEMBER_BYTES)]),
+  };
+}
+
+/**
+ * Returns a call of an actor.
+ *
+ * @param changes fields that replace those of a valid call
+ */
+export function callOf(name: string, { sinceMs, find }: Knowledge, changes: object): TopicRequest {
+  const { owner, token } = find(name) ?? { owner: null, token: 0 };
+  const call: CallMessage = {
+    kind: "call",
+    place: null,
+    ...{ ...ATTEMPT, sinceMs, token, version: 1, method: "read", args: encodeValue([VALUE]) },
+    ...{ timeoutMs: 3_000, chain: [], traceparent: null },
+  };
+  return { type: "call", topic: name, id: owner ?? "", value: encodeValue({ ...call, ...changes }) };
+}
+
+/** Returns a call of an actor that claims to come from a victim, from another actor, or from a timer. */
+export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest {
+  const victim = prng.pick(VICTIMS);
+  const { lane, number } = knowledge.victimCall;
+  const claims = [
+    { caller: victim, user: prng.pick([victim, null]), replyTo: `${knowledge.term}.1` },
+    { name: victim, token: knowledge.find(victim)?.token },
+    { lane: prng.chance(0.5) ? lane : lane.replace(/^\d+:user\/(10|2)/, ""), number, attempt: 2 },
+    { kind: prng.pick(["cancel", "abort"]) },
+    { place: [2, 1, `${lane}.${number}`], root: `${lane}.${number}` },
+    { chain: ["a.1"] },
+    { args: encodeValue([createPollution(prng)]) },
+    { timer: { name: victim, id: "a", failures: 0 } },
+  ].filter(() => prng.chance(0.3));
+  const method = prng.pick(["say", "say", "read", "fail", "reset", "reset", "constructor"]);
+  const changes = Object.assign({ method, lane: `${prng.below(1e6)}` }, ...claims);
+  const request = callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
+  return prng.chance(0.3) ? { ...request, value: varyCall(prng, decodeValue(request.value) as CallMessage) } : request;
+}
+
+/** Returns a value that changes a prototype if a program merges it into an object. */
+function createPollution(prng: Prng): unknown {
+  const value: object = JSON.parse(prng.pick(['{"__proto__":{"a":1}}', '{"constructor":{"prototype":{"a":1}}}']));
+  return prng.pick([
+    value,
+    [value],
+    { value },
+    new Set([value]),
+    new Map(Object.entries(value)),
+    new Map([[value, 1]]),
+  ]);
+}
+
+/**
+ * Returns a call with a few extreme fields, or a request for its stream. With many extreme fields, the process that
+ * runs the actor would reject every call.
+ */
+function varyCall(prng: Prng, call: CallMessage): Uint8Array {
+  if (prng.chance(0.2)) return encodeValue(extremesOf(requestSchema, "stream")(prng));
+  const changes = Object.entries(extremesOf(callSchema, "call")(prng) as object).filter(() => prng.chance(0.2));
+  return encodeValue({ ...call, ...Object.fromEntries(changes) });
+}

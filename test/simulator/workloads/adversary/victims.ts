@@ -1,0 +1,72 @@
+/**
+ * The operations of the program and of its honest users. They store and send values that are marked with `SECRET`, and
+ * check that the adversary has not replaced these values.
+ */
+
+import type { Client } from "../../../../src/client.ts";
+import type { ReportViolation } from "../../invariants.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter } from "../features/feature.ts";
+import { ADVERSARY, idOf, isSecret, PUBLIC, SECRET, SPACES, type User, vault } from "./names.ts";
+
+export interface Victim {
+  /** Its client is the program, which makes all writes. */
+  readonly worker: Worker;
+  /** A client with a token for `name`, or with a secret. */
+  readonly client: Client;
+  /** The subject of that token or secret. */
+  readonly name: string;
+  readonly user: User;
+  readonly report: ReportViolation;
+  /** The longest time for which the victim waits for a change or an actor. */
+  readonly waitMs: number;
+}
+
+const secretOf = ({ name }: Victim): string => `${SECRET} ${name}`;
+
+const expectSecret =
+  ({ name, report }: Victim, source: string) =>
+  (value: unknown): void => {
+    if (!isSecret(value)) report("access-limited", `${name} gets ${JSON.stringify(value)} from its ${source}`);
+  };
+
+export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
+  async (victim) => {
+    const { client, name, worker } = victim;
+    await Promise.all([name, PUBLIC.topic].map((key) => worker.client.put(key, SECRET)));
+    expectSecret(victim, "key")((await client.get(name))?.value);
+  },
+  async (victim) => {
+    const { client, name, worker, waitMs } = victim;
+    const { revision } = await worker.client.put(`${name}/${SECRET}`, SECRET);
+    expectSecret(victim, "list")((await client.list(`${name}/`)).entries[0]?.value);
+    const changes = client.watch(`${name}/`, { fromRevision: revision, signal: abortAfter(worker, waitMs) });
+    for await (const { key } of changes) return expectSecret(victim, "watch")(key);
+  },
+  // In the features that are closed to tokens, even the adversary's own name is confidential.
+  ({ worker: { client, prng } }) =>
+    Promise.all([
+      client.space(prng.pick(SPACES.slice(1))).put(`${ADVERSARY}/\0${SECRET}`, SECRET),
+      client.machine(vault).put({ name: ADVERSARY, value: SECRET }),
+      client.queue(ADVERSARY).push(SECRET, { id: "a" }),
+    ]),
+  ({ worker: { client }, name }) =>
+    Promise.all([name, PUBLIC.key, PUBLIC.subscribedActor].map((topic) => client.publish(topic, SECRET))),
+  async (victim) => {
+    const { client, name, user, waitMs } = victim;
+    for (const actor of [PUBLIC.calledActor, `${name}/${SECRET}`, name]) {
+      expectSecret(victim, "actor")(await client.actor(user, idOf(actor), { timeoutMs: waitMs }).say(secretOf(victim)));
+    }
+  },
+];
+
+/** Subscribes to the topic and the actor of a victim, for as long as its client runs. */
+export async function listen(victim: Victim): Promise<void> {
+  const { client, name, user, worker } = victim;
+  const options = { timeoutMs: Number.POSITIVE_INFINITY };
+  await Promise.all([
+    client.subscribe(name, expectSecret(victim, "topic"), options),
+    client.actor(user, idOf(name)).subscribe(expectSecret(victim, "actor"), options),
+    worker.client.presence(ADVERSARY, { ...options, value: SECRET }),
+  ]);
+}

@@ -1,0 +1,215 @@
+/** The default workload. Each run picks a few features of the product, and uses them heavily (swarm testing). */
+
+import { MAX_CLOCK_DRIFT } from "../../../src/client/lease.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { invalidArgument } from "../../../src/platform/errors.ts";
+import type { FixedProfile } from "../faults/profiles.ts";
+import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
+import { createAdversaryWorkload } from "./adversary/workload.ts";
+import { createActorWorkload } from "./features/actor-workload.ts";
+import { createAdministrationWorkload } from "./features/administration-workload.ts";
+import { createAttachmentWorkload } from "./features/attachment-workload.ts";
+import { createBackupWorkload } from "./features/backup-workload.ts";
+import { createBankWorkload } from "./features/bank-workload.ts";
+import { createBarrierWorkload } from "./features/barrier-workload.ts";
+import { createCacheWorkload } from "./features/cache-workload.ts";
+import { createChangedCodeWorkload } from "./features/changed-code-workload.ts";
+import { createClientWorkload } from "./features/client-workload.ts";
+import { createCounterWorkload } from "./features/counter-workload.ts";
+import { createCronWorkload } from "./features/cron-workload.ts";
+import { createDraftWorkload } from "./features/draft-workload.ts";
+import { createExpiringKeyWorkload } from "./features/expiring-key-workload.ts";
+import {
+  type CreateFeatureWorkload,
+  type FeatureContext,
+  type FeatureWorkload,
+  isExpected,
+} from "./features/feature.ts";
+import { createInvalidCallWorkload } from "./features/invalid-call-workload.ts";
+import { createLockWorkload } from "./features/lock-workload.ts";
+import { LogObserver } from "./features/log-observer.ts";
+import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
+import { createOnceWorkload } from "./features/once-workload.ts";
+import { createPresenceWorkload } from "./features/presence-workload.ts";
+import { createOldProgram, createProgram } from "./features/programs.ts";
+import { createQueueFlowWorkload, createQueueGroupWorkload } from "./features/queue-group-workload.ts";
+import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
+import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
+import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
+import { createQueueWorkload } from "./features/queue-workload.ts";
+import { createQuotaWorkload } from "./features/quota-workload.ts";
+import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
+import { createRegistryWorkload } from "./features/registry-workload.ts";
+import { createRestoreWorkload } from "./features/restore-workload.ts";
+import { createSettingsWorkload } from "./features/settings-workload.ts";
+import { createTopicWorkload } from "./features/topic-workload.ts";
+import { keyValueWorkload } from "./key-value/workload.ts";
+
+const KEY_VALUE = "key-value";
+/** The only feature whose state machine has an old version, for rolling upgrades. */
+const UPGRADED = "machines";
+/**
+ * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
+ * messages or the quota.
+ */
+export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "changed-code", "quota"];
+
+/** The workloads of all features but the key-value store, by name. */
+const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
+  actors: createActorWorkload,
+  administration: createAdministrationWorkload,
+  adversary: createAdversaryWorkload,
+  attachments: createAttachmentWorkload,
+  backups: createBackupWorkload,
+  barriers: createBarrierWorkload,
+  caches: createCacheWorkload,
+  "changed-code": createChangedCodeWorkload,
+  clients: createClientWorkload,
+  counters: createCounterWorkload,
+  cron: createCronWorkload,
+  drafts: createDraftWorkload,
+  "expiring-keys": createExpiringKeyWorkload,
+  "invalid-calls": createInvalidCallWorkload,
+  locks: createLockWorkload,
+  [UPGRADED]: createBankWorkload,
+  "new-clusters": createNewClusterWorkload,
+  once: createOnceWorkload,
+  presence: createPresenceWorkload,
+  "queue-flows": createQueueFlowWorkload,
+  "queue-groups": createQueueGroupWorkload,
+  "queue-jobs": createQueueJobWorkload,
+  "queue-schedules": createQueueScheduleWorkload,
+  "queue-workers": createQueueWorkerWorkload,
+  queues: createQueueWorkload,
+  quota: createQuotaWorkload,
+  "rate-limits": createRateLimitWorkload,
+  registry: createRegistryWorkload,
+  restores: createRestoreWorkload,
+  settings: createSettingsWorkload,
+  topics: createTopicWorkload,
+};
+
+/** The names that the option `features` accepts. */
+export const FEATURES: readonly string[] = [KEY_VALUE, ...Object.keys(WORKLOADS)];
+
+/**
+ * The probability that a run uses only the key-value store. The clients of other features write all the time, but some
+ * bugs show only if the logs of two nodes are equally long.
+ */
+const ONLY_KEY_VALUE_CHANCE: Readonly<Record<FixedProfile, number>> = {
+  calm: 0.25,
+  faulty: 0.25,
+  partitioned: 0.75,
+  diverging: 1,
+  adversarial: 0.25,
+  bootstrapped: 0.75,
+};
+const ALSO_KEY_VALUE_CHANCE = 0.6;
+const UPGRADED_CHANCE = 0.5;
+const MAX_FEATURES = 3;
+/** Keeps snapshots small. */
+const FEW_CHANGES = { maxCount: 4, maxBytes: 64 * 1024 };
+const CLIENTS = 2;
+const WORKERS_PER_CLIENT = 2;
+/**
+ * The time after the recovery in which everything has to be released. Some locks last for 10 s, measured by a slow
+ * clock.
+ */
+const MAX_RELEASE_MS = 20_000;
+const RELEASE_CHECK_INTERVAL_MS = 100;
+
+/** @throws ConclaveError `INVALID_ARGUMENT` if `context.features` is empty, or not a valid selection */
+export function featuresWorkload(context: WorkloadContext): Workload {
+  const features = selectFeatures(context);
+  const keyValue = keyValueWorkload(context);
+  const featureContext = { ...context, log: new LogObserver(context) };
+  const workloads = features.flatMap((name) => WORKLOADS[name]?.(featureContext) ?? []);
+  const getMachines = () => workloads.flatMap((workload) => workload.createMachines?.() ?? workload.machines ?? []);
+  const started = new WeakSet<Worker["client"]>();
+  const work = async (worker: Worker): Promise<void> => {
+    const isNew = !started.has(worker.client);
+    started.add(worker.client);
+    const ignoreExpected = (error: unknown): void => {
+      if (!isExpected(error)) throw error;
+    };
+    if (isNew) await Promise.all(workloads.map(async (workload) => workload.start?.(worker)?.catch(ignoreExpected)));
+    await worker.prng.pick(workloads).work(worker).catch(ignoreExpected);
+  };
+  const users: WorkerGroup = {
+    name: "user",
+    clients: CLIENTS,
+    workersPerClient: WORKERS_PER_CLIENT,
+    maxClockLag: MAX_CLOCK_DRIFT,
+    work,
+  };
+  const isExclusive = features.some((name) => EXCLUSIVE.includes(name));
+  const feedBounds = features.includes("backups") ? FEW_CHANGES : undefined;
+  const createStore = isExclusive ? () => new KeyValueMachine(feedBounds) : keyValue.machine;
+  const usesKeyValue = features.includes(KEY_VALUE);
+  return {
+    features,
+    machine: () => featureContext.log.observe(createProgram(createStore(), getMachines())),
+    oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), getMachines())),
+    work: usesKeyValue ? keyValue.work : work,
+    needsSecrets: workloads.some((workload) => workload.needsSecrets),
+    limits: workloads[0]?.limits,
+    quotaOf: (node) => workloads[0]?.quotaOf?.(node),
+    probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
+    groups: workloads.length > 0 ? [users] : [],
+    clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
+    getExcusedMs: () => workloads.reduce((sum, workload) => sum + (workload.getExcusedMs?.() ?? 0), 0),
+    finish: async (worker) => {
+      if (!isExclusive) await keyValue.finish(worker);
+      await waitForRelease(featureContext, workloads, worker);
+      for (const workload of workloads) await workload.finish?.(worker);
+    },
+    check: () => {
+      for (const workload of [keyValue, ...workloads]) workload.check?.();
+    },
+  };
+}
+
+/**
+ * Returns the features of a run. Draws random numbers even if the features are given, so that a run stays the same when
+ * it is repeated with the features that its seed has picked.
+ */
+function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext): string[] {
+  const picked = new Set<string>();
+  if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
+    if (isUpgrade && prng.chance(UPGRADED_CHANCE)) picked.add(UPGRADED);
+    for (let count = 1 + prng.below(MAX_FEATURES); picked.size < count; ) picked.add(prng.pick(Object.keys(WORKLOADS)));
+  }
+  if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
+  const exclusive = EXCLUSIVE.find((name) => features?.includes(name) ?? picked.has(name));
+  const selected = features ?? (exclusive === undefined ? [...picked] : [exclusive]);
+  const unknown = selected.length === 0 ? "" : selected.find((name) => !FEATURES.includes(name));
+  if (unknown !== undefined) {
+    throw invalidArgument(`Unknown feature "${unknown}". Use some of ${FEATURES.join(", ")}.`);
+  }
+  if (exclusive !== undefined && selected.length > 1) {
+    throw invalidArgument(`The feature "${exclusive}" can't be combined with others.`);
+  }
+  return FEATURES.filter((name) => selected.includes(name));
+}
+
+async function waitForRelease(
+  { log, report }: FeatureContext,
+  workloads: readonly FeatureWorkload[],
+  worker: Worker,
+): Promise<void> {
+  const findUnreleased = async (): Promise<string | null> => {
+    for (const workload of workloads) {
+      const unreleased = (await workload.findUnreleased?.(worker)) ?? null;
+      if (unreleased !== null) return unreleased;
+    }
+    return log.timers.findPending();
+  };
+  // Only the time between the checks counts. A check itself can take long: for actors, it closes the processes that
+  // host them, which wait for their running methods.
+  for (let waitedMs = 0; ; waitedMs += RELEASE_CHECK_INTERVAL_MS) {
+    const found = await findUnreleased();
+    if (found === null) return;
+    if (waitedMs >= MAX_RELEASE_MS) return report("resources-released", found);
+    await worker.sleep(RELEASE_CHECK_INTERVAL_MS);
+  }
+}

@@ -1,0 +1,203 @@
+/**
+ * Actors that behave badly. Their methods crash their host (the process that runs them), still run after their slot has
+ * moved, or never return. A user with a token also sends the same call twice.
+ */
+
+import type { LeaseHandle } from "../../../../src/client/lease.ts";
+import { Actors } from "../../../../src/features/actors/client.ts";
+import { defineActor } from "../../../../src/features/actors/definition.ts";
+import type { TakenCalls } from "../../../../src/features/actors/machine/due-actors.ts";
+import { actors as actorsMachine } from "../../../../src/features/actors/machine/machine.ts";
+import type { Messenger } from "../../../../src/features/actors/messages.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
+import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+import { connectWith, hasSecrets } from "./tokens.ts";
+
+/** The process that runs the methods. */
+export interface HazardHost {
+  /** The lease with which it runs actors now. */
+  lease: LeaseHandle | null;
+  isClosing: boolean;
+}
+
+const TYPE = "hazard";
+/**
+ * The scheduled call of `POISON_ID` crashes its host. `INNOCENT_IDS` have harmless scheduled calls. `SLOW_IDS` have
+ * slow methods and never save.
+ */
+const POISON_ID = "poison";
+const INNOCENT_IDS = [..."abcd"];
+const SLOW_IDS = [..."wxyz"];
+const STUCK_ID = "stuck";
+/** A user's token allows only the actor `USER_ID`. A method of that actor calls `SHARED_ID`. */
+const USER_ID = "user";
+const SHARED_ID = "shared";
+const ITEMS = 3;
+export const HAZARD_NAMES = [POISON_ID, STUCK_ID, USER_ID, SHARED_ID, ...INNOCENT_IDS, ...SLOW_IDS].map(
+  (id) => `${TYPE}/${id}`,
+);
+const TIMEOUT_MS = 3_000;
+const MAX_DURATION_MS = 1_000;
+const MIN_CRASHES = 3;
+const MAX_CRASHES = 4;
+
+export class Hazards {
+  readonly #context: FeatureContext;
+  /** How often hosts have taken each scheduled call, by its id. */
+  readonly #takes = new Map<string, number>();
+  /** The ids of the calls that the cluster has set aside, because their hosts have crashed repeatedly. */
+  #setAside = new Set<string>();
+  /** The host that has most recently taken the call `crash`, and all hosts that this call has crashed. */
+  #poisonedHost = "";
+  readonly #crashedHosts = new Set<string>();
+  /** The highest fencing token with which each slow actor has run, by its id. */
+  readonly #tokens = new Map<string, number>();
+  #lastVisit = 0;
+  /** The fencing token with which each visit was saved, once its user has the answer. */
+  readonly #savedVisits = new Map<number, number>();
+
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    context.log.on("actors", (event, machine) => this.#applied(event, machine));
+  }
+
+  define(worker: Worker, host: HazardHost = { lease: null, isClosing: false }) {
+    const { sleep } = worker;
+    const definition = defineActor({
+      name: TYPE,
+      state: () => ({ hasPoison: false, isStuck: false, visits: 0 }),
+      interleave: ["count", "visit"],
+      methods: {
+        poison({ state, schedule }): void {
+          if (!state.hasPoison) schedule(0, "crash");
+          state.hasPoison = true;
+        },
+        crash: (): void => {
+          // A host that was already closing does not count as crashed.
+          if (!host.isClosing) this.#crashedHosts.add(this.#poisonedHost);
+          if (this.#crashedHosts.size > MAX_CRASHES) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
+          void host.lease?.release();
+        },
+        hang: async ({ state }): Promise<void> => {
+          if (state.isStuck) this.#report("a method that was aborted has changed the state");
+          state.isStuck = true;
+          await new Promise(() => {});
+        },
+        async *count() {
+          for (let item = 0; item < ITEMS; item++) yield item;
+        },
+        visit: ({ actor }, visit: number): Promise<number> =>
+          actor(definition, SHARED_ID, { timeoutMs: TIMEOUT_MS }).enter(visit),
+        enter: ({ state, fencingToken }, visit: number): number => {
+          if (this.#savedVisits.get(visit) === fencingToken)
+            this.#report("a user makes an actor outside of its token run a saved call again");
+          state.visits++;
+          return fencingToken;
+        },
+        plan: ({ schedule }, durationMs: number): void => void schedule(0, "work", durationMs),
+        work: (_context, durationMs: number) => sleep(durationMs),
+        think: async ({ id, fencingToken, signal }, durationMs: number): Promise<void> => {
+          const { lease } = host;
+          this.#tokens.set(id, Math.max(fencingToken, this.#tokens.get(id) ?? 0));
+          await sleep(durationMs);
+          if (this.#tokens.get(id) !== fencingToken && !signal.aborted && hasAllowedClock(this.#context, worker)) {
+            this.#report(`a method of ${TYPE}/${id} is not aborted, although a later owner runs the actor`);
+          }
+          if (hasCode(signal.reason, "LOST") && lease?.isHeld === true) {
+            this.#report(`a method of ${TYPE}/${id} is aborted, although its host has its lease`);
+          }
+        },
+      },
+    });
+    return definition;
+  }
+
+  async operate(worker: Worker, actors: Actors): Promise<void> {
+    const { prng } = worker;
+    const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
+    if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
+    const durationMs = prng.between(0, MAX_DURATION_MS);
+    // Starts slow methods that might outlast a move of their slots. Slots move when `crash` has ended a host, and when
+    // that host has joined again.
+    for (const id of SLOW_IDS) {
+      get(id)
+        .think(durationMs)
+        .catch((error) => isExpected(error) || this.#report(`a slow call fails: ${error}`));
+    }
+    const calls = prng.chance(0.5) ? INNOCENT_IDS.map((id) => get(id).plan(durationMs)) : [];
+    await Promise.all([...calls, get(POISON_ID).poison()]);
+  }
+
+  /**
+   * A user sends a call again after it was answered. The call itself saved nothing, so it is allowed to run again. The
+   * nested call that its method made was saved, and must not run again.
+   */
+  async #repeatVisit(worker: Worker): Promise<void> {
+    const client = connectWith(worker, { id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
+    const sent: Parameters<Messenger["send"]>[] = [];
+    const user = new Actors({
+      environment: worker.process.environment,
+      messenger: {
+        listen: (...args) => client.messenger.listen(...args),
+        send: (route, message, options) => {
+          sent.push([route, message]);
+          return client.messenger.send(route, message, options);
+        },
+      },
+      definitions: [],
+      zone: null,
+      leases: client.leases,
+      machine: () => client.machine(actorsMachine),
+    });
+    try {
+      const visit = ++this.#lastVisit;
+      this.#savedVisits.set(
+        visit,
+        await user.get(this.define(worker), USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit),
+      );
+      for (const args of sent) await client.messenger.send(...args);
+    } finally {
+      await user.close();
+      await client.close();
+    }
+  }
+
+  /** Starts a method that never returns. Checks that an interleaving stream still runs, and then aborts the method. */
+  async #abortStuck(worker: Worker, actors: Actors): Promise<void> {
+    const definition = this.define(worker);
+    const stuck = actors.get(definition, STUCK_ID, { timeoutMs: TIMEOUT_MS });
+    stuck.hang().catch((error) => isExpected(error) || this.#report(`a stuck call fails: ${error}`));
+    const items: number[] = [];
+    for await (const item of stuck.count()) items.push(item);
+    if (items.length !== ITEMS || items.some((item, i) => item !== i)) this.#report(`a stream has the items ${items}`);
+    await worker.client.actors.abort(definition, STUCK_ID);
+  }
+
+  #applied(event: ObservedMachineEvent, machine: MachineReader): void {
+    if (event.type === "command" && event.name === "takeCalls" && event.result.type === "done") {
+      for (const { id, name } of (event.result.value as TakenCalls).actors.flat()) {
+        this.#takes.set(id, (this.#takes.get(id) ?? 0) + 1);
+        if (name === `${TYPE}/${POISON_ID}`) this.#poisonedHost = (event.args as { host: string }).host;
+      }
+      return;
+    }
+    const { calls } = machine.query("setAside", { skip: 0 }) as { calls: { id: string; method: string }[] };
+    // Calls are set aside by a timer, when the lease of a host has ended. `event.id` is then the id of that host.
+    for (const { id, method } of event.type === "timer" ? calls : []) {
+      if (this.#setAside.has(id)) continue;
+      const takes = this.#takes.get(id) ?? 0;
+      if (takes < MIN_CRASHES) this.#report(`a call of ${method} is set aside after ${takes} runs`);
+      if (method !== "crash" && event.type === "timer" && this.#crashedHosts.has(event.id)) {
+        this.#report(`a call of ${method} is set aside, because another one has ended its host`);
+      }
+    }
+    this.#setAside = new Set(calls.map(({ id }) => id));
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
+  }
+}

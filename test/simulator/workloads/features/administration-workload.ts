@@ -1,0 +1,78 @@
+/**
+ * Clients that ask for the status and the members, as tools do. Changes of the members are not made here, but by the
+ * fault `membership-change`.
+ */
+
+import type { NodeReport } from "../../../../src/client.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
+
+const MAX_PAUSE_MS = 300;
+const TRANSFER_SHARE = 0.02;
+const MAX_PAGE_SIZE = 10;
+
+export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, profile }) => {
+  /** The leader that any node or client has named for each term. */
+  const leaders = new Map<number, string>();
+
+  const checkLeader = (witness: string, term: number, leader: string): void => {
+    const known = leaders.get(term) ?? leader;
+    if (known !== leader) report("status-exact", `${witness} names ${leader} as leader of term ${term}, not ${known}`);
+    leaders.set(term, leader);
+  };
+
+  const checkReport = (status: NodeReport): void => {
+    if ("error" in status) return;
+    const { id, role, term, leader, appliedIndex, commitIndex, lastIndex } = status;
+    if (leader !== null) checkLeader(id, term, leader);
+    if (appliedIndex <= commitIndex && commitIndex <= lastIndex && (role === "leader") === (leader === id)) return;
+    report("status-exact", `${id} reports ${JSON.stringify(status)}`);
+  };
+
+  const checkMembers = async ({ client, name, nodes }: Worker): Promise<void> => {
+    const members = await client.cluster.members();
+    const ids = new Set(members.map(({ id }) => id));
+    if (ids.size === members.length && ids.size > 0 && nodes.some((id) => ids.has(id))) return;
+    report("status-exact", `${name} gets the members ${JSON.stringify(members)}`);
+  };
+
+  /** Reads what the machines hold, as the interactive prompt of the command line does. */
+  const listMachines = async ({ client }: Worker): Promise<void> => {
+    for (const machine of await client.machines()) {
+      const page = { [machine.key ?? "name"]: "", after: "", limit: MAX_PAGE_SIZE };
+      if (machine.name === "locks") await client.queryMachine(machine, "owners", { ...page, count: 1 });
+      else if (["queues", "schedules"].includes(machine.name)) await client.queryMachine(machine, "list", page);
+    }
+  };
+
+  const transfer = async ({ client }: Worker): Promise<void> => {
+    try {
+      await client.cluster.transferLeadership();
+    } catch (error) {
+      // The transfer fails with `INVALID_ARGUMENT` if there is no other voter.
+      if (!hasCode(error, "TRANSFER_FAILED", "INVALID_ARGUMENT")) throw error;
+    }
+  };
+
+  return {
+    start: ({ client, name }) =>
+      void client.on("leader", (leader) => leader !== null && checkLeader(name, leader.term, leader.id)),
+    work: async (worker) => {
+      const { client, prng, sleep } = worker;
+      const choice = prng.next();
+      if (choice < TRANSFER_SHARE && profile !== "calm") await transfer(worker);
+      else if (choice < 0.1) await client.cluster.compareStates();
+      else if (choice < 0.3) await listMachines(worker);
+      else if (choice < 0.6) await checkMembers(worker);
+      else for (const status of await client.cluster.status()) checkReport(status);
+      await sleep(prng.between(0, MAX_PAUSE_MS));
+    },
+    finish: async (worker) => {
+      await listMachines(worker);
+      const reports = await worker.client.cluster.status();
+      const roles = reports.map((status) => ("error" in status ? status.error.code : status.role));
+      if (!roles.includes("leader")) report("status-exact", `after recovery, the nodes are ${roles.join(", ")}`);
+    },
+  };
+};

@@ -1,0 +1,87 @@
+/**
+ * Programs that connect, hold a lock and close their client. In runs with secrets, each has its own secret, which is
+ * sometimes revoked.
+ */
+
+import type { Client } from "../../../../src/client.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { CLIENT_GRANT, connectWith, hasSecrets } from "./tokens.ts";
+
+const TIMEOUT_MS = 1_000;
+const TTL_MS = 2_000;
+/** If `close` took less than this time, it has not given up waiting for its releases, so the lock must be free. */
+const MAX_CLOSE_MS = 200;
+
+export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
+  let created = 0;
+
+  /** Checks that the real client passes `FORBIDDEN` on to the program, for a token or for a secret that only reads. */
+  const checkForbidden = async (worker: Worker, id: string): Promise<void> => {
+    const { prng } = worker;
+    const grant = prng.pick([{ right: "read", allow: "all" }, { allow: { keys: [""], topics: [""] } }] as const);
+    const own = connectWith(worker, { ...grant, id }, TIMEOUT_MS);
+    const calls = {
+      put: () => own.put("other", ""),
+      tryLock: () => own.tryLock("other"),
+      publish: () => own.publish("other", null),
+      revokeSecret: () => own.cluster.revokeSecret("other"),
+    };
+    const [name, call] = prng.pick(Object.entries<() => Promise<unknown>>(calls));
+    try {
+      await call();
+      report("access-limited", `${name} succeeds with the grant ${JSON.stringify(grant)}`);
+    } catch (error) {
+      if (!hasCode(error, "FORBIDDEN")) throw error;
+    } finally {
+      await own.close();
+    }
+  };
+
+  const checkRevocation = async ({ client }: Worker, own: Client, id: string): Promise<void> => {
+    await client.cluster.revokeSecret(id);
+    await own.put(id, "after the revocation").catch(() => {});
+    if ((await client.delete(id)).existed) report("access-limited", `the secret ${id} writes after it was revoked`);
+    await client.put(id, "");
+    if (await own.get(id).catch(() => null)) report("access-limited", `the secret ${id} reads after it was revoked`);
+    await client.delete(id);
+  };
+
+  /** Checks that `close` ends the calls that wait, and releases what the client holds. */
+  const checkClose = async (worker: Worker, own: Client, id: string): Promise<void> => {
+    const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
+    const held = await own.lock(id, options);
+    const isWatch = worker.prng.chance(0.5);
+    const wait = isWatch ? own.watch(id).next() : own.lock(id, { ttlMs: TTL_MS });
+    const waiting = wait.catch((error: unknown) => error);
+    await own.publish(id, null);
+    const startMs = nowMs();
+    const wasHeld = held.isHeld;
+    await own.close();
+    const isReleased = wasHeld && nowMs() - startMs < MAX_CLOSE_MS;
+    const ended = await waiting;
+    // The history of changes is so short that a slow client can fall behind it while its watch starts.
+    const isExpected = hasCode(ended, "CLOSED") || (isWatch && hasCode(ended, "COMPACTED"));
+    if (wasHeld && !isExpected) report("calls-answered", `closing ends a call with ${ended}`);
+    if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes that it holds its lock");
+    const next = isReleased ? await worker.client.tryLock(id, { ttlMs: TTL_MS }) : undefined;
+    if (next === null) report("resources-released", `the lock ${id} is held after its client was closed`);
+    await next?.release();
+  };
+
+  return {
+    work: async (worker) => {
+      const id = `program ${++created}/`;
+      const own = connectWith(worker, { ...CLIENT_GRANT, id }, TIMEOUT_MS);
+      try {
+        const hasSecret = hasSecrets(worker);
+        await own.delete(id);
+        if (hasSecret) await checkForbidden(worker, id);
+        await (hasSecret && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
+      } finally {
+        await own.close();
+      }
+    },
+  };
+};

@@ -1,0 +1,230 @@
+/**
+ * Reports each command and timer in the log once, when the first replica has applied it. From these reports, the
+ * checkers of the features work out which client must hold a lock or a job. They do not trust the state machines.
+ */
+
+import type { Emission } from "../../../../src/client.ts";
+import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/answers.ts";
+import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
+import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
+import type { ApplyContext, StateMachine } from "../../../../src/machine/index.ts";
+import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
+import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
+import {
+  type CallResult,
+  decodeCall,
+  decodeCallResult,
+  decodeTypedChanges,
+  encodeCall,
+} from "../../../../src/transport/protocol/machine-calls.ts";
+import { type MachineSwitch, NO_VERSION } from "../../../../src/transport/protocol/machine-entries.ts";
+import { describeCall } from "../../../../src/transport/protocol/target.ts";
+import { overrideMachine } from "../../checkers/observed-machine.ts";
+import type { WorkloadContext } from "../../workload.ts";
+import { TimerChecker } from "./timer-checker.ts";
+
+export type ObservedMachineEvent =
+  | { readonly type: "command"; readonly name: string; readonly args: unknown; readonly result: CallResult }
+  | { readonly type: "timer"; readonly id: string };
+
+/** Reads the state of a machine right after an event. */
+export interface MachineReader {
+  query(name: string, args?: unknown): unknown;
+  getChanges<Change>(fromRevision: number): Emission<Change>[];
+  /**
+   * Returns true if a client that waits for a change of the topic would be woken. That happens after a change, and also
+   * if changes from `fromRevision` on were discarded.
+   */
+  hasChanged(topic: string, fromRevision: number): boolean;
+  /** Returns the state of all machines. */
+  snapshot(): Iterable<Uint8Array>;
+}
+
+type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
+
+const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
+  BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
+
+const MAX_CHANGES = 1_000;
+const ROUNDING_MS = 1;
+
+export class LogObserver {
+  readonly timers: TimerChecker;
+  /** Called for each activation and pin that takes effect, with the version that the machine has then. */
+  onSwitched: (entry: MachineSwitch, version: number) => void = () => {};
+  readonly #context: WorkloadContext;
+  /** By the name of the state machine. */
+  readonly #listeners = new Map<string, ObserverListener[]>();
+  readonly #spaces: { readonly name: string; readonly listener: (change: KeyChange) => void; next: number }[] = [];
+  /** The newest command or timer that any replica has applied. */
+  #last = { index: 0, position: 0, elapsedMs: 0 };
+  #latestTimeMs = 0;
+  /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
+  readonly #attached = new Set<string>();
+
+  constructor(context: WorkloadContext) {
+    this.#context = context;
+    this.timers = new TimerChecker(context);
+  }
+
+  /**
+   * The elapsed time of the newest command. The elapsed time that a call sees lies between the values of this property
+   * at the start and at the end of the call.
+   */
+  get elapsedMs(): number {
+    return this.#last.elapsedMs;
+  }
+
+  /** The latest time of day that any leader has given to a command. */
+  get latestTimeMs(): number {
+    return this.#latestTimeMs;
+  }
+
+  /**
+   * Starts a stopwatch. The returned function gives an upper bound for the time since then, by any clock of the
+   * cluster.
+   */
+  startStopwatch(): () => number {
+    const { nowMs, fastestClock } = this.#context;
+    const [startMs, elapsedMs] = [nowMs(), this.elapsedMs];
+    return () => Math.max((nowMs() - startMs) * fastestClock, this.elapsedMs - elapsedMs) + ROUNDING_MS;
+  }
+
+  /** Calls the listener for each command and timer of a state machine. */
+  on(machine: string, listener: ObserverListener): void {
+    this.#listeners.set(machine, [...(this.#listeners.get(machine) ?? []), listener]);
+  }
+
+  /** Calls the listener for each change in the key space of a feature. */
+  onKeys(name: string, listener: (change: KeyChange) => void): void {
+    this.#spaces.push({ name, listener, next: 1 });
+  }
+
+  /** Wraps the state machines of a replica, so that they report to this observer. */
+  observe(machines: StateMachine): StateMachine {
+    const reportSwitch = (entry: MachineSwitch, context: ApplyContext, hasEffect = false): boolean => {
+      const version = machines.supported?.().find(({ name }) => name === entry.name)?.active ?? NO_VERSION;
+      if (this.#isNew(context) && hasEffect) this.onSwitched(entry, version);
+      return hasEffect;
+    };
+    return overrideMachine(machines, {
+      activate: (entry, context) =>
+        reportSwitch({ ...entry, type: "activate" }, context, machines.activate?.(entry, context)),
+      pin: (entry, context) => reportSwitch({ ...entry, type: "pin" }, context, machines.pin?.(entry, context)),
+      apply: (command, context) => {
+        if (!this.#isNew(context)) return machines.apply(command, context);
+        const result = machines.apply(command, this.#observeTimers(context));
+        this.#reportCommand(machines, command, result);
+        this.#reportKeys(machines);
+        return result;
+      },
+      // Observes timers here too, because evicting a key clears its timer.
+      trim: (room, getContext) =>
+        machines.trim?.(room, (machine) => {
+          const context = getContext(machine);
+          return this.#isNew(context) ? this.#observeTimers(context) : context;
+        }),
+      fire: (id, data, context, kind) => {
+        if (!this.#isNew(context)) {
+          machines.fire?.(id, data, context, kind);
+          return;
+        }
+        if (kind !== "attachment") this.timers.fire(id);
+        else if (!this.#attached.delete(id))
+          this.#context.report("timer-safety", `${id} fires, although it is not attached`);
+        machines.fire?.(id, data, this.#observeTimers(context), kind);
+        this.#reportKeys(machines);
+        const end = id.indexOf(":");
+        const machine = id.slice(0, end);
+        this.#report(machines, machine, { type: "timer", id: id.slice(end + 1) });
+      },
+    });
+  }
+
+  /** Returns true if no replica has applied this command or timer before. */
+  #isNew(context: ApplyContext): boolean {
+    const { index, position, elapsedMs, loggedAt: timeMs } = context;
+    const last = this.#last;
+    if (index < last.index || (index === last.index && position <= last.position)) return false;
+    this.timers.advance(context);
+    this.#last = { index, position, elapsedMs };
+    this.#latestTimeMs = Math.max(this.#latestTimeMs, timeMs);
+    return true;
+  }
+
+  #observeTimers(context: ApplyContext): ApplyContext {
+    return {
+      ...context,
+      timers: {
+        set: (id, delayMs, options) => {
+          this.timers.set(id, delayMs, options?.monotonic === true);
+          context.timers.set(id, delayMs, options);
+        },
+        clear: (id) => {
+          this.timers.clear(id);
+          context.timers.clear(id);
+        },
+      },
+      attachments: {
+        ...context.attachments,
+        attach: (id, data) => {
+          context.attachments.attach(id, data);
+          this.#attached.add(id);
+        },
+        detach: (id) => {
+          this.#attached.delete(id);
+          context.attachments.detach(id);
+        },
+      },
+    };
+  }
+
+  #reportKeys(machines: StateMachine): void {
+    for (const space of this.#spaces) {
+      const query = { op: "changes", prefix: "", fromRevision: space.next, limit: MAX_CHANGES } as const;
+      const page = decodeChanges(machines.query(encodeQuery(query, space.name)));
+      if (page.type !== "changes") throw new RangeError(`the changes of ${space.name} are ${page.type}`);
+      space.next = page.nextRevision;
+      for (const change of page.changes) space.listener(change);
+    }
+  }
+
+  #reportCommand(machines: StateMachine, command: Uint8Array, result: Uint8Array): void {
+    const { machine } = describeCall(command);
+    if (!this.#listeners.has(machine)) return;
+    const decoded = decodeCallResult(result);
+    // Skips a command that did not run, because its arguments might be invalid.
+    if (decoded.type === "inactive" || (decoded.type === "rejected" && decoded.code === "BAD_CALL")) return;
+    const call = decodeCall(command, findDefinition(machine));
+    if (call.type !== "command") return;
+    const { name, args } = call;
+    this.#report(machines, machine, { type: "command", name, args, result: decoded });
+  }
+
+  #report(machines: StateMachine, machine: string, event: ObservedMachineEvent): void {
+    const readChanges = (topic: string | null, fromRevision: number) => {
+      const query = { type: "changes", topic, fromRevision, limit: MAX_CHANGES } as const;
+      return decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
+    };
+    const reader: MachineReader = {
+      query: (name, args) => {
+        const result = decodeCallResult(
+          machines.query(encodeCall(findDefinition(machine), { type: "query", name, args })),
+        );
+        if (result.type !== "done") throw new RangeError(`${machine}.${name} returns ${JSON.stringify(result)}`);
+        return result.value;
+      },
+      getChanges: <Change>(fromRevision: number) => {
+        const page = readChanges(null, fromRevision);
+        if (page.type !== "changes") throw new RangeError(`the changes of ${machine} are ${page.type}`);
+        return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) as Change }));
+      },
+      hasChanged: (topic, fromRevision) => {
+        const page = readChanges(topic, fromRevision);
+        return page.type !== "changes" || page.changes.length > 0;
+      },
+      snapshot: () => machines.snapshot(),
+    };
+    for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
+  }
+}

@@ -1,0 +1,272 @@
+/** Producers, workers and operators of queues with groups, limits and flows. `QueueModel` checks their commands. */
+
+import type { ChildJob, FlowNode, Job, JobLimits, Queue, QueueWorker } from "../../../../src/client.ts";
+import { queues } from "../../../../src/features/queue/machine.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+import type { Prng } from "../../engine/prng.ts";
+import type { Worker } from "../../workload.ts";
+import {
+  abortAfter,
+  type CreateFeatureWorkload,
+  type FeatureContext,
+  type FeatureWorkload,
+  hasAllowedClock,
+  textOf,
+} from "./feature.ts";
+import type { ModelJob } from "./model-job.ts";
+import { QueueModel } from "./queue-model.ts";
+import { MAX_DURATION_MS } from "./start-checker.ts";
+
+const OPTIONS = { visibilityTimeoutMs: 600 };
+const GROUPS = ["a", "b", "c"];
+/** Small enough that all open jobs finish soon after the recovery, even at the lowest rate limit. */
+const MAX_OPEN_JOBS = 24;
+const MAX_BULK_JOBS = 8;
+const MAX_CHILDREN = 3;
+const MAX_CONCURRENCY = 4;
+const MAX_DELAY_MS = 200;
+const MAX_WORK_MS = 800;
+const MAX_RUN_MS = 150;
+/** Operators pick among this number of most recently added jobs. */
+const RECENT_JOBS = 40;
+const RETRIES = 4;
+
+interface Mix {
+  /** The roots of flows are added to the first queue. */
+  readonly queues: readonly [string, ...string[]];
+  /**
+   * The share of jobs that have children, the probability that `setLimits` sets each limit, and the share of attempts
+   * that fail.
+   */
+  readonly flowShare: number;
+  readonly limitShare: number;
+  readonly failureShare: number;
+}
+
+export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
+  new GroupWorkload(context, { queues: ["tenants"], flowShare: 0.05, limitShare: 0.6, failureShare: 0.25 });
+
+export const createQueueFlowWorkload: CreateFeatureWorkload = (context) =>
+  new GroupWorkload(context, { queues: ["flows", "flows 2"], flowShare: 0.7, limitShare: 0.1, failureShare: 0.4 });
+
+const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name, OPTIONS);
+const pickDelay = (prng: Prng, chance: number): number => (prng.chance(chance) ? prng.between(0, MAX_DELAY_MS) : 0);
+
+class GroupWorkload implements FeatureWorkload {
+  readonly #context: FeatureContext;
+  readonly #mix: Mix;
+  readonly #model: QueueModel;
+  readonly #orderedShare: number;
+  readonly #resultPrefix: string;
+  #created = 0;
+  #lastWorkers: QueueWorker[] | null = null;
+
+  constructor(context: FeatureContext, mix: Mix) {
+    this.#context = context;
+    this.#mix = mix;
+    this.#model = new QueueModel(context, mix.queues);
+    this.#orderedShare = context.prng.pick([0.1, 0.5, 0.9]);
+    this.#resultPrefix = `result in ${mix.queues[0]} of job `;
+  }
+
+  async work(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const queue = getQueue(worker, prng.pick(this.#mix.queues));
+    const choice = prng.next();
+    if (choice < 0.3) await this.#workForAWhile(worker);
+    else if (choice < 0.55) await this.#push(worker);
+    else if (choice < 0.7) await this.#setLimits(prng, queue);
+    else if (choice < 0.8) await this.#changeJob(worker, prng.pick(["retry", "remove", "remove", "changeDelay"]));
+    else if (choice < 0.88) for (let i = 0; i < RETRIES; i++) await this.#changeJob(worker, "retry");
+    else if (choice < 0.92) await this.#read(worker);
+    else if (choice < 0.96) {
+      const job = await queue.take({ signal: abortAfter(worker, MAX_DELAY_MS) });
+      if (prng.chance(0.5)) await job.moveToDelayed({ delayMs: pickDelay(prng, 0.5) }); // Otherwise it stalls.
+    } else if (choice < 0.98) await queue.drain(prng.chance(0.7) ? { group: prng.pick(GROUPS) } : {});
+    else {
+      await queue.pause();
+      await worker.sleep(pickDelay(prng, 1));
+      await queue.resume();
+    }
+  }
+
+  /**
+   * Runs workers until all jobs have finished. It lifts only limits that allow no job at all, because changing the
+   * other limits could wake a job that the queue has wrongly forgotten.
+   */
+  async findUnreleased(worker: Worker): Promise<string | null> {
+    const run = (job: Job<unknown>): Promise<string> => this.#complete(worker, job);
+    this.#lastWorkers ??= this.#startWorkers(worker, run, MAX_CONCURRENCY);
+    for (const [name, checker] of this.#model.queues) {
+      if (checker.isPaused) await getQueue(worker, name).resume();
+      for (const group of GROUPS) {
+        if (checker.limitsOf(group).concurrency === 0) await getQueue(worker, name).setGroupLimits(group, {});
+      }
+    }
+    const [job] = [...this.#model.queues.values()].flatMap(({ jobs }) => [...jobs]);
+    return job === undefined ? null : `job ${job.id} of ${job.queue} is ${job.state}`;
+  }
+
+  /** Removes the finished jobs and the limits. Then checks that the state has no queue and no result left. */
+  async finish(worker: Worker): Promise<void> {
+    await Promise.all(this.#lastWorkers?.map((one) => one.close()) ?? []);
+    for (const { id, queue, state, outcome } of this.#model.jobs.values()) {
+      // Also removes completed jobs that are not kept, because their results would stay for a minute.
+      if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
+    }
+    for (const name of this.#mix.queues) await getQueue(worker, name).drain({ states: ["completed", "failed"] });
+    this.#context.log.on("queues", (event, machine) => {
+      if (event.type !== "command" || event.name !== "setLimits") return;
+      if (!Array.from(machine.snapshot(), textOf).join("").includes(this.#resultPrefix)) return;
+      this.#context.report("resources-released", "the state has the result of a job, although all were removed");
+    });
+    for (const queue of this.#mix.queues.map((name) => getQueue(worker, name))) {
+      await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
+    }
+    const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
+    // A queue with idle workers is allowed to stay, because the lease of a killed worker might not have ended yet.
+    const left = items.find(({ idleWorkers, groups }) => idleWorkers === 0 || groups > 0);
+    if (left !== undefined) this.#context.report("resources-released", `an empty queue stays: ${JSON.stringify(left)}`);
+  }
+
+  #startWorkers(worker: Worker, run: (job: Job<unknown>) => unknown, concurrency: number): QueueWorker[] {
+    const onError = (error: unknown, job: Job<unknown> | null): void => {
+      if (job === null) this.#context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
+    };
+    return this.#mix.queues.map((name) => getQueue(worker, name).work(run, { concurrency, onError }));
+  }
+
+  async #workForAWhile(worker: Worker): Promise<void> {
+    const { prng, sleep } = worker;
+    const run = async (job: Job<unknown>): Promise<string> => {
+      this.#context.count("grants");
+      this.#checkHolder(worker, job);
+      if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_RUN_MS));
+      if (prng.chance(this.#mix.failureShare)) throw new Error("failed on purpose");
+      return this.#complete(worker, job);
+    };
+    const running = this.#startWorkers(worker, run, 1 + prng.below(MAX_CONCURRENCY));
+    await sleep(prng.between(0, MAX_WORK_MS));
+    const options = prng.chance(0.3) ? { timeoutMs: 0 } : {};
+    await Promise.all(running.map((one) => one.close(options)));
+  }
+
+  /**
+   * Checks that a worker's function runs only an active job, unless its signal has fired. The order and the limits that
+   * the model checks for active jobs then also hold for the running functions.
+   */
+  #checkHolder(worker: Worker, { id, group, fencingToken, signal }: Job<unknown>): void {
+    const job = this.#model.jobs.get(id);
+    if (group !== (job?.options.group ?? null)) this.#context.report("queue-exact", `job ${id} has the group ${group}`);
+    if (signal.aborted || !hasAllowedClock(this.#context, worker)) return;
+    if (job?.state === "active" && job.token === fencingToken) return;
+    this.#context.report("mutual-exclusion", `${worker.name} runs job ${id}, which it no longer has`);
+  }
+
+  /** Checks the results of a job's children, and returns the result of the job itself. */
+  async #complete(worker: Worker, job: Job<unknown>): Promise<string> {
+    const { children = [] } = this.#model.jobs.get(job.id) ?? {};
+    // An optional child that is retried can complete during the call.
+    const before = children.map(({ outcome }) => outcome?.result);
+    const values = worker.prng.chance(0.5)
+      ? await job.getChildrenValues()
+      : (await job.getChildren()).map(({ result }) => result);
+    const isExact = children.every(({ outcome }, i) => values[i] === before[i] || values[i] === outcome?.result);
+    if (!isExact || values.length !== children.length) {
+      this.#context.report("flows-exact", `job ${job.id} gets the results [${values}] instead of [${before}]`);
+    }
+    this.#checkHolder(worker, job);
+    return `${this.#resultPrefix}${job.id}, token ${job.fencingToken}`;
+  }
+
+  #createJob(prng: Prng, depth: number): ChildJob & { readonly id: string } {
+    const hasChildren = prng.chance(this.#mix.flowShare * ([1, 0.4][depth] ?? 0));
+    const createChild = (): ChildJob => ({
+      ...this.#createJob(prng, depth + 1),
+      ...{ queue: prng.pick(this.#mix.queues), optional: prng.chance(0.2) },
+    });
+    return {
+      ...{ id: `${++this.#created}`, data: null, delayMs: pickDelay(prng, 0.15) },
+      ...(prng.chance(0.8) && { group: prng.pick(GROUPS) }),
+      ...{ ordered: prng.chance(this.#orderedShare), priority: prng.pick([0, 0, 1]) },
+      ...{ attempts: prng.pick([1, 1, 2, 3]), backoff: pickDelay(prng, 0.5) },
+      ...{ removeOnComplete: prng.chance(0.5), removeOnFail: prng.chance(0.15) },
+      children: Array.from({ length: hasChildren ? 1 + prng.below(MAX_CHILDREN) : 0 }, createChild),
+    };
+  }
+
+  async #push(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    if (this.#model.openJobs >= MAX_OPEN_JOBS) return;
+    const queue = getQueue(worker, this.#mix.queues[0]);
+    if (prng.chance(0.1)) {
+      // Adds a flow that has the same child twice. The cluster notices this only after it has added other jobs of the
+      // flow, so it has to undo them.
+      const [child, { data, ...root }] = [this.#createJob(prng, 2), this.#createJob(prng, 0)];
+      await queue.push(data, { ...root, children: [child, ...(root.children ?? []), child] }).catch((error) => {
+        if (!hasCode(error, "INVALID_ARGUMENT")) throw error;
+      });
+      return;
+    }
+    const length = 1 + prng.below(Math.ceil(MAX_BULK_JOBS * (1 - this.#mix.flowShare) ** 2));
+    const same = prng.chance(0.3) ? this.#createJob(prng, 2) : null;
+    const createJob = () => (same === null ? this.#createJob(prng, 0) : { ...same, id: `${++this.#created}` });
+    await queue.pushBulk(Array.from({ length }, createJob));
+  }
+
+  #setLimits(prng: Prng, queue: Queue<unknown>): Promise<void> {
+    const pickLimits = (scale: number): JobLimits => ({
+      ...(prng.chance(this.#mix.limitShare) && { concurrency: 1 + prng.below(2 * scale) }),
+      ...(prng.chance(this.#mix.limitShare) && {
+        rateLimit: { max: scale + prng.below(3 * scale), durationMs: prng.pick([50, 200, MAX_DURATION_MS]) },
+      }),
+    });
+    if (prng.chance(0.5)) return queue.setLimits({ ...pickLimits(2), group: pickLimits(1) });
+    const special = prng.pick([{ concurrency: 0 }, { concurrency: null }, { rateLimit: null }, {}]);
+    return queue.setGroupLimits(prng.pick(GROUPS), prng.chance(0.4) ? special : pickLimits(1));
+  }
+
+  #pickJob(prng: Prng, isWanted: (job: ModelJob) => boolean): ModelJob | undefined {
+    const jobs = [...this.#model.jobs.values()].slice(-RECENT_JOBS).filter(isWanted);
+    return jobs.length === 0 ? undefined : prng.pick(jobs);
+  }
+
+  async #changeJob(worker: Worker, action: "retry" | "remove" | "changeDelay"): Promise<void> {
+    const { prng } = worker;
+    const isWanted = ({ state }: ModelJob): boolean =>
+      action === "retry" ? state === "failed" : state !== "removed" && state !== "completed";
+    const job = this.#pickJob(prng, isWanted);
+    if (job === undefined) return;
+    const queue = getQueue(worker, job.queue);
+    try {
+      await (action === "changeDelay" ? queue.changeDelay(job.id, pickDelay(prng, 0.5)) : queue[action](job.id));
+    } catch (error) {
+      if (!hasCode(error, "JOB_NOT_FOUND")) throw error; // The model has checked it.
+    }
+  }
+
+  async #read(worker: Worker): Promise<void> {
+    const { report } = this.#context;
+    const job = this.#pickJob(worker.prng, ({ parent, state }) => parent === null && state !== "removed");
+    if (job === undefined) return;
+    const queue = getQueue(worker, job.queue);
+    const [flow, groups] = await Promise.all([queue.getFlow(job.id), queue.getGroups(), queue.getLimits()]);
+    if (flow !== null && !isSameTree(flow, job)) report("flows-exact", `a flow is ${JSON.stringify(flow)}`);
+    if (groups.some(({ id }) => !GROUPS.includes(id))) report("queue-exact", `groups are ${JSON.stringify(groups)}`);
+    try {
+      const result = await queue.result(job.id, { timeoutMs: MAX_DELAY_MS });
+      if (result !== job.outcome?.result) report("flows-exact", `job ${job.id} has the result ${result}`);
+    } catch (error) {
+      if (!hasCode(error, "JOB_FAILED", "JOB_NOT_FOUND")) throw error;
+    }
+  }
+}
+
+/** Compares a flow with the model. A job that is no longer kept is allowed to have no children. */
+function isSameTree({ id, queue, optional, children }: FlowNode, job: ModelJob): boolean {
+  if (id !== job.id || queue !== job.queue || optional !== job.isOptional) return false;
+  if (children.length === 0 && job.state === "removed") return true;
+  return (
+    children.length === job.children.length && job.children.every((one, i) => isSameTree(children[i] as FlowNode, one))
+  );
+}

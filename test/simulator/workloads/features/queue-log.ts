@@ -1,0 +1,118 @@
+/** The jobs of a queue, and the clients that have taken them, according to the log. */
+
+import type { Pushed } from "../../../../src/features/queue/producers.ts";
+import type { JobAnswer, JobCounts } from "../../../../src/features/queue/queries.ts";
+import type { AssignedJob } from "../../../../src/features/queue/records.ts";
+import type { TakeAnswer } from "../../../../src/features/queue/take.ts";
+import { joinNames } from "../../../../src/features/shared/checks.ts";
+import type { FeatureContext } from "./feature.ts";
+import type { GrantLog } from "./grant-checker.ts";
+import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+
+/** The arguments of a command that concerns a job. */
+interface JobArgs {
+  readonly queue?: string;
+  readonly id?: string;
+  readonly token?: number;
+}
+
+/** Returns the name of a job as a grant. */
+export const getJobName = (id: string): string => `job ${id}`;
+
+export class QueueLog implements GrantLog {
+  onEnd: (name: string) => void = () => {};
+  readonly #context: FeatureContext;
+  readonly #queue: string;
+  readonly #pushed = new Set<string>();
+  /** How each completed job has ended: with the token that acknowledged it, or as failed. */
+  readonly #completed = new Map<string, number | "failed">();
+  /** The tokens with which each job was taken, oldest first. */
+  readonly #tokens = new Map<string, number[]>();
+  /** The tokens of jobs that were returned, or not acknowledged in time. */
+  readonly #endedTokens = new Set<number>();
+
+  constructor(context: FeatureContext, queue: string) {
+    this.#context = context;
+    this.#queue = queue;
+    context.log.on("queues", (event, machine) => this.#applied(event, machine));
+  }
+
+  /** The number of jobs that are not completed. */
+  get openJobs(): number {
+    return this.#pushed.size - this.#completed.size;
+  }
+
+  isHolder(name: string, token: number): boolean {
+    return this.#tokens.get(name)?.at(-1) === token && !this.#endedTokens.has(token);
+  }
+
+  getPosition(name: string, token: number): number {
+    return 1 + (this.#tokens.get(name)?.indexOf(token) ?? -1);
+  }
+
+  #applied(event: ObservedMachineEvent, machine: MachineReader): void {
+    if (event.type === "command") {
+      const args = (event.args ?? {}) as JobArgs;
+      if (args.queue !== this.#queue) return;
+      if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
+    } else {
+      // The timer of a job fires if the job was not acknowledged in time.
+      const start = `job ${joinNames(this.#queue, "")}`;
+      if (event.id.startsWith(start)) {
+        const id = event.id.slice(start.length);
+        this.#endGrant(id);
+        const { job } = machine.query("job", { queue: this.#queue, id }) as JobAnswer;
+        if (job?.state === "failed") this.#complete(id, "failed");
+      }
+    }
+    const { waiting, delayed, active } = machine.query("counts", { queue: this.#queue }) as JobCounts;
+    const count = waiting + delayed + active;
+    if (count !== this.openJobs) this.#report(`contains ${count} jobs instead of ${this.openJobs}`);
+  }
+
+  #commandApplied(command: string, { id = "", token = 0 }: JobArgs, result: unknown): void {
+    if (command === "take") for (const job of (result as TakeAnswer).jobs) this.#taken(job);
+    if (result === false || result === null) return;
+    if (command === "push" && !(result as Pushed).isDuplicate) {
+      if (this.#pushed.has(id)) this.#report(`contains job ${id} twice`);
+      this.#pushed.add(id);
+    }
+    if (command === "ack") {
+      const newest = this.#tokens.get(getJobName(id))?.at(-1) ?? 0;
+      if (newest > token) this.#report(`accepts token ${token} for job ${id}, which was taken again with ${newest}`);
+      this.#complete(id, token);
+    }
+    if (command === "nack" || command === "moveToDelayed") this.#endGrant(id);
+    if (result === "failed") this.#complete(id, "failed");
+  }
+
+  #taken({ id, token }: AssignedJob): void {
+    const name = getJobName(id);
+    const tokens = this.#tokens.get(name) ?? [];
+    this.#tokens.set(name, tokens);
+    const newest = tokens.at(-1) ?? 0;
+    if (token < newest) this.#context.report("fencing-tokens", `${name} is taken with token ${token} after ${newest}`);
+    if (this.#completed.has(id)) this.#report(`gives out job ${id}, which is completed`);
+    if (token <= newest) return; // The client has repeated its request.
+    tokens.push(token);
+    this.onEnd(name);
+  }
+
+  #endGrant(id: string): void {
+    const name = getJobName(id);
+    this.#endedTokens.add(this.#tokens.get(name)?.at(-1) ?? 0);
+    this.onEnd(name);
+  }
+
+  /** Records the end of a job. The same end can be recorded twice, because a client can repeat its request. */
+  #complete(id: string, by: number | "failed"): void {
+    const before = this.#completed.get(id);
+    if (before !== undefined && before !== by) this.#report(`completes job ${id} twice: ${before}, then ${by}`);
+    if (!this.#pushed.has(id)) this.#report(`completes job ${id}, which was never added`);
+    this.#completed.set(id, by);
+  }
+
+  #report(detail: string): void {
+    this.#context.report("queue-exact", `the queue ${this.#queue} ${detail}`);
+  }
+}

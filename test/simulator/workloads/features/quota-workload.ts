@@ -1,0 +1,155 @@
+/**
+ * A cluster with a small memory quota. Clients flood a cache, and also one queue, machine, rate limiter or the
+ * key-value store. All other calls still have to succeed.
+ */
+
+import { keyvStore } from "../../../../src/adapters/keyv.ts";
+import type { Client } from "../../../../src/client.ts";
+import { defineMachine } from "../../../../src/machine/typed/definition.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { createFullActorWorkload } from "./full-actor-workload.ts";
+
+/** The share of runs that fill the quota with actors instead. */
+const FULL_ACTOR_CHANCE = 0.25;
+/** Large enough that the 9 % which a flooded queue leaves hold another queue, and the sessions that open later. */
+const QUOTAS_BYTES = [156, 157, 158, 159, 160].map((kib) => kib * 1024);
+const FLOOD_BATCH = 5;
+/** Small in a snapshot, unlike a text of the same size in memory. */
+const VALUE = new Uint8Array(8);
+const CACHED = "x".repeat(250);
+const CACHED_BATCH = 13;
+const WAIT_MS = 500;
+/** The window is so long that a key which has reached its limit stays at the limit for the whole run. */
+const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
+const LIMITED_BATCH = 20;
+
+/** Its items are large in memory, and small in snapshots. */
+const shelves = defineMachine({
+  name: "shelves",
+  version: 1,
+  state: () => ({ items: new Map<string, Set<number>[]>() }),
+  commands: {
+    add: ({ items }, id: string) => void items.set(id, [new Set([1]), new Set(), new Set()]),
+    remove: ({ items }, id: string) => items.delete(id),
+  },
+});
+
+/** Something that has its own limit in the quota: the key-value store, a machine, or one queue. */
+interface Name {
+  add(client: Client, id: string): Promise<unknown>;
+  /** Returns whether the item existed. */
+  remove(client: Client, id: string): Promise<boolean>;
+}
+
+const queueName = (queue: string): Name => ({
+  add: (client, id) => client.queue(queue).push(0, { id }),
+  remove: (client, id) => client.queue(queue).remove(id),
+});
+
+const FLOODED_QUEUE = "flooded";
+const NAMES: readonly Name[] = [
+  { add: (client, id) => client.put(id, VALUE), remove: async (client, id) => (await client.delete(id)).existed },
+  { add: (client, id) => client.machine(shelves).add(id), remove: (client, id) => client.machine(shelves).remove(id) },
+  queueName(FLOODED_QUEUE),
+  queueName("other"),
+];
+
+export const createQuotaWorkload: CreateFeatureWorkload = (context) =>
+  context.prng.chance(FULL_ACTOR_CHANCE) ? createFullActorWorkload(context) : createFloodWorkload(context);
+
+const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => {
+  const flooder = prng.pick(NAMES.slice(0, -1));
+  /**
+   * True if a rate limiter is flooded in place of `flooder`. If both were flooded, the sessions of crashed clients
+   * could fill the rest of this small quota.
+   */
+  const isLimiterFlooded = prng.chance(0.25);
+  const quotas = new Map<string, number>();
+  const added: string[] = [];
+  const rejected: string[] = [];
+  let created = 0;
+  let isGuesserDenied = false;
+
+  const quotaOf = (node: string): number => {
+    const bytes = quotas.get(node) ?? prng.pick(QUOTAS_BYTES);
+    quotas.set(node, bytes);
+    return bytes;
+  };
+
+  const flood = async ({ client }: Worker): Promise<void> => {
+    const id = `item ${++created}`;
+    try {
+      await flooder.add(client, id);
+      added.push(id);
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      count("quotaRejections");
+      rejected.push(id);
+    }
+  };
+
+  /** A key that was denied stays denied, however many other keys follow. */
+  const guessAndFlood = async ({ client }: Worker): Promise<void> => {
+    const limiter = client.rateLimiter("logins", RATE);
+    const guess = async (): Promise<void> => {
+      const wasDenied = isGuesserDenied;
+      if (!(await limiter.take("guesser")).allowed) isGuesserDenied = true;
+      else if (wasDenied) report("rate-limit", "a flood has reset the limit of a key");
+    };
+    await Promise.all([guess(), guess()]);
+    await Promise.all(Array.from({ length: LIMITED_BATCH }, () => limiter.take(++created)));
+  };
+
+  /** Operations that must never fail with `QUOTA_EXCEEDED`. */
+  const others: readonly ((worker: Worker) => Promise<unknown>)[] = [
+    async ({ client, prng }) => {
+      const [name, id] = [prng.pick(NAMES.filter((name) => name !== flooder)), `other ${prng.below(2)}`];
+      await name.remove(client, id);
+      await name.add(client, id);
+    },
+    ({ client }) => flooder.remove(client, added.pop() ?? "none"),
+    async ({ client }) => {
+      const id = rejected.pop() ?? "none";
+      if (await flooder.remove(client, id)) report("quota-respected", `"${id}" exists, although it was rejected`);
+    },
+    async (worker) => {
+      const job = await worker.client.queue(FLOODED_QUEUE).take({ signal: abortAfter(worker, WAIT_MS) });
+      await job.ack();
+    },
+    async (worker) =>
+      (await worker.client.lock("lock", { signal: abortAfter(worker, WAIT_MS), ttlMs: 1_000 })).release(),
+    ({ client, prng }) =>
+      keyvStore(client).setMany(
+        Array.from({ length: CACHED_BATCH }, () => ({
+          key: `${++created}`,
+          value: CACHED,
+          ttl: prng.pick([0, 0, 0, 2_000]),
+        })),
+      ),
+  ];
+
+  return {
+    machines: [shelves],
+    quotaOf,
+    work: async (worker) => {
+      const isFlooding = worker.prng.chance(0.5);
+      if (isFlooding && !isLimiterFlooded) {
+        await Promise.all(Array.from({ length: FLOOD_BATCH }, () => flood(worker)));
+        return;
+      }
+      try {
+        await (isFlooding ? guessAndFlood : worker.prng.pick(others))(worker);
+      } catch (error) {
+        if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+        report("quota-shared", `a call of ${worker.name} that must find room fails: ${error.message}`);
+      }
+    },
+    findUnreleased: async ({ client }) => {
+      const lowest = Math.min(...(await client.cluster.members()).map(({ id }) => quotaOf(id)));
+      const wrong = (await client.cluster.status()).find((node) => "error" in node || node.quotaBytes !== lowest);
+      return wrong === undefined ? null : `the quota of ${wrong.id} is not ${lowest}, that of the smallest member`;
+    },
+  };
+};

@@ -1,0 +1,31 @@
+/** Clients with their own secret or token, in the process of a worker. */
+
+import { Client } from "../../../../src/features/client.ts";
+import { createClientSecurity, createSecretWith, type SimulatedGrant } from "../../cluster/secrets.ts";
+import { CLUSTER, getUrl } from "../../cluster/settings.ts";
+import type { Worker } from "../../workload.ts";
+
+/** Tokens expire by the real clock, which is years ahead of the virtual one. */
+const TOKEN_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
+const TIMEOUT_MS = 3_000;
+
+/** The grant of `conclave secret --client`. */
+export const CLIENT_GRANT = { right: "write", allow: "all" } as const;
+
+export const hasSecrets = ({ process }: Worker): boolean => process.environment.security !== undefined;
+
+const createSecretOrToken = ({ client }: Worker, grant: SimulatedGrant): string =>
+  grant.allow === "all" ? createSecretWith(grant) : client.accessToken({ ...grant, expiresInMs: TOKEN_LIFE_MS });
+
+/** Returns a new client. If the run has secrets, the client has a secret or token with the grant. */
+export function connectWith(
+  worker: Worker,
+  grant: SimulatedGrant,
+  timeoutMs = TIMEOUT_MS,
+  network = worker.process.environment.network,
+): Client {
+  const { client, process } = worker;
+  const nodes = [...new Set([client.leader?.url ?? [], worker.nodes.map((id) => getUrl(id))].flat())];
+  const security = hasSecrets(worker) ? createClientSecurity(createSecretOrToken(worker, grant)) : undefined;
+  return new Client({ nodes, cluster: CLUSTER, timeoutMs }, { ...process.environment, network, security });
+}
