@@ -93,13 +93,6 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
   }
 }
 
-type Tree = Record<string, Record<string, unknown>>;
-
-function pollute(tree: Tree, name: string): number {
-  Object.assign(tree[name] ?? {}, { isAdmin: true });
-  return Date.now() + Math.random();
-}
-
 test("no global and no listener has changed after each kind of join has used every feature", async () => {
   const folder = mkdtempSync(path.join(tmpdir(), "conclave-process-"));
   afterTest(() => rmSync(folder, { recursive: true, force: true }));
@@ -107,7 +100,6 @@ test("no global and no listener has changed after each kind of join has used eve
   const server = http.createServer().listen(sharedPort, "127.0.0.1");
   afterTest(() => server.close());
   await once(server, "listening");
-  process.removeAllListeners("warning"); // The one about undone writes is expected.
   // Deno loads these parts of itself at their first use.
   queueMicrotask(() => {});
   await once(new Worker("", { eval: true }), "exit");
@@ -120,17 +112,15 @@ test("no global and no listener has changed after each kind of join has used eve
   describeProcess();
   const before = describeProcess();
 
-  const { createSecret, defineActor, defineMachine, join, saveBackup } = await import("../../src/index.ts");
-  const state = (): Tree => ({});
-  const machine = defineMachine({ name: "tree", version: 1, state, commands: { pollute } });
+  const { createSecret, defineActor, join, saveBackup } = await import("../../src/index.ts");
   const actor = defineActor({
-    name: "tree",
-    state,
-    methods: { pollute: async (context, name: string) => pollute(await context.state, name) },
+    name: "counter",
+    state: () => ({ count: 0 }),
+    methods: { add: ({ state }) => ++state.count },
   });
   const secret = createSecret();
   const shapes = [
-    { oneHost: true, machines: [machine] },
+    { oneHost: true },
     { id: "a", peers: { a: `ws://127.0.0.1:${port}` }, secret, thread: true },
     { id: "a", peers: { a: `ws://127.0.0.1:${sharedPort}/conclave` }, secret, server },
     { discover: `127.0.0.1:${replicaPort}`, claim: () => true, secret },
@@ -140,10 +130,7 @@ test("no global and no listener has changed after each kind of join has used eve
     await using node = await join({ ...shape, dataDir, actors: [actor] });
     await useFeatures(node.client, dataDir);
     await saveBackup(node.client, path.join(dataDir, "backup"));
-    for (const name of ["__proto__", "constructor", "toString"]) {
-      await node.client.actor(actor, "1").pollute(name);
-      if ("machines" in shape) await node.client.machine(machine).pollute(name);
-    }
+    await node.client.actor(actor, "1").add();
   };
   await Promise.all(shapes.map(use));
   assert.equal(listChanges(before), []);

@@ -7,7 +7,6 @@ import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../../platform/errors.ts";
-import { BuiltInGuard } from "../../../platform/runtime/built-in-guard.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
@@ -30,7 +29,6 @@ import { CallContext } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallOrder } from "./call-order.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
-import type { GetMachine } from "./machine-calls.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import type { Revocations } from "./revocations.ts";
 import type { Streams } from "./streams.ts";
@@ -39,7 +37,6 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly id: string;
   readonly order: CallOrder;
   readonly streams: Streams;
-  readonly getMachine: GetMachine;
   readonly turns: Turns;
   readonly revocations: Revocations;
   /** Returns the client through which a method of this actor calls another actor. */
@@ -98,7 +95,6 @@ export class AwakeActor {
   #idleTimer: Timer | null = null;
   #usedMs: number;
   #calls = 0;
-  #hasRun = false;
   #lastError: string | null = null;
   #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
@@ -106,8 +102,7 @@ export class AwakeActor {
   constructor(options: AwakeActorOptions) {
     this.#options = options;
     const { environment, definition } = options;
-    const builtIns = new BuiltInGuard();
-    this.#runOwner = { clock: environment.clock, definition, builtIns, getLostSignal: () => this.#getSignal() };
+    this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
     this.#usedMs = options.environment.clock.nowMs();
     const onRejected = (): void => this.#dropUnsaved();
     this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop(), onRejected });
@@ -404,9 +399,7 @@ export class AwakeActor {
   }
 
   #contextOf({ caller }: ActorCall, from: MethodRun, state: object, timers: readonly ActorTimer[] | null): CallContext {
-    const { id, token, definition, environment, getActor, getMachine } = this.#options;
-    if (!this.#hasRun) from.builtIns.inspect([id, state]);
-    this.#hasRun = true;
+    const { id, token, definition, environment, getActor } = this.#options;
     return new CallContext({
       id,
       caller,
@@ -416,7 +409,6 @@ export class AwakeActor {
       timers,
       methods: definition.methods,
       run: from,
-      getMachine,
       createId: () => environment.random.id(),
       getActor: (other, otherId, options) => getActor(other, otherId, options, from),
     });

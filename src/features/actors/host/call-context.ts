@@ -19,7 +19,6 @@ import {
 } from "../definition.ts";
 import { MAX_TIME_MS, MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
-import { bindToRun, type GetMachine } from "./machine-calls.ts";
 import type { MethodRun } from "./method-run.ts";
 
 export interface CallContextOptions {
@@ -32,7 +31,6 @@ export interface CallContextOptions {
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
   readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
-  readonly getMachine: GetMachine;
   createId(): string;
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
 }
@@ -170,8 +168,6 @@ export class CallContext implements ActorContext<object> {
     checkOptions("actor", options, CALL_OPTIONS);
     return this.#options.getActor(definition, id, options);
   };
-
-  readonly machine: GetMachine = (definition) => bindToRun(this.#options.getMachine(definition), this.#options.run);
 
   readonly send = <State, M>(definition: Actor<State, M>, id: string): OneWayClient<M> => {
     const name = nameOfActor(definition, id);

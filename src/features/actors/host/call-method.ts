@@ -47,9 +47,8 @@ export async function callMethod(
     usage?.addTime(environment.clock.nowMs() - startMs);
   }
   const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
-  from.builtIns.inspect(args);
   const run = async (): Promise<unknown> => {
-    const value = await from.waitFor(from.builtIns.run(() => body(context, ...args)));
+    const value = await from.waitFor(body(context, ...args));
     if (!isAsyncIterable(value)) return value;
     return produce === null ? from.waitFor(dropItems(value, from)) : produce(value);
   };

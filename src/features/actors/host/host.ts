@@ -44,7 +44,7 @@ import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
 import { Streams } from "./streams.ts";
 
-export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "getMachine" | "sendProbe"> {
+export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly environment: ClientEnvironment;
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
@@ -321,7 +321,7 @@ class Membership {
     const [type, id] = splitName(name);
     const present = actors.get(id);
     if (present !== undefined) return present;
-    const { environment, machine, getActor, getMachine, sendProbe } = this.#options;
+    const { environment, machine, getActor, sendProbe } = this.#options;
     const definition = this.#definitions.get(type);
     if (definition === undefined) throw new TypeError(`this process can't run "${name}"`);
     const actor = new AwakeActor({
@@ -338,7 +338,6 @@ class Membership {
       turns: this.#turns,
       revocations: this.#revocations,
       getActor,
-      getMachine,
       sendProbe,
       onStopped: () => this.#slots.remove(name, slot),
     });

@@ -5,7 +5,6 @@
 
 import { ConclaveError } from "../../../platform/errors.ts";
 import { exposeSignal } from "../../../platform/runtime/abort.ts";
-import type { BuiltInGuard } from "../../../platform/runtime/built-in-guard.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
 import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "../messages.ts";
@@ -15,7 +14,6 @@ import { CallingMethod } from "./calling-method.ts";
 export interface RunOwner {
   readonly clock: Clock;
   readonly definition: AnyActor;
-  readonly builtIns: BuiltInGuard;
   /** Returns the signal that is aborted before another process can run the actor. */
   getLostSignal(): AbortSignal;
 }
@@ -56,10 +54,6 @@ export class MethodRun extends CallingMethod {
     const requestedMs = call.user === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
     this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
     this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
-  }
-
-  get builtIns(): BuiltInGuard {
-    return this.#owner.builtIns;
   }
 
   get isAborted(): boolean {

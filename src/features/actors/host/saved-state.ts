@@ -2,7 +2,6 @@
 
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
-import { keepBuiltIns } from "../../../platform/runtime/built-in-guard.ts";
 import { warn } from "../../../platform/runtime/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
@@ -20,7 +19,7 @@ export function readState({ version = 1, upgrade }: AnyActor, name: string, save
   if (saved.version === version) return saved.state;
   if (saved.version === version + 1 && saved.previous !== undefined) return saved.previous;
   if (saved.version < version && upgrade !== undefined) {
-    const state = keepBuiltIns(() => upgrade(decodeState(saved.state) as never, saved.version));
+    const state = upgrade(decodeState(saved.state) as never, saved.version);
     return encodeState(name, state);
   }
   const back = `give this code the version ${saved.version + 1} and an \`upgrade\` that converts the state back`;
@@ -38,7 +37,7 @@ export function writeState(definition: AnyActor, name: string, state: Uint8Array
   const { version = 1, downgrade } = definition;
   if (downgrade === undefined) return { version, state };
   try {
-    const previous = keepBuiltIns(() => downgrade(decodeState(state) as never));
+    const previous = downgrade(decodeState(state) as never);
     if (typeof previous !== "object" || previous === null) throw new TypeError("it has to return a state");
     return { version, state, previous: encodeState(name, previous) };
   } catch (cause) {

@@ -176,7 +176,7 @@ export class Stream {
           run.abort(new ConclaveError("SECRET_EXPIRED", "The secret of the caller is revoked."));
         run.throwIfAborted();
         if (!this.hasLeft) run.restartDeadline();
-        const next = run.builtIns.run(() => iterator.next());
+        const next = iterator.next();
         const { done, value } = (await run.waitFor(next)) as IteratorResult<unknown>;
         run.throwIfAborted();
         if (done === true) return;
@@ -191,7 +191,7 @@ export class Stream {
     } catch (error) {
       // Aborts the method, and lets it run its `finally` block: at once, or when it reaches its next `yield`.
       run.abandon();
-      void (async () => run.builtIns.run(() => iterator.return?.()))().catch(() => {});
+      void (async () => iterator.return?.())().catch(() => {});
       throw error;
     }
   }
