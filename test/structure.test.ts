@@ -43,7 +43,6 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "join/": ["node:*"],
   "adapters/postgres/driver.ts": ["pg"],
   "adapters/": ["node:events", "valibot"],
-  "tools/simulation/": ["valibot", "node:zlib"],
   "tools/cli/": ["chalk", "commander", "valibot", "node:*"],
 };
 
@@ -62,10 +61,19 @@ const ENVIRONMENT = [
 const ENVIRONMENT_FOLDERS = ["platform/security/", "platform/runtime/", "platform/config/", "server/ui/", "tools/cli/"];
 
 const SRC = path.join(import.meta.dirname, "..", "src");
-const files = readdirSync(SRC, { recursive: true, encoding: "utf8" })
-  .map((file) => file.replaceAll("\\", "/"))
-  .filter((file) => file.endsWith(".ts") && !file.endsWith(".bench.ts"))
-  .sort();
+const SIMULATOR = "../test/simulator/";
+
+/** Returns the paths of the source files in a folder. All paths are relative to src/. */
+const listFiles = (folder: string): string[] =>
+  readdirSync(path.join(SRC, folder), { recursive: true, encoding: "utf8" })
+    .map((file) => folder + file.replaceAll("\\", "/"))
+    .filter((file) => file.endsWith(".ts") && !file.endsWith(".bench.ts"))
+    .sort();
+
+const files = listFiles("");
+/** The files of the simulator that run in a simulation. Its other files start simulations. */
+const simulatorFiles = listFiles(SIMULATOR).filter((file) => !/\/(command|coverage|mutants|tests)\//.test(file));
+const allFiles = [...files, ...simulatorFiles];
 
 const textOf = (file: string): string => readFileSync(path.join(SRC, file), "utf8");
 const withoutComments = (text: string): string =>
@@ -156,10 +164,10 @@ test("there are no import cycles", () => {
   const visit = (file: string, path: readonly string[]): void => {
     assert.not(path.includes(file), `import cycle: ${[...path.slice(path.indexOf(file)), file].join(" -> ")}`);
     if (done.has(file)) return;
-    for (const { target } of importsOf(file)) if (files.includes(target)) visit(target, [...path, file]);
+    for (const { target } of importsOf(file)) if (allFiles.includes(target)) visit(target, [...path, file]);
     done.add(file);
   };
-  for (const file of files) visit(file, []);
+  for (const file of allFiles) visit(file, []);
 });
 
 test("the console imports only types of nodes, directories, actors and clients", () => {
@@ -171,11 +179,10 @@ test("the console imports only types of nodes, directories, actors and clients",
   }
 });
 
-test("the linearizability checker imports nothing of the project but the check of options", () => {
-  const general = ["linearizability.ts", "history.ts", "order.ts"].map((name) => `tools/testing/${name}`);
+test("the linearizability checker imports nothing of the product", () => {
+  const general = ["linearizability.ts", "history.ts", "order.ts"].map((name) => `${SIMULATOR}history/${name}`);
   for (const file of general) {
-    for (const { target } of importsOf(file))
-      assert.ok([...general, "platform/options.ts"].includes(target), `${file} imports ${target}`);
+    for (const { target } of importsOf(file)) assert.ok(general.includes(target), `${file} imports ${target}`);
   }
 });
 
@@ -194,7 +201,7 @@ test("the Raft core imports nothing from other folders or packages", () => {
 });
 
 test("only some folders use clocks, timers, random numbers and the process directly", () => {
-  for (const file of files.filter((name) => !isIn(name, ENVIRONMENT_FOLDERS))) {
+  for (const file of allFiles.filter((name) => !isIn(name, ENVIRONMENT_FOLDERS))) {
     for (const word of ENVIRONMENT) {
       // Uses Buffer if it exists, because it decodes text three times as fast.
       if (file === "platform/codec/bytes.ts" && word.source.includes("Buffer")) continue;
@@ -206,6 +213,13 @@ test("only some folders use clocks, timers, random numbers and the process direc
       const found = word.exec(codeOf(file));
       assert.is(found, null, `${file} uses ${found?.[0]}: use the interfaces of runtime/ instead`);
     }
+  }
+});
+
+test("a simulation does no I/O: the simulator imports only packages that compute", () => {
+  for (const file of simulatorFiles) {
+    for (const { target } of importsOf(file))
+      assert.ok(target.endsWith(".ts") || ["valibot", "node:zlib"].includes(target), `${file} imports ${target}`);
   }
 });
 
@@ -228,7 +242,7 @@ test("the sources have only erasable types, and no any, non-null assertions or s
     [/^\s*@\w+/m, "a decorator"],
     [/[\w)\]]!(?:[.;,)[\]]|$)/m, "a non-null assertion"],
   ];
-  for (const file of files) {
+  for (const file of allFiles) {
     for (const [pattern, what] of forbidden) {
       assert.is(pattern.exec(codeOf(file))?.[0] ?? null, null, `${file} has ${what}`);
     }
@@ -238,7 +252,7 @@ test("the sources have only erasable types, and no any, non-null assertions or s
 });
 
 test("each file starts with a comment that says what it contains", () => {
-  for (const file of files) {
+  for (const file of allFiles) {
     // An executable file starts with a line that names its interpreter.
     const text = textOf(file).replace(/^#!.*\n/, "");
     assert.ok(text.startsWith("/**"), `${file} does not start with a comment`);

@@ -8,7 +8,7 @@ import { closeTerminals } from "../../test/end-to-end/terminal.ts";
 import { followTutorial } from "../../test/end-to-end/tutorial.ts";
 import { RecordedRun } from "../../test/simulator/command/recorded-run.ts";
 import { serveReplay } from "../../test/simulator/command/replay-page.ts";
-import { simulate } from "../../test/simulator/index.ts";
+import { simulate } from "../../test/simulator/simulate.ts";
 import { encodePalettePng } from "./palette-png.ts";
 
 const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "guides", "images");

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { History, type StoredEvent } from "../../src/adapters/socket.io/history.ts";
-import { Prng } from "../simulator/index.ts";
+import { Prng } from "../simulator/engine/prng.ts";
 import { ManualClock } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 

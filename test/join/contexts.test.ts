@@ -189,11 +189,9 @@ const OTHER_CALLBACKS = [
   // The tests above cover these functions, each of which treats all of its callbacks alike.
   /^(join|connect|Client|TestCluster\.connect|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
   // These share `ScheduledJob` with `runInOneProcess`, call their callback from a promise of the caller, or never call it.
-  /^(oneProcessModule|InOneProcess|History|Store\.\w+|KeyvStore\.on|bootstrap)\(/,
+  /^(oneProcessModule|InOneProcess|Store\.\w+|KeyvStore\.on|bootstrap)\(/,
   // The program implements these interfaces.
   /^(Clock|Network|TraceContexts|StateMachine|PostgresPool|CronerJob|OpenTelemetryApi)\./,
-  // A simulation serves no requests.
-  /^(simulate|shrink|ShrinkOptions|Process|WorkloadContext)\b/,
 ];
 
 if (runtime === "node") {

@@ -1,6 +1,6 @@
 /** Programs that use the installed package. */
 
-/** Uses an embedded node, a client, a test cluster and the simulator. */
+/** Uses an embedded node, a client and a test cluster. */
 export const SERVER = `
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -9,7 +9,6 @@ import { join as joinPath } from "node:path";
 import { connect as connectScript, join, defineMachine } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, hasCode } from "conclave/client";
-import { simulate } from "conclave/simulation";
 import { testCluster } from "conclave/testing";
 
 const port = await new Promise((resolve) => {
@@ -62,8 +61,7 @@ results.push(await cluster.client.machine(counter).add({ name: "ann", by: 1 }));
 results.push(await keyvStore(cluster.client).has("key"));
 await cluster.close();
 
-const { violation, events, virtualMs } = await simulate({ seed: 1, events: 500 });
-console.log(JSON.stringify({ results, violation, run: [events, virtualMs] }));
+console.log(JSON.stringify(results));
 `;
 
 /** A CommonJS program. */
@@ -95,8 +93,7 @@ import { type ClusterNode, join, defineMachine, type NodeEvent, Rejection } from
 import { type AnyActor, type ClientOf, defineActor, defineChanges, saveBackup } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, ConclaveError, type ErrorCode } from "conclave/client";
-import { simulate } from "conclave/simulation";
-import { checkLinearizability, History, testCluster } from "conclave/testing";
+import { testCluster } from "conclave/testing";
 
 export const bank = defineMachine({
   name: "bank",
@@ -115,7 +112,7 @@ const size: number = await node.client.machine(bank).open({ name: "ann" });
 const code: ErrorCode = "BUSY";
 // @ts-expect-error a name is a text
 await node.client.machine(bank).open({ name: size });
-export const all = [connect, ConclaveError, checkLinearizability, History, keyvStore, simulate, testCluster, code];
+export const all = [connect, ConclaveError, keyvStore, testCluster, code];
 
 export const room = defineActor({ name: "room", state: () => ({}), methods: { say: ({ id }, text: string) => id + text } });
 export const actors: AnyActor[] = [room];

@@ -3,16 +3,7 @@
  * Consensus Algorithm"), or to Ongaro's thesis ("Consensus: Bridging Theory and Practice") where it says so.
  */
 
-/**
- * The names of the invariants, each with the rule that it checks.
- *
- * @example
- * ```ts
- * import { INVARIANTS } from "conclave/simulation";
- *
- * console.log(INVARIANTS["election-safety"]); // A term has at most one leader (Figure 3).
- * ```
- */
+/** The names of the invariants, each with the rule that it checks. */
 export const INVARIANTS = {
   // Elections
   "election-safety": "A term has at most one leader (Figure 3).",

@@ -1,7 +1,6 @@
 /** Reduces a failing run to fewer faults and events. */
 
-import { checkOptions, type OptionTypes } from "../../src/platform/options.ts";
-import { DEFAULT_EVENTS, SIMULATION_OPTIONS, simulate } from "./simulate.ts";
+import { DEFAULT_EVENTS, simulate } from "./simulate.ts";
 import type { SimulationOptions, SimulationResult } from "./types.ts";
 
 /** The options of `shrink`. */
@@ -17,12 +16,6 @@ export interface ShrinkOptions {
   /** The function that is called in place of `simulate`, for example to detect other failures. */
   readonly simulate?: (options: SimulationOptions) => Promise<SimulationResult>;
 }
-
-const SHRINK_OPTIONS: OptionTypes<ShrinkOptions> = {
-  maxAttempts: "number?",
-  onAttempt: "function?",
-  simulate: "function?",
-};
 
 /** The smallest failing run that `shrink` has found. */
 export interface ShrinkResult {
@@ -42,21 +35,6 @@ const MIN_STEP_SHARE = 1 / 32;
  * by delta debugging (Zeller and Hildebrandt, 2002): first half of them, then smaller parts, until every single fault
  * is needed or `maxAttempts` runs were made. The same run always gives the same result.
  *
- * @example
- * ```ts
- * import { shrink, simulate, type Workload } from "conclave/simulation";
- *
- * const workload = (): Workload => ({
- *   work: async ({ client }) => void (await client.increment("sum")),
- *   check: () => {
- *     throw new Error("this workload always fails");
- *   },
- * });
- * const options = { seed: 42, events: 500, workload };
- * const { result } = await shrink(options, await simulate(options), { maxAttempts: 5 });
- * console.log(result.violation?.invariant, result.faults); // workload []
- * ```
- *
  * @param failing the result of `simulate` with these options
  * @throws RangeError if no invariant was violated
  */
@@ -65,8 +43,6 @@ export async function shrink(
   failing: SimulationResult,
   shrinkOptions: ShrinkOptions = {},
 ): Promise<ShrinkResult> {
-  checkOptions("the run of shrink", options, SIMULATION_OPTIONS);
-  checkOptions("shrink", shrinkOptions, SHRINK_OPTIONS);
   const search = new Search(options, failing, shrinkOptions);
   await search.endEarlier();
   await search.removeFaults();

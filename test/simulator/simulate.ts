@@ -1,12 +1,7 @@
 /** Simulates a cluster with its clients and faults, all determined by a seed, and checks the invariants. */
 
-import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { loadCroner } from "../../src/features/schedule/cron.ts";
-import type { StateMachine } from "../../src/machine/index.ts";
-import { Machines } from "../../src/machine/machines.ts";
 import { invalidArgument } from "../../src/platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../src/platform/options.ts";
 import { EntryKind, getLeader } from "../../src/raft/index.ts";
 import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
@@ -19,14 +14,7 @@ import { Prng } from "./engine/prng.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
 import { IdlePeriods } from "./faults/idle-periods.ts";
-import {
-  FAULT_PROFILES,
-  FAULTS,
-  type FaultKind,
-  type FixedProfile,
-  PROFILES,
-  type Profile,
-} from "./faults/profiles.ts";
+import { FAULT_PROFILES, FAULTS, type FaultKind, type FixedProfile, type Profile } from "./faults/profiles.ts";
 import { ClusterRecovery } from "./recovery.ts";
 import { simulateReplicas } from "./replicas/simulation.ts";
 import { RunLog } from "./run-log.ts";
@@ -36,23 +24,7 @@ import { featuresWorkload } from "./workloads/features.ts";
 import { uncheckedWorkload } from "./workloads/unchecked-workload.ts";
 import { Workers } from "./workloads/workers.ts";
 
-export const SIMULATION_OPTIONS: OptionTypes<SimulationOptions> = {
-  seed: "number",
-  nodes: "number?",
-  profile: PROFILES,
-  events: "number?",
-  workload: "function?",
-  features: "string[]?",
-  faultKinds: "string[]?",
-  faults: "number[]?",
-  onTrace: "function?",
-  onProgress: "function?",
-  onNodeStart: "function?",
-};
-
 export const DEFAULT_EVENTS = 10_000;
-/** Smaller clusters cannot tolerate any fault. */
-export const MIN_NODES = 3;
 
 /** The probability of a rolling upgrade, if the workload has an old state machine. */
 const UPGRADE_CHANCE = 0.3;
@@ -63,23 +35,10 @@ const COMPARISON_INTERVAL_MS = 700;
  * Simulates a cluster until an invariant is violated, or until it has recovered from all faults. The same options give
  * the same run, event by event, on every runtime.
  *
- * @example
- * ```ts
- * import { simulate } from "conclave/simulation";
- *
- * const { violation, coverage } = await simulate({ seed: 42, profile: "faulty", events: 1_000 });
- * if (violation !== null) throw new Error(`${violation.invariant}: ${violation.detail}`);
- * console.log(coverage.elections > 0); // true
- * ```
- *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
-  checkOptions("simulate", options, SIMULATION_OPTIONS);
-  const { nodes = MIN_NODES, faultKinds } = options;
-  if (!Number.isInteger(nodes) || nodes < MIN_NODES) {
-    throw invalidArgument(`A simulated cluster has at least ${MIN_NODES} nodes, not ${nodes}.`);
-  }
+  const { faultKinds } = options;
   const unknown = faultKinds?.length === 0 ? "" : faultKinds?.find((kind) => !Object.hasOwn(FAULTS, kind));
   if (unknown !== undefined) {
     const kinds = Object.keys(FAULTS).join(", ");
@@ -169,9 +128,8 @@ class Simulation {
     this.#cluster = new SimulatedCluster(context, {
       bootstrap: profile === "bootstrapped" ? prng.fork() : null,
       raftChecker: this.#raftChecker,
-      createMachine: () => createMachine(workload),
+      createMachine: () => workload.machine(),
       createOldMachine: isUpgrade ? createOldMachine : null,
-      getActors: (client) => workload.actors?.(client) ?? [],
       getQuota: (id) => workload.quotaOf?.(id),
       onClientStart: (client) => this.#workers.nodeStarted(client),
       onClientStop: (client) => this.#workers.nodeStopped(client),
@@ -284,14 +242,4 @@ class Simulation {
     this.#liveness.disturb();
     this.#log.addFault(number, kind, detail);
   }
-}
-
-/**
- * Returns the state machine of a node. It includes the built-in machines, unless the workload has `machine` but no
- * `machines`.
- */
-function createMachine({ machine, machines }: Workload): StateMachine {
-  if (machine !== undefined && machines === undefined) return machine();
-  const store = machine?.() ?? new KeyValueMachine();
-  return new Machines(store, [...BUILT_IN_MACHINES, ...(machines ?? [])], { checkDeterminism: true });
 }

@@ -43,7 +43,7 @@ export interface SimulationOptions {
    * and timers. If the promise rejects, `simulate` rejects with that error.
    */
   readonly onProgress?: (progress: { readonly events: number; readonly virtualMs: number }) => Promise<void>;
-  /** @internal Receives the recorder and the core of every node process, for the live page. */
+  /** Receives the recorder and the core of every node process, for the live page. */
   readonly onNodeStart?: (recorder: Recorder, raft: Raft) => void;
 }
 

@@ -3,9 +3,7 @@
  */
 
 import type { CallOptions, Client } from "../../src/client.ts";
-import type { AnyActor } from "../../src/features/actors/definition.ts";
 import type { StateMachine } from "../../src/machine/index.ts";
-import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
 import type { Count } from "./coverage.ts";
@@ -49,17 +47,12 @@ export interface WorkerGroup {
 }
 
 /**
- * The state machines and the clients of a simulated cluster. Only `work` is required. For every state machine, the
- * simulator checks the invariants of Raft, and that the replicas do not diverge.
+ * The state machine and the clients of a simulated cluster. For every state machine, the simulator checks the
+ * invariants of Raft, and that the replicas do not diverge.
  */
 export interface Workload {
-  /** State machines that were created with `defineMachine`, as for `join`. */
-  readonly machines?: readonly AnyMachine[];
-  /**
-   * Creates a low-level state machine that replaces the key-value store. Called at each start of each node. Unless
-   * `machines` is set too, the nodes then have no built-in machines, such as locks and queues.
-   */
-  machine?(): StateMachine;
+  /** Creates the state machine of a node. Called at each start of each node. */
+  machine(): StateMachine;
   /** Creates the state machine of an older version. Some runs start with it, and upgrade the nodes one by one. */
   oldMachine?(): StateMachine;
   /**
@@ -68,16 +61,11 @@ export interface Workload {
    */
   work(worker: Worker): Promise<void>;
   readonly groups?: readonly WorkerGroup[];
-  /**
-   * Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called when the
-   * client starts.
-   */
-  actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
-  /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
+  /** Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
-  /** @internal Replaces some limits of the nodes. */
+  /** Replaces some limits of the nodes. */
   readonly limits?: Partial<Limits> | undefined;
-  /** @internal True if the processes need secrets, whatever the seed picks. */
+  /** True if the processes need secrets, whatever the seed picks. */
   readonly needsSecrets?: boolean;
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
@@ -118,12 +106,11 @@ export interface WorkloadContext {
   readonly count: Count;
   /** The rate of the fastest clock that a node can have; 1 is accurate. */
   readonly fastestClock: number;
-  /** @internal */
   readonly timeline: Pick<Timeline, "find" | "renewedAt" | "onPayload">;
-  /** @internal Whether the log has a committed `record-outcomes` or `adopt-state` entry that covers this index. */
+  /** Whether the log has a committed `record-outcomes` or `adopt-state` entry that covers this index. */
   isRecorded(index: number): boolean;
   /**
-   * @internal Runs `oldMachine` on all members for `forMs`, if `isUpgrade`. While `isPrepared` returns true, the old
+   * Runs `oldMachine` on all members for `forMs`, if `isUpgrade`. While `isPrepared` returns true, the old
    * version has to start on every member.
    */
   rollBack(forMs: number, isPrepared: () => boolean): void;

@@ -1,6 +1,6 @@
 /**
- * Tools to test programs that use Conclave: a cluster in memory whose time a test can advance, a disk that simulates
- * crashes, and a check for linearizability.
+ * Tools to test programs that use Conclave: a cluster in memory whose time a test can advance, and a disk that
+ * simulates crashes.
  *
  * @example
  * ```ts

@@ -13,7 +13,6 @@ import { createAdapter } from "../../../src/adapters/socket.io.ts";
 import * as conclave from "../../../src/index.ts";
 import { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
 import * as testing from "../../../src/tools/testing/index.ts";
-import { shrink, simulate } from "../../simulator/index.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("options: the public API");
@@ -46,21 +45,9 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   await queue.push(1);
   const job = await queue.take();
   const worker = client.queue("b").work(() => {});
-  const recorded = new testing.RecordedClient(client, "a", new testing.History());
   const redlock = new Redlock(client);
   const lock = await redlock.acquire(["a"], 60_000);
   const run = (): undefined => {};
-  const ofKeyValue = (name: string, store: testing.RecordedClient | conclave.Client): Calls => ({
-    [`${name}.get(options)`]: (o) => store.get("a", o),
-    [`${name}.put(options)`]: (o) => store.put("a", "1", o),
-    [`${name}.delete(options)`]: (o) => store.delete("a", o),
-    [`${name}.cas(expected)`]: (o) => store.cas("a", o, "1"),
-    [`${name}.cas(options)`]: (o) => store.cas("a", { revision: 0 }, "1", o),
-    [`${name}.increment(options)`]: (o) => store.increment("a", 1, o),
-    [`${name}.append(options)`]: (o) => store.append("a", "1", o),
-    [`${name}.transaction(transaction)`]: (o) => store.transaction(o),
-    [`${name}.transaction(options)`]: (o) => store.transaction({}, o),
-  });
   const rejecting: Calls = {
     "join(options)": conclave.join,
     "bootstrap(options)": conclave.bootstrap,
@@ -71,11 +58,15 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "TestCluster.connect(options)": cluster.connect,
     "TestCluster.advanceTime(options)": (o) => cluster.advanceTime(1, o),
     "TestCluster.restart(options)": (o) => cluster.restart("n1", o),
-    "simulate(options)": simulate,
-    "shrink(options)": (o) => shrink(o, UNUSED),
-    "shrink(shrinkOptions)": (o) => shrink({ seed: 1 }, UNUSED, o),
-    ...ofKeyValue("Client", client),
-    ...ofKeyValue("RecordedClient", recorded),
+    "Client.get(options)": (o) => client.get("a", o),
+    "Client.put(options)": (o) => client.put("a", "1", o),
+    "Client.delete(options)": (o) => client.delete("a", o),
+    "Client.cas(expected)": (o) => client.cas("a", o, "1"),
+    "Client.cas(options)": (o) => client.cas("a", { revision: 0 }, "1", o),
+    "Client.increment(options)": (o) => client.increment("a", 1, o),
+    "Client.append(options)": (o) => client.append("a", "1", o),
+    "Client.transaction(transaction)": (o) => client.transaction(o),
+    "Client.transaction(options)": (o) => client.transaction({}, o),
     "Client.list(options)": (o) => client.list("a", o),
     "Client.deletePrefix(options)": (o) => client.deletePrefix("a", o),
     "Client.lock(options)": (o) => client.lock("b", o),
@@ -166,7 +157,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "defineChanges(bounds)": conclave.defineChanges,
     "CommandContext.setTimer(options)": (o) => CommandEffects.prototype.setTimer("a", 1, "add", 1, o),
     "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
-    "checkLinearizability(options)": (o) => testing.checkLinearizability(testing.keyValueModel, [], o),
     "Client.watch(options)": (o) => client.watch("a", o),
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
     "Client.watchInstances(options)": (o) => client.watchInstances("a", o),
@@ -196,12 +186,12 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
 /** Objects that may have any fields. */
 const NOT_OPTIONS = [
   // Conclave calls these functions, or uses them only internally.
-  /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|Model|Workload|WorkerGroup|\w*Machines?)\./,
-  /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError|keyValueWorkload)\(/,
+  /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
+  /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
   // Implementations of interfaces, results of other functions, and dates.
-  /\((client|database|root|model|job|task|definition|machine|failing|at)\)$/,
+  /\((client|database|root|job|task|definition|machine|failing|at)\)$/,
 ];
 
 function assertInvalid(name: string, error: unknown, message: RegExp): void {

@@ -35,7 +35,7 @@ export type ClusterEvent = NodeEvent | DirectoryEvent;
 
 export interface SimulatedClusterOptions
   extends RollingUpgradeOptions,
-    Pick<NodeStarterOptions, "raftChecker" | "getActors" | "getQuota" | "onClientStart" | "onNodeStart"> {
+    Pick<NodeStarterOptions, "raftChecker" | "getQuota" | "onClientStart" | "onNodeStart"> {
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
   onEvent(process: string, event: ClusterEvent): void;
@@ -85,7 +85,7 @@ export class SimulatedCluster {
     this.#options = options;
     this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.maxLogBytes);
     this.availability = new Availability(context, this.#hosts, raftChecker, this.endState);
-    this.clients = new ExternalClients(context, options.getActors);
+    this.clients = new ExternalClients(context);
     const ids = Array.from({ length: nodes + MAX_ADDED_HOSTS }, (_, i) => `n${i + 1}`);
     this.directory = new SimulatedDirectory(context, {
       getMembers: () => ids.map((id) => ({ id, url: this.getUrl(id) })),

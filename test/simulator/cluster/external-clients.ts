@@ -1,6 +1,5 @@
 /** The clients that run on hosts of their own. */
 
-import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { Client } from "../../../src/features/client.ts";
 import { ActorSystem } from "../../../src/transport/mailbox/index.ts";
 import { type ClockRates, INACCURATE_CLOCKS, Process } from "../engine/process.ts";
@@ -18,9 +17,6 @@ export interface SimulatedClient {
   readonly nodes: readonly string[];
 }
 
-/** Returns the virtual actors that a client runs. */
-export type GetActors = (client: Pick<SimulatedClient, "name" | "process">) => readonly AnyActor[];
-
 export interface ClientOptions {
   /** The timeout of calls that have none of their own. */
   readonly timeoutMs: number;
@@ -29,12 +25,10 @@ export interface ClientOptions {
 
 export class ExternalClients {
   readonly #context: ClusterContext;
-  readonly #getActors: GetActors;
   readonly #clients = new Map<string, SimulatedClient>();
 
-  constructor(context: ClusterContext, getActors: GetActors) {
+  constructor(context: ClusterContext) {
     this.#context = context;
-    this.#getActors = getActors;
   }
 
   /** The clients that are running, by name. */
@@ -47,8 +41,7 @@ export class ExternalClients {
     const { timeoutMs, clockRates = INACCURATE_CLOCKS } = options;
     const { directories } = this.#context;
     const process = startClientProcess(this.#context, name, clockRates);
-    const actors = this.#getActors({ name, process });
-    const client = new Client({ directories, nodes, cluster: CLUSTER, timeoutMs, actors }, process.environment);
+    const client = new Client({ directories, nodes, cluster: CLUSTER, timeoutMs }, process.environment);
     const started = { name, process, client, nodes };
     this.#clients.set(name, started);
     return started;

@@ -13,7 +13,7 @@ import { EDITED_MACHINE, type OutcomeChecker } from "../checkers/outcome-checker
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
-import type { GetActors, SimulatedClient } from "./external-clients.ts";
+import type { SimulatedClient } from "./external-clients.ts";
 import { getSyncMs, type Host } from "./host.ts";
 import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
@@ -32,7 +32,6 @@ export interface NodeStarterOptions {
   readonly outcomeChecker: OutcomeChecker;
   readonly historyChecker: HistoryChecker;
   readonly readinessChecker: ReadinessChecker;
-  readonly getActors: GetActors;
   getQuota(id: string): number | undefined;
   /** Returns the URLs through which a new node joins. */
   getJoinUrls(id: string): readonly string[];
@@ -97,12 +96,12 @@ export class NodeStarter {
   }
 
   #join(host: Host, process: Process, machine: StateMachine): void {
-    const { onNodeStart, getActors, onClientStart, onStartFailed, onFailed } = this.#options;
+    const { onNodeStart, onClientStart, onStartFailed, onFailed } = this.#options;
     const { scheduler, limits } = this.#context;
     const recorder = onNodeStart === undefined ? undefined : new Recorder(getVirtualClock(scheduler));
     const name = `${host.id}.${host.starts}`;
     const environment = this.#options.readinessChecker.observe(host.id, process.environment);
-    const options = { ...this.getJoinOptions(host, process), environment, actors: getActors({ name, process }) };
+    const options = { ...this.getJoinOptions(host, process), environment };
     const onStart = (raft: Raft): void => {
       if (process.isAlive) this.#recovered(host, raft);
       if (recorder !== undefined) onNodeStart?.(recorder, raft);

@@ -3,13 +3,14 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { invalidArgument } from "../../../src/platform/errors.ts";
 import { integer } from "../../../src/tools/cli/processes/command.ts";
-import { type FaultKind, PROFILES, type Profile } from "../index.ts";
-import { MIN_NODES } from "../simulate.ts";
+import { type FaultKind, PROFILES, type Profile } from "../faults/profiles.ts";
 import type { RunOptions } from "./report.ts";
 
 /** Seeds have 32 bits. A series of seeds wraps around from the highest seed to 0. */
 export const SEEDS_END = 2 ** 32;
 const MAX_COUNT = 1e9;
+/** Smaller clusters cannot tolerate any fault. */
+const MIN_NODES = 3;
 const MAX_NODES = 9;
 const MINUTES_DEFAULT = 1;
 

@@ -14,9 +14,7 @@ if (args.includes("--mutants")) {
 }
 if (args.includes("--help"))
   console.log('To test the simulator itself, see "--mutants --help" and "--coverage --help".\n');
-const { define, run } = await import("./simulate.ts");
-const command = define(createCommand("node scripts/simulate.ts"));
-await command
-  .action(() => run(command))
-  .parseAsync(args, { from: "user" })
-  .catch(fail);
+const { define } = await import("./arguments.ts");
+const { PROGRAM } = await import("./report.ts");
+const { run } = await import("./simulate.ts");
+await define(createCommand(PROGRAM)).action(run).parseAsync(args, { from: "user" }).catch(fail);

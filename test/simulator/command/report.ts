@@ -2,7 +2,8 @@
 
 import { escapeControls, onOneLine } from "../../../src/platform/codec/escape.ts";
 import { colours, describeEvent, logLine, messageText } from "../../../src/tools/cli/console/index.ts";
-import { INVARIANTS, type SimulationOptions, type SimulationResult, type TraceLine, type Violation } from "../index.ts";
+import { INVARIANTS } from "../invariants.ts";
+import type { SimulationOptions, SimulationResult, TraceLine, Violation } from "../types.ts";
 
 /** The sums of all runs. */
 export interface Totals {
@@ -34,14 +35,12 @@ export type RunOptions = Pick<
   "seed" | "profile" | "nodes" | "events" | "features" | "faultKinds" | "faults"
 >;
 
-/**
- * Returns the command that repeats a run.
- *
- * @param program how the user has started the simulator, such as `conclave simulate`
- */
-export function formatCommand(options: RunOptions, program: string): string {
+export const PROGRAM = "node scripts/simulate.ts";
+
+/** Returns the command that repeats a run. */
+export function formatCommand(options: RunOptions): string {
   const { seed, profile = "adversarial", nodes, events, features, faultKinds, faults } = options;
-  const words = [program, `--seed ${seed}`, `--profile ${profile}`];
+  const words = [PROGRAM, `--seed ${seed}`, `--profile ${profile}`];
   if (nodes !== undefined) words.push(`--nodes ${nodes}`);
   if (events !== undefined) words.push(`--events ${events}`);
   if (features !== undefined) words.push(`--features ${features.join(",")}`);
@@ -60,12 +59,7 @@ export function formatTraceLine(line: TraceLine): string {
 }
 
 /** Formats a violation: what happened before, which invariant was violated, and how to repeat the run. */
-export function formatViolation(
-  options: RunOptions,
-  violation: Violation,
-  recentTrace: readonly TraceLine[],
-  program: string,
-): string {
+export function formatViolation(options: RunOptions, violation: Violation, recentTrace: readonly TraceLine[]): string {
   const { invariant, detail, atMs, event } = violation;
   const { seed, profile = "adversarial" } = options;
   return [
@@ -74,7 +68,7 @@ export function formatViolation(
     `${colours.red(`✘ ${invariant}`)}: ${INVARIANTS[invariant]}`,
     `  ${escapeControls(detail).replaceAll("\n", "\n  ")}`,
     `  seed ${seed}, profile ${profile}, ${formatTime(atMs)}, event ${formatNumber(event)}`,
-    `  ${colours.bold(formatCommand(options, program))}`,
+    `  ${colours.bold(formatCommand(options))}`,
   ].join("\n");
 }
 

@@ -4,8 +4,9 @@ import { setImmediate } from "node:timers/promises";
 import { colours } from "../../../src/tools/cli/console/index.ts";
 import { exitCodeOf, onStop } from "../../../src/tools/cli/processes/command.ts";
 import { ProgressLine } from "../../../src/tools/cli/progress-line.ts";
-import { type SimulationResult, shrink, type TraceLine, type Violation } from "../index.ts";
-import { type define, readPlan, SEEDS_END, type SimulateArguments, type SimulationPlan } from "./arguments.ts";
+import { shrink } from "../shrink.ts";
+import type { SimulationResult, TraceLine, Violation } from "../types.ts";
+import { readPlan, SEEDS_END, type SimulateArguments, type SimulationPlan } from "./arguments.ts";
 import { RecordedRun } from "./recorded-run.ts";
 import { serveReplay } from "./replay-page.ts";
 import {
@@ -21,8 +22,6 @@ import {
 } from "./report.ts";
 import { simulateWithRejections } from "./unhandled-rejections.ts";
 
-export { define } from "./arguments.ts";
-
 interface FailedRun {
   readonly options: RunOptions;
   readonly violation: Violation;
@@ -37,8 +36,6 @@ const randomSeed = (): number => crypto.getRandomValues(new Uint32Array(1))[0] ?
 class SimulateCommand {
   readonly #plan: SimulationPlan;
   readonly #args: SimulateArguments;
-  /** The command with which the user started the simulator, for the command that repeats a failure. */
-  readonly #program: string;
   readonly #progress: ProgressLine;
   readonly #totals = createTotals();
   /** The recordings for the live page; null without `--ui`. */
@@ -49,10 +46,9 @@ class SimulateCommand {
   /** The exit code, if the command was interrupted. */
   #interruptCode: number | null = null;
 
-  constructor(args: SimulateArguments, program: string) {
+  constructor(args: SimulateArguments) {
     this.#plan = readPlan(args);
     this.#args = args;
-    this.#program = program;
     this.recordedRun = args.ui === true ? new RecordedRun() : null;
     this.#progress = new ProgressLine({ isSilent: args.trace === true });
   }
@@ -138,7 +134,7 @@ class SimulateCommand {
 
   #printViolation({ options, violation, result }: FailedRun): void {
     if (this.#args.json === true) return;
-    this.#print(formatViolation(options, violation, result.recentTrace, this.#program));
+    this.#print(formatViolation(options, violation, result.recentTrace));
   }
 
   #printSummary(failed: FailedRun | null): void {
@@ -157,7 +153,7 @@ class SimulateCommand {
       ...failed.violation,
       ...failed.options,
       faults: failed.result.faults,
-      command: formatCommand(failed.options, this.#program),
+      command: formatCommand(failed.options),
     };
     const speed = eventsPerSecond(this.#totals, this.#elapsedMs);
     const isInterrupted = this.#interruptCode !== null;
@@ -165,9 +161,8 @@ class SimulateCommand {
   }
 }
 
-export async function run(command: ReturnType<typeof define>): Promise<void> {
-  const values = command.opts();
-  const simulation = new SimulateCommand(values, `${command.parent?.name() ?? ""} ${command.name()}`.trim());
+export async function run(args: SimulateArguments): Promise<void> {
+  const simulation = new SimulateCommand(args);
   const stopped = new Promise<void>((resolve) => {
     onStop((reason) => {
       simulation.interrupt(exitCodeOf(reason));
@@ -176,7 +171,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   });
   const exitCode = await simulation.run();
   if (simulation.recordedRun !== null) {
-    const { url } = await serveReplay(simulation.recordedRun.getReplay(`seed ${values.seed}`));
+    const { url } = await serveReplay(simulation.recordedRun.getReplay(`seed ${args.seed}`));
     process.stdout.write(`The run is shown at ${url} until you press Ctrl-C.\n`);
     await stopped;
   }

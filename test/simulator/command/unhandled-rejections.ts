@@ -2,7 +2,8 @@
 
 import { setImmediate } from "node:timers/promises";
 import { messageOf } from "../../../src/platform/errors.ts";
-import { type SimulationOptions, type SimulationResult, simulate } from "../index.ts";
+import { simulate } from "../simulate.ts";
+import type { SimulationOptions, SimulationResult } from "../types.ts";
 
 /** Runs `simulate`, and reports an unhandled rejection as a violation. */
 export async function simulateWithRejections(options: SimulationOptions): Promise<SimulationResult> {

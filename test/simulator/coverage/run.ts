@@ -13,7 +13,7 @@ import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { Command } from "commander";
 import type { ClusterSettings } from "../cluster/settings.ts";
-import type { SimulationOptions } from "../index.ts";
+import type { SimulationOptions } from "../types.ts";
 import { EXCLUDED, EXCLUDED_FUNCTIONS, getRow } from "./rows.ts";
 
 const SRC = path.join(import.meta.dirname, "..", "..", "..", "src");
@@ -101,7 +101,9 @@ const getUrl = (file: string): string => pathToFileURL(path.join(SRC, file)).hre
 
 /** Returns false if an invariant was violated. */
 async function simulateRound(round: number): Promise<boolean> {
-  const { PROFILES, Prng, simulate } = await import("../index.ts");
+  const { Prng } = await import("../engine/prng.ts");
+  const { PROFILES } = await import("../faults/profiles.ts");
+  const { simulate } = await import("../simulate.ts");
   const { pickSettings } = await import("../cluster/settings.ts");
   const { EXCLUSIVE, FEATURES } = await import("../workloads/features.ts");
   const runs: Run[] = [

@@ -1,14 +1,4 @@
-/**
- * A pseudo-random number generator (mulberry32). The same seed gives the same numbers on every runtime.
- *
- * @example
- * ```ts
- * import { Prng } from "conclave/simulation";
- *
- * const prng = new Prng(42);
- * console.log(prng.below(6), prng.below(6), prng.pick(["ann", "bob"])); // 3 2 bob
- * ```
- */
+/** A pseudo-random number generator (mulberry32). The same seed gives the same numbers on every runtime. */
 export class Prng {
   #state: number;
 

@@ -16,16 +16,7 @@
  */
 export type Profile = "calm" | "faulty" | "partitioned" | "diverging" | "adversarial" | "bootstrapped" | "replicas";
 
-/**
- * The names of all profiles.
- *
- * @example
- * ```ts
- * import { PROFILES, simulate } from "conclave/simulation";
- *
- * for (const profile of PROFILES) console.log(profile, (await simulate({ seed: 1, profile, events: 500 })).violation);
- * ```
- */
+/** The names of all profiles. */
 export const PROFILES: readonly Profile[] = [
   "calm",
   "faulty",
@@ -36,16 +27,7 @@ export const PROFILES: readonly Profile[] = [
   "replicas",
 ];
 
-/**
- * The faults, each with what happens.
- *
- * @example
- * ```ts
- * import { FAULTS } from "conclave/simulation";
- *
- * console.log(FAULTS.partition); // The hosts are split into two groups that cannot reach each other.
- * ```
- */
+/** The faults, each with what happens. */
 export const FAULTS = {
   kill: "A node's process is killed. The operating system closes its connections and keeps its writes.",
   crash: "A node's host loses power. Writes that were not flushed are lost, or reach the disk in part.",

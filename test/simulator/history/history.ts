@@ -29,19 +29,7 @@ export interface PendingCall<Result> {
   unknown(): void;
 }
 
-/**
- * Records the calls of all clients, to check them with `checkLinearizability`.
- *
- * @example
- * ```ts
- * import { checkLinearizability, History, type KeyValueOperation, type KeyValueResult, keyValueModel } from "conclave/testing";
- *
- * const history = new History<KeyValueOperation, KeyValueResult>();
- * history.invoke("ann", { op: "put", key: "a", value: "1" }).ok({ revision: 1 });
- * history.invoke("bob", { op: "get", key: "a" }).ok(null); // A stale read: the key exists.
- * console.log(checkLinearizability(keyValueModel, history.calls)?.type); // violation
- * ```
- */
+/** Records the calls of all clients, to check them with `checkLinearizability`. */
 export class History<Operation, Result> {
   readonly #nowMs: () => number | null;
   readonly #calls = new Set<RecordedCall<Operation, Result>>();

@@ -57,24 +57,7 @@ interface ResultFields {
   readonly results?: readonly KeyValueResult[];
 }
 
-/**
- * The model of the key-value store.
- *
- * @example
- * ```ts
- * import {
- *   checkLinearizability,
- *   History,
- *   type KeyValueOperation,
- *   type KeyValueResult,
- *   keyValueModel,
- * } from "conclave/testing";
- *
- * const history = new History<KeyValueOperation, KeyValueResult>();
- * history.invoke("ann", { op: "increment", key: "a", by: 1 }).ok({ value: 1, revision: 1 });
- * console.log(checkLinearizability(keyValueModel, history.calls)); // null
- * ```
- */
+/** The model of the key-value store. */
 export const keyValueModel: Model<StoreState, KeyValueOperation, KeyValueResult> = {
   initialState: EMPTY_STORE,
   keyOf: (operation) => {

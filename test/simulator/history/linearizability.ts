@@ -16,7 +16,6 @@
  * - If a state was reached before with a subset of the same unknown calls, the search does not continue from it again.
  */
 
-import { checkOptions } from "../../../src/platform/options.ts";
 import type { Call, Moment } from "./history.ts";
 
 /** The sequential behaviour of the data. States, operations and results are plain data. */
@@ -75,24 +74,6 @@ const MAX_STATES_SHOWN = 5;
 /**
  * Checks whether a history is linearizable.
  *
- * @example
- * ```ts
- * import {
- *   checkLinearizability,
- *   History,
- *   type KeyValueOperation,
- *   type KeyValueResult,
- *   keyValueModel,
- *   RecordedClient,
- * } from "conclave/testing";
- *
- * const history = new History<KeyValueOperation, KeyValueResult>();
- * const ann = new RecordedClient(cluster.client, "ann", history);
- * const bob = new RecordedClient(cluster.client, "bob", history);
- * await Promise.all([ann.put("a", "1"), bob.increment("a"), bob.get("a")]);
- * console.log(checkLinearizability(keyValueModel, history.calls)); // null
- * ```
- *
  * @param options `maxSteps`: the maximum number of search steps for each key; default 2,000,000, which take some
  * seconds
  * @returns null if the history is linearizable
@@ -100,10 +81,8 @@ const MAX_STATES_SHOWN = 5;
 export function checkLinearizability<State, Operation, Result>(
   model: Model<State, Operation, Result>,
   history: Iterable<Call<Operation, Result>>,
-  options: { readonly maxSteps?: number } = {},
+  { maxSteps = MAX_STEPS } = {},
 ): Finding<Operation, Result> | null {
-  checkOptions("checkLinearizability", options, { maxSteps: "number?" });
-  const { maxSteps = MAX_STEPS } = options;
   let undecided: Finding<Operation, Result> | null = null;
   const calls = [...history];
   const groupOf = groupKeys(calls.map(({ operation }) => keysOf(model, operation)));

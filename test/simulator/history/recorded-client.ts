@@ -23,16 +23,6 @@ type RecordedMethods = Pick<Client, "get" | "put" | "delete" | "cas" | "incremen
 /**
  * Forwards calls to a client, and records them with their results in a history. Do not use stale reads: they are not
  * linearizable.
- *
- * @example
- * ```ts
- * import { History, type KeyValueOperation, type KeyValueResult, RecordedClient } from "conclave/testing";
- *
- * const history = new History<KeyValueOperation, KeyValueResult>();
- * const ann = new RecordedClient(client, "ann", history);
- * await ann.put("greeting", "hello");
- * console.log(history.calls.length); // 1
- * ```
  */
 export class RecordedClient {
   readonly #client: RecordedMethods;

@@ -4,7 +4,7 @@
  */
 
 import type { Profile } from "../faults/profiles.ts";
-import type { Violation } from "../index.ts";
+import type { Violation } from "../types.ts";
 import { installMutant } from "./install.ts";
 import { MUTANTS } from "./mutants.ts";
 

@@ -24,22 +24,17 @@ import {
   formatViolation,
 } from "../command/report.ts";
 import { simulateWithRejections } from "../command/unhandled-rejections.ts";
-import {
-  INVARIANTS,
-  keyValueWorkload,
-  PROFILES,
-  type SimulationOptions,
-  type SimulationResult,
-  simulate,
-  type TraceLine,
-} from "../index.ts";
+import { PROFILES } from "../faults/profiles.ts";
+import { INVARIANTS } from "../invariants.ts";
+import { simulate } from "../simulate.ts";
+import type { SimulationOptions, SimulationResult, TraceLine } from "../types.ts";
+import { keyValueWorkload } from "../workloads/key-value/workload.ts";
 import { DivergingMachine } from "./diverging-machine.ts";
 
 const test = suite("scripts: simulate");
 
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
 const [command, script] = scriptCommand("simulate.ts");
-const PROGRAM = "node scripts/simulate.ts";
 
 function run(...args: readonly string[]): { code: number | null; output: string; errors: string } {
   const { status, stdout, stderr } = spawnSync(command, [...script, ...args], {
@@ -211,7 +206,7 @@ const simulateFailure = (): Promise<SimulationResult> =>
 test("a violation is printed with the last events, an explanation, and the command that repeats the run", async () => {
   const { violation, recentTrace } = await simulateFailure();
   assert.ok(violation !== null);
-  const text = formatViolation({ seed: 5, events: 3_000 }, violation, recentTrace, PROGRAM);
+  const text = formatViolation({ seed: 5, events: 3_000 }, violation, recentTrace);
   const lines = stripVTControlCharacters(text).split("\n");
   const traceLines = lines.slice(0, lines.indexOf(""));
   assert.is(traceLines.length, recentTrace.length);
@@ -225,14 +220,14 @@ test("a violation is printed with the last events, an explanation, and the comma
 
 test("control characters in the description of a violation are escaped", () => {
   const violation = { invariant: "workload", detail: "one\nt\u001b[2Jwo", atMs: 1, event: 1 } as const;
-  assert.match(formatViolation({ seed: 1 }, violation, [], PROGRAM), "  one\n  t\\x1b[2Jwo\n");
+  assert.match(formatViolation({ seed: 1 }, violation, []), "  one\n  t\\x1b[2Jwo\n");
 });
 
 test.slow("the command that repeats a run contains all of its options, and can be run", () => {
-  assert.is(formatCommand({ seed: 1 }, PROGRAM), "node scripts/simulate.ts --seed 1 --profile adversarial");
-  const all = formatCommand({ seed: 1, profile: "calm", nodes: 3, events: 200, faults: [1, 2] }, PROGRAM);
+  assert.is(formatCommand({ seed: 1 }), "node scripts/simulate.ts --seed 1 --profile adversarial");
+  const all = formatCommand({ seed: 1, profile: "calm", nodes: 3, events: 200, faults: [1, 2] });
   assert.is(all, "node scripts/simulate.ts --seed 1 --profile calm --nodes 3 --events 200 --faults 1,2");
-  const withoutFaults = formatCommand({ seed: 1, events: 1_000, faults: [] }, PROGRAM);
+  const withoutFaults = formatCommand({ seed: 1, events: 1_000, faults: [] });
   assert.match(run(...withoutFaults.split(" ").slice(2)).output, /^faults +none$/m);
 });
 

@@ -14,9 +14,9 @@ import { startNode } from "../../../src/server/index.ts";
 import { MemoryDisk } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 import { SimulatedNetwork } from "../engine/network.ts";
+import { Prng } from "../engine/prng.ts";
 import { Process } from "../engine/process.ts";
 import { Scheduler } from "../engine/scheduler.ts";
-import { Prng } from "../index.ts";
 
 const CLUSTER = "costs";
 const MEMBERS = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000` }));

@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";
 import { ReplicaChecker } from "../checkers/replica-checker.ts";
-import { simulate } from "../index.ts";
+import { simulate } from "../simulate.ts";
 
 const test = suite("simulation: diverging replicas");
 

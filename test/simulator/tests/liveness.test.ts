@@ -3,10 +3,14 @@
 // @full-tier @node-only
 
 import * as assert from "uvu/assert";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { suite } from "../../support/suite.ts";
 import { isLongRun, pickSettings } from "../cluster/settings.ts";
-import { Prng, type SimulationOptions, simulate, type Workload, type WorkloadContext } from "../index.ts";
+import { Prng } from "../engine/prng.ts";
+import { simulate } from "../simulate.ts";
+import type { SimulationOptions } from "../types.ts";
+import type { Workload, WorkloadContext } from "../workload.ts";
 
 const test = suite("simulation: liveness");
 
@@ -14,6 +18,7 @@ const HOUR_MS = 3_600_000;
 
 /** Returns a workload whose workers make few calls. */
 const withProbe = (probe: NonNullable<Workload["probe"]>) => (): Workload => ({
+  machine: () => new KeyValueMachine(),
   work: async ({ client, sleep }) => {
     await client.put("a", "1");
     await sleep(5_000);

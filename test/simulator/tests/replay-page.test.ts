@@ -7,7 +7,7 @@ import { recording, state } from "../../server/ui/recordings.ts";
 import { suite } from "../../support/suite.ts";
 import { RecordedRun } from "../command/recorded-run.ts";
 import { serveReplay } from "../command/replay-page.ts";
-import { simulate } from "../index.ts";
+import { simulate } from "../simulate.ts";
 
 const test = suite("cli: replays in the browser");
 

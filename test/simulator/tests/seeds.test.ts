@@ -11,7 +11,8 @@ import * as assert from "uvu/assert";
 import { IS_QUICK_RUN, suite } from "../../support/suite.ts";
 import { formatCommand } from "../command/report.ts";
 import { simulateWithRejections } from "../command/unhandled-rejections.ts";
-import { PROFILES, type Profile, type SimulationResult } from "../index.ts";
+import { PROFILES, type Profile } from "../faults/profiles.ts";
+import type { SimulationResult } from "../types.ts";
 
 const onlySeed = process.env["SEED"];
 const SEEDS = Number(process.env["SEEDS"] ?? (IS_QUICK_RUN ? 2 : 30));
@@ -22,7 +23,7 @@ const test = suite("simulation: seeds");
 async function run(seed: number, profile: Profile): Promise<SimulationResult> {
   const result = await simulateWithRejections({ seed, profile });
   const { violation } = result;
-  const command = formatCommand({ seed, profile }, "node scripts/simulate.ts");
+  const command = formatCommand({ seed, profile });
   assert.is(violation, null, `${violation?.invariant}: ${violation?.detail}\n${command}`);
   return result;
 }

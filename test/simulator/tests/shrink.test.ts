@@ -5,14 +5,11 @@
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";
 import { NO_COVERAGE } from "../coverage.ts";
-import {
-  type Invariant,
-  keyValueWorkload,
-  type SimulationOptions,
-  type SimulationResult,
-  shrink,
-  simulate,
-} from "../index.ts";
+import type { Invariant } from "../invariants.ts";
+import { shrink } from "../shrink.ts";
+import { simulate } from "../simulate.ts";
+import type { SimulationOptions, SimulationResult } from "../types.ts";
+import { keyValueWorkload } from "../workloads/key-value/workload.ts";
 import { DivergingMachine } from "./diverging-machine.ts";
 
 const test = suite("simulation: shrink");

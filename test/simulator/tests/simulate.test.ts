@@ -6,7 +6,9 @@ import { createHash } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";
-import { keyValueWorkload, type SimulationOptions, type SimulationResult, simulate } from "../index.ts";
+import { simulate } from "../simulate.ts";
+import type { SimulationOptions, SimulationResult } from "../types.ts";
+import { keyValueWorkload } from "../workloads/key-value/workload.ts";
 
 const test = suite("simulation: reproducible runs");
 

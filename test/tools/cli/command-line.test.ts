@@ -127,7 +127,6 @@ for (const [args, message] of [
     ["client", "--url", "ws://n1:7101", "--config", "c.json"],
     "Option '-u, --url <url>' cannot be used with option '--config <file>'. See --help.",
   ],
-  [["simulate", "--trace", "--json"], "Option '--trace' cannot be used with option '--json'. See --help."],
   [["start", "extra"], "Too many arguments for 'start'. Expected 0 arguments but got 1. See --help."],
   [
     ["start", "--log-level", "loud"],
@@ -146,14 +145,14 @@ for (const [args, message] of [
   });
 }
 
-test.slow("a command loads no other command: a node does not load the simulator", () => {
+test.slow("a command loads no other command", () => {
   if ("Deno" in globalThis || "Bun" in globalThis) return;
   const hook = `import { registerHooks } from "node:module";
     registerHooks({ load: (url, context, next) => (console.error(url), next(url, context)) });`;
   const args = ["--import", `data:text/javascript,${encodeURIComponent(hook)}`, ...script, "node", "--help"];
   const { stderr } = spawnSync(command, args, { encoding: "utf8" });
   assert.match(stderr, "cli/node.ts");
-  assert.not.match(stderr, /simulation|cli\/start\.ts/);
+  assert.not.match(stderr, /cli\/start\.ts/);
 });
 
 test("inspect shows the data of a node", () =>
@@ -195,12 +194,6 @@ test.slow("client runs a command in the cluster of a configuration or of a URL",
     assert.is(wrong.errors, 'INVALID_ARGUMENT BY has to be an integer, not "x".\n');
   }),
 );
-
-test.slow("`simulate` runs a seed and prints the result", () => {
-  const { code, output, errors } = run("simulate", "--seed", "7", "--events", "300");
-  assert.is(code, 0, errors);
-  assert.match(output, /^✔ no invariant was violated\nseeds +1\n/);
-});
 
 test("start creates the configuration of a demo if there is none; other commands name the remedy", () =>
   inFolder((folder) => {

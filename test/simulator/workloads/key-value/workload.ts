@@ -65,13 +65,6 @@ type TimedOptions = CallOptions & { readonly timeoutMs: number };
 /**
  * A workload for the key-value store: commands for single keys, transactions, reads and watches, on few keys and with
  * short and long timeouts.
- *
- * @example
- * ```ts
- * import { keyValueWorkload, simulate } from "conclave/simulation";
- *
- * console.log((await simulate({ seed: 42, events: 500, workload: keyValueWorkload })).violation); // null
- * ```
  */
 export function keyValueWorkload({
   nowMs,

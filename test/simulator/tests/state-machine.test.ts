@@ -1,13 +1,15 @@
-/** A user's state machine in the simulator, with a workload of its own. */
+/** The simulator detects the mistakes of a `StateMachine`, with a workload of its own. */
 
 // @node-only
 
 import * as assert from "uvu/assert";
-import { defineMachine, type StateMachine } from "../../../src/index.ts";
+import type { StateMachine } from "../../../src/index.ts";
 import { suite } from "../../support/suite.ts";
-import { type SimulationResult, simulate, type Workload } from "../index.ts";
+import { simulate } from "../simulate.ts";
+import type { SimulationResult } from "../types.ts";
+import type { Workload } from "../workload.ts";
 
-const test = suite("simulation: a user's state machine");
+const test = suite("simulation: a state machine");
 
 const ACCOUNTS = ["ann", "bob", "eve"];
 const INITIAL_BALANCE = 100;
@@ -109,72 +111,14 @@ test("a mistake that all replicas make is detected by the check of the workload"
   assert.match(violation?.detail ?? "", /the total is \d+/);
 });
 
-const counter = defineMachine({
-  name: "counter",
-  version: 1,
-  state: () => ({ sum: 0 }),
-  commands: { add: (state, by: number) => (state.sum += by) },
-  queries: { sum: ({ sum }) => sum },
-});
-
-/** Adds to a counter, and returns a lower sum at the end if `isForgetful`. */
-const createCounterWorkload = ({ isForgetful = false } = {}): Workload => {
-  let acknowledged = 0;
-  return {
-    machines: [counter],
-    work: async ({ client }) => {
-      await client.machine(counter).add(1);
-      acknowledged++;
-    },
-    finish: async ({ client }) => {
-      const sum = (await client.machine(counter).sum()) - (isForgetful ? 1_000 : 0);
-      if (sum < acknowledged) throw new Error(`${acknowledged - sum} commands were lost`);
-    },
-  };
-};
-
-test("a workload can use machines that were created with machine()", async () => {
-  const workload = (): Workload => createCounterWorkload();
-  const { violation, coverage } = await simulate({ seed: 1, events: EVENTS, workload });
-  assert.is(violation, null, JSON.stringify(violation));
-  assert.ok(coverage.operations > 20);
-});
-
 test("an error in the last operations of a workload is a violation", async () => {
-  const workload = (): Workload => createCounterWorkload({ isForgetful: true });
+  const workload = (): Workload => ({
+    ...createWorkload(() => new Bank()),
+    finish: () => Promise.reject(new Error("commands were lost")),
+  });
   const { violation } = await simulate({ seed: 1, events: 1_000, workload });
   assert.is(violation?.invariant, "workload");
   assert.match(violation?.detail ?? "", /commands were lost/);
-});
-
-test("a workload that consists of its operations only is enough", async () => {
-  const workload = (): Workload => ({ work: async ({ client }) => void (await client.increment("sum")) });
-  const { violation } = await simulate({ seed: 1, events: 1_000, workload });
-  assert.is(violation, null, JSON.stringify(violation));
-});
-
-test("a workload without machines of its own can use the store and the queues", async () => {
-  let jobs = 0;
-  const workload = (): Workload => ({
-    work: async ({ client }) => {
-      await client.queue("q").push(1);
-      jobs++;
-    },
-  });
-  const { violation } = await simulate({ seed: 1, events: EVENTS, workload });
-  assert.is(violation, null, JSON.stringify(violation));
-  assert.ok(jobs > 10);
-});
-
-test("a machine that can't be activated is a violation", async () => {
-  const broken = defineMachine({ ...counter, state: () => ({ sum: Number(JSON.parse("not JSON")) }) });
-  const workload = (): Workload => ({
-    machines: [broken],
-    work: async ({ client }) => void (await client.machine(broken).add(1)),
-  });
-  const { violation } = await simulate({ seed: 1, events: EVENTS, workload });
-  assert.is(violation?.invariant, "no-unexpected-error");
-  assert.match(violation?.detail ?? "", "can't activate");
 });
 
 test.run();
