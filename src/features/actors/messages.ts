@@ -8,7 +8,7 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
@@ -160,6 +160,10 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   const details = plainOrNull(error.details);
   return { type: "failed", error: { isRejection, isPublic, code: messageOf(error.code), message, details } };
 }
+
+/** Whether an error, or its cause, comes from a call that was given up because it might have crashed its hosts. */
+export const isCrashError = (error: unknown): boolean =>
+  [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
 /** Returns the error for the caller. */
 export function errorOfAnswer({ isRejection, code, message, details }: FailedCall): Error {

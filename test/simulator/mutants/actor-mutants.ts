@@ -407,7 +407,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
       {
         file: "features/actors/host/awake-actor.ts",
         find: "this.#store.rollBack();",
-        replace: "this.#store.isRejected = false;",
+        replace: "this.#store.phase = 'ready';",
       },
     ],
   },

@@ -6,7 +6,7 @@
 
 import { type CallStart, OpenCall } from "../../../client/call.ts";
 import { abortedError } from "../../../client/errors.ts";
-import { ConclaveError, hasCode } from "../../../platform/errors.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
 import type { Backoff } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/abort.ts";
 import type { MethodRun } from "../host/method-run.ts";
@@ -35,10 +35,6 @@ export interface CallOwner {
 
 /** A call is not repeated after this many hosts have crashed while they were handling it. */
 const MAX_CRASHES = 2;
-
-/** Whether an error, or its cause, comes from a call that was given up because it might have crashed its hosts. */
-export const isCrashError = (error: unknown): boolean =>
-  [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
 export class Call extends OpenCall<unknown> {
   readonly id: string;

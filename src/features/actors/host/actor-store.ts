@@ -63,6 +63,13 @@ interface StoreOwner {
   onRejected(): void;
 }
 
+/**
+ * - `loading`, and then either `ready`, or `unreadable` if loading has failed.
+ * - `rejected`: the cluster has rejected a save, so the store has changes that will never be saved. `rollBack` makes it
+ *   `ready` again.
+ */
+type StorePhase = "loading" | "unreadable" | "ready" | "rejected";
+
 /** A call that has ended, and whose answer waits until its changes and those of all earlier calls are saved. */
 export interface PendingAnswer {
   /** Null if the save stores no result, which is the case for a scheduled call, a one-way call, and a stream. */
@@ -119,9 +126,7 @@ export class ActorStore {
   readonly #secretIds = new Set<string>();
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
-  hasLoaded = false;
-  /** True after a save was rejected. Until `rollBack`, the state has changes that will never be saved. */
-  isRejected = false;
+  phase: StorePhase = "loading";
 
   constructor(options: ActorStoreOptions, owner: StoreOwner) {
     this.#options = options;
@@ -145,16 +150,17 @@ export class ActorStore {
 
   async load(): Promise<void> {
     const { definition, name, environment, machine, lease: signal } = this.#options;
-    const { actor, revision } = await retryUntilAvailable(
-      environment,
-      () => machine().load({ name }, { signal }),
-      signal,
-    );
-    this.#revision = revision;
-    this.#savedBytes = actor && readState(definition, name, actor);
-    this.#stored = actor;
-    this.rollBack();
-    this.hasLoaded = true;
+    try {
+      const load = () => machine().load({ name }, { signal });
+      const { actor, revision } = await retryUntilAvailable(environment, load, signal);
+      this.#revision = revision;
+      this.#savedBytes = actor && readState(definition, name, actor);
+      this.#stored = actor;
+      this.rollBack();
+    } catch (error) {
+      this.phase = "unreadable";
+      throw error;
+    }
   }
 
   /** Drops all unsaved changes. Must not be called during a save, or while a method that can change the state runs. */
@@ -165,7 +171,7 @@ export class ActorStore {
     this.timers = this.#stored?.timers ?? [];
     this.#hasChanged = false;
     this.#unsavedBytes = 0;
-    this.isRejected = false;
+    this.phase = "ready";
     this.#secretIds.clear();
     for (const list of [this.#sent, this.#receipts, this.#overtaken, this.#setAside]) list.length = 0;
   }
@@ -239,7 +245,7 @@ export class ActorStore {
    * which it belongs
    */
   answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {
-    if (this.isRejected) {
+    if (this.phase === "rejected") {
       ended.resolve(MOVED);
       return;
     }
@@ -290,7 +296,7 @@ export class ActorStore {
           // calls again.
           const canRetry = isLost || code === "REPEATED" || code === "REVOKED";
           for (const { resolve } of ended) resolve(canRetry ? MOVED : failed(translateRejection(error)));
-          this.isRejected = true;
+          this.phase = "rejected";
           this.stop();
           if (isLost) this.#owner.stop();
           else this.#owner.onRejected();

@@ -7,10 +7,8 @@ import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../../platform/errors.ts";
-import type { Timer } from "../../../platform/runtime/environment.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
-import { isCrashError } from "../caller/open-call.ts";
 import type { Actor, ActorClient } from "../definition.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "../machine/state.ts";
 import {
@@ -21,6 +19,7 @@ import {
   failed,
   InvalidCall,
   idOf,
+  isCrashError,
   MOVED,
 } from "../messages.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
@@ -29,6 +28,7 @@ import { CallContext } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallOrder } from "./call-order.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
+import { IdleTimer } from "./idle-timer.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import type { Revocations } from "./revocations.ts";
 import type { Streams } from "./streams.ts";
@@ -63,53 +63,59 @@ type QueuedCall = (QueuedMessage | QueuedDue) & {
 const MAX_WAITING = 10_000;
 /** Limits `lastError`, because an error may quote large arguments, and a status lists the errors of many actors. */
 const MAX_ERROR_LENGTH = 1_000;
-const IDLE_AFTER_MS = 60_000;
-const MIN_IDLE_CHECK_MS = 10;
+
+/**
+ * The life of an awake actor. It moves only forward in this list, and can skip phases.
+ *
+ * - `active`: it runs every call.
+ * - `moving`: another process is to run it. It stops as soon as no method runs and all changes are saved.
+ * - `closing`: like `moving`, but this process closes. Once `lastRuns` have ended, even methods that interleave are left
+ *   to the next process, because overlapping calls could otherwise keep the actor here forever.
+ * - `stopped`: this object no longer acts for the actor.
+ */
+type Phase =
+  | { readonly type: "active" }
+  | { readonly type: "moving"; readonly stopped: Promise<void> }
+  | { readonly type: "closing"; readonly stopped: Promise<void>; readonly lastRuns: readonly MethodRun[] }
+  | { readonly type: "stopped" };
 
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
   readonly #runOwner: RunOwner;
+  readonly #store: ActorStore;
+  readonly #loading: Promise<void>;
+  readonly #idleTimer: IdleTimer;
+  readonly #waiting: QueuedCall[] = [];
+  /** All running methods: at most one ordinary method, and any number of methods that interleave. */
+  readonly #runs = new Set<MethodRun>();
+  readonly #history: { calls: number; lastError: string | null } = { calls: 0, lastError: null };
+  #phase: Phase = { type: "active" };
+  /** The loop that handles the waiting calls; null while no call waits or runs. */
+  #working: Promise<void> | null = null;
+  /** The call of the ordinary method that runs. */
+  #running: ActorCall | null = null;
   /**
    * Identifies this actor for `CallOrder`. It is replaced when a save is rejected, so that later calls can't continue
    * the order of the calls that were dropped.
    */
   #identity = Symbol();
-  /** All running methods: at most one ordinary method, and any number of methods that interleave. */
-  readonly #runs = new Set<MethodRun>();
-  /** Created when a method uses its signal. */
-  #controller: AbortController | null = null;
-  #signal: AbortSignal | null = null;
-  #hasStopped = false;
-  /** Resolves when the actor has stopped after its final call. Null until `drain` is called. */
-  #drained: Promise<void> | null = null;
-  /** The methods that were running when this process began to close; null before that. */
-  #lastRuns: readonly MethodRun[] | null = null;
+  /** Lets `#drain` continue when a stream or a method that interleaves has ended. */
   #onInterleavedEnd: (() => void) | null = null;
-  readonly #waiting: QueuedCall[] = [];
-  readonly #store: ActorStore;
-  #working: Promise<void> | null = null;
-  #running: ActorCall | null = null;
-  readonly #loading: Promise<void>;
-  /** Keeps the actor awake while it is above 0. Loading the state counts 1, and so does each call that interleaves. */
-  #busy = 1;
-  #idleTimer: Timer | null = null;
-  #usedMs: number;
-  #calls = 0;
-  #lastError: string | null = null;
+  // These parts are created on first use, because most actors need none of them.
+  #lost: { readonly controller: AbortController; readonly signal: AbortSignal } | null = null;
   #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
 
   constructor(options: AwakeActorOptions) {
     this.#options = options;
     const { environment, definition } = options;
+    const stop = (): void => this.stop();
     this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
-    this.#usedMs = options.environment.clock.nowMs();
-    const onRejected = (): void => this.#dropUnsaved();
-    this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop(), onRejected });
+    this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop, onRejected: () => this.#dropUnsaved() });
     this.#loading = this.#store.load();
-    const ended = (): void => void this.#busy--;
-    this.#loading.then(ended, ended); // If loading fails, the waiting calls get the error.
-    this.#checkIdle();
+    this.#loading.catch(() => {}); // If loading fails, the waiting calls get the error.
+    const isBusy = (): boolean => this.#store.phase === "loading" || this.#hasWork;
+    this.#idleTimer = new IdleTimer(environment.clock, definition.idleAfterMs, { isBusy, stop });
   }
 
   /**
@@ -117,12 +123,17 @@ export class AwakeActor {
    * runs actors has ended.
    */
   get #isLost(): boolean {
-    return this.#hasStopped || this.#options.lease.aborted;
+    return this.#phase.type === "stopped" || this.#options.lease.aborted;
+  }
+
+  /** Whether a call waits or runs, a stream is open, or a save is in progress. */
+  get #hasWork(): boolean {
+    return this.#working !== null || this.#store.saving !== null || this.#runs.size > 0 || this.#hasStreams;
   }
 
   /** Whether the changes of the running method can no longer be saved. */
   get #isStale(): boolean {
-    return this.#isLost || this.#store.isRejected;
+    return this.#isLost || this.#store.phase === "rejected";
   }
 
   get #hasStreams(): boolean {
@@ -139,10 +150,9 @@ export class AwakeActor {
   get status(): AwakeActorStatus {
     const { name } = this.#options;
     const running = this.#running?.method ?? null;
-    return { name, running, waiting: this.#waiting.length, calls: this.#calls, lastError: this.#lastError };
+    return { name, running, waiting: this.#waiting.length, ...this.#history };
   }
 
-  /** Created on first use, because most actors never keep a call from another actor waiting. */
   get deadlocks(): DeadlockDetector {
     this.#deadlocks ??= new DeadlockDetector({
       environment: this.#options.environment,
@@ -161,10 +171,11 @@ export class AwakeActor {
   async handle(call: ActorCall): Promise<ActorAnswer> {
     const { definition, name, environment } = this.#options;
     if (this.#isLost) return MOVED;
-    this.#usedMs = environment.clock.nowMs();
+    this.#idleTimer.restart();
+    const deadlineMs = environment.clock.nowMs() + call.timeoutMs;
     if (definition.interleave?.includes(call.method) === true) {
       if (call.place !== null) return { type: "interleaves" };
-      return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call);
+      return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call, deadlineMs);
     }
     if (this.#waiting.length >= MAX_WAITING) {
       const remedy = "Retry later, or spread the work over more actors.";
@@ -174,7 +185,6 @@ export class AwakeActor {
     if (accepted === null) return MOVED;
     const mayDeadlock = call.chain.length > 0 && this.#working !== null;
     const answer = new Promise<ActorAnswer>((resolve) => {
-      const deadlineMs = this.#usedMs + call.timeoutMs;
       this.#waiting.push({ call, deadlineMs, accepted, resolve: accepted.watch(call, resolve) });
       this.#work();
     });
@@ -186,7 +196,7 @@ export class AwakeActor {
    * Runs scheduled and one-way calls. Resolves with false if some of them might not have run, or might not be saved.
    */
   async handleDue(due: QueuedDue["due"]): Promise<boolean> {
-    this.#usedMs = this.#options.environment.clock.nowMs();
+    this.#idleTimer.restart();
     const identity = this.#identity;
     const answer = await new Promise((resolve) => {
       this.#waiting.push({ due, resolve });
@@ -223,22 +233,21 @@ export class AwakeActor {
    * Stops the actor as soon as no method runs and all changes are saved, so that another process can run it. Until
    * then, the actor still answers the calls that do not delay the stop.
    *
-   * @param isClosing true if the process is closing. New calls of methods that interleave are then refused once the
-   * methods that run now have ended. Otherwise overlapping calls could keep the actor here forever
+   * @param isClosing true if this process closes, see `Phase`
    */
   drain(isClosing: boolean): Promise<void> {
-    if (isClosing) this.#lastRuns ??= [...this.#runs];
-    const { clock } = this.#options.environment;
-    if (isClosing && (this.#runs.size > 0 || this.#hasStreams)) this.#streams.limit(clock.nowMs());
-    this.#drained ??= this.#drain();
-    return this.#drained;
+    if (!this.#hasWork) this.stop();
+    const phase = this.#phase;
+    if (phase.type === "stopped") return Promise.resolve();
+    if (phase.type === "closing") return phase.stopped;
+    const stopped = phase.type === "moving" ? phase.stopped : this.#drain();
+    this.#phase = isClosing ? { type: "closing", stopped, lastRuns: [...this.#runs] } : { type: "moving", stopped };
+    if (isClosing) this.#streams.limit(this.#options.environment.clock.nowMs());
+    return stopped;
   }
 
   async #drain(): Promise<void> {
-    while (
-      !this.#hasStopped &&
-      (this.#working !== null || this.#store.saving !== null || this.#runs.size > 0 || this.#hasStreams)
-    ) {
+    while (this.#phase.type !== "stopped" && this.#hasWork) {
       await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#onInterleavedEnd = end)));
     }
     this.stop();
@@ -248,17 +257,18 @@ export class AwakeActor {
    * Whether a new call is left to the next process that runs the actor, because running it here would delay the move.
    */
   #isMovingFor(interleaves: boolean): boolean {
-    if (interleaves && this.#lastRuns !== null) return !this.#lastRuns.some((run) => this.#runs.has(run));
-    return this.#drained !== null && this.#runs.size === 0 && !this.#hasStreams;
+    const phase = this.#phase;
+    if (interleaves && phase.type === "closing") return !phase.lastRuns.some((run) => this.#runs.has(run));
+    return phase.type !== "active" && this.#runs.size === 0 && !this.#hasStreams;
   }
 
   /** Stops at once. Changes that are not saved yet are lost, unless their save is already in progress. */
   stop(): void {
-    if (this.#hasStopped) return;
-    this.#hasStopped = true;
-    this.#controller?.abort(this.#lostError());
+    if (this.#phase.type === "stopped") return;
+    this.#phase = { type: "stopped" };
+    this.#lost?.controller.abort(this.#lostError());
     for (const run of this.#runs) run.abort(this.#lostError());
-    this.#idleTimer?.cancel();
+    this.#idleTimer.cancel();
     this.#rejectWaiting();
     this.#store.stop();
     this.#options.onStopped();
@@ -280,10 +290,12 @@ export class AwakeActor {
   }
 
   #getSignal(): AbortSignal {
-    this.#controller ??= new AbortController();
-    this.#signal ??= linkExpiringSignal(this.#options.lease, this.#controller.signal);
-    if (this.#hasStopped) this.#controller.abort(this.#lostError());
-    return this.#signal;
+    if (this.#lost === null) {
+      const controller = new AbortController();
+      this.#lost = { controller, signal: linkExpiringSignal(this.#options.lease, controller.signal) };
+    }
+    if (this.#phase.type === "stopped") this.#lost.controller.abort(this.#lostError());
+    return this.#lost.signal;
   }
 
   #rejectWaiting(): void {
@@ -303,7 +315,7 @@ export class AwakeActor {
     try {
       await this.#loading;
     } catch (error) {
-      this.#lastError = messageOf(error);
+      this.#history.lastError = messageOf(error);
       // A later call tries again to load the state.
       const answer = this.#isLost ? MOVED : failed(error, this.#options.name);
       for (const { resolve } of this.#waiting.splice(0)) resolve(answer);
@@ -317,7 +329,7 @@ export class AwakeActor {
         await delay;
         continue;
       }
-      if (this.#store.isRejected) this.#store.rollBack();
+      if (this.#store.phase === "rejected") this.#store.rollBack();
       this.#waiting.shift();
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
@@ -354,7 +366,7 @@ export class AwakeActor {
     accepted?: AcceptedCalls,
   ): Promise<void> {
     const sent = timer === null ? call : null;
-    this.#calls++;
+    this.#history.calls++;
     this.#running = call;
     this.#deadlocks?.delete(call);
     const from = new MethodRun(this.#runOwner, call, deadlineMs, sent?.sinceMs ?? null);
@@ -381,7 +393,7 @@ export class AwakeActor {
     } catch (error) {
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
       const text = shorten(`${call.method}: ${messageOf(error)}`, MAX_ERROR_LENGTH);
-      if (from.stream?.hasLeft !== true) this.#lastError = text;
+      if (from.stream?.hasLeft !== true) this.#history.lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       if (timer !== null) warnOfFailure(this.#options, call, error);
       // A call that this method makes to another actor seems to crash processes. Each repetition would crash more of
@@ -415,8 +427,8 @@ export class AwakeActor {
   }
 
   /** Runs a method that interleaves: it starts without waiting for other calls, and can't change the state. */
-  #interleave(call: ActorCall): Promise<ActorAnswer> {
-    const from = new MethodRun(this.#runOwner, call, this.#usedMs + call.timeoutMs, call.sinceMs);
+  #interleave(call: ActorCall, deadlineMs: number): Promise<ActorAnswer> {
+    const from = new MethodRun(this.#runOwner, call, deadlineMs, call.sinceMs);
     return new Promise((resolve) => {
       void this.#runBeside(from, resolve).then((answer) => (from.stream?.end ?? resolve)(answer));
     });
@@ -425,7 +437,6 @@ export class AwakeActor {
   async #runBeside(from: MethodRun, resolve: (answer: ActorAnswer) => void): Promise<ActorAnswer> {
     const { call } = from;
     this.#runs.add(from);
-    this.#busy++;
     try {
       await this.#loading;
       for (let delay = this.#waitToStart(call); delay !== null; delay = this.#waitToStart(call)) await delay;
@@ -444,10 +455,9 @@ export class AwakeActor {
       return { type: "done", result, isSaved: false };
     } catch (error) {
       if (this.#isLost) return MOVED;
-      if (!this.#store.hasLoaded) this.stop();
+      if (this.#store.phase === "unreadable") this.stop();
       return failed(error, `${this.#options.name}.${call.method}`);
     } finally {
-      this.#busy--;
       this.#runs.delete(from);
       this.#onInterleavedEnd?.();
     }
@@ -472,46 +482,33 @@ export class AwakeActor {
     const onSaved = due.length === 0 ? resolve : () => {};
     if (timer === undefined) onSaved(MOVED);
     else if (isDiscarded) this.#store.discard(timer, onSaved);
-    else await this.#runTimer(timer, onSaved);
-    if (this.#store.isRejected) resolve(MOVED);
+    else await this.#run(callOfTimer(this.#options, timer), Number.POSITIVE_INFINITY, timer, onSaved);
+    if (this.#store.phase === "rejected") resolve(MOVED);
     else if (due.length > 0) this.#waiting.push({ due, resolve });
   }
-
-  async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {
-    const { id, method, args, failures } = timer;
-    const { name, token, definition } = this.#options;
-    // Counts as a second attempt, because the call might have run before in a process that has crashed.
-    const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
-    const call = {
-      ...attempt,
-      method,
-      args,
-      timeoutMs: 0,
-      chain: [],
-      traceparent: null,
-      caller: null,
-      ...FROM_THIS_PROCESS,
-    };
-    const deadlineMs = Number.POSITIVE_INFINITY;
-    await this.#run(
-      { ...call, kind: "call", place: null, name, version: definition.version ?? 1, token },
-      deadlineMs,
-      timer,
-      resolve,
-    );
-  }
-
-  /** Stops the actor if it has had no calls for `idleAfterMs`. Otherwise sets a timer to check again. */
-  #checkIdle(): void {
-    const { clock } = this.#options.environment;
-    const { idleAfterMs = IDLE_AFTER_MS } = this.#options.definition;
-    const leftMs = this.#usedMs + idleAfterMs - clock.nowMs();
-    const isBusy = this.#busy > 0 || this.#hasStreams || this.#working !== null || this.#store.saving !== null;
-    if (leftMs <= 0 && !isBusy) {
-      this.stop();
-      return;
-    }
-    const delayMs = Math.max(leftMs > 0 ? leftMs : idleAfterMs, MIN_IDLE_CHECK_MS);
-    this.#idleTimer = clock.setTimer(delayMs, () => this.#checkIdle());
-  }
 }
+
+/** Returns the call that runs the method of a scheduled or one-way call. */
+const callOfTimer = (
+  { name, token, definition }: AwakeActorOptions,
+  { id, method, args, failures }: ActorTimer,
+): ActorCall => ({
+  kind: "call",
+  name,
+  version: definition.version ?? 1,
+  token,
+  method,
+  args,
+  lane: id,
+  number: 0,
+  // Counts as a second attempt, because the call might have run before in a process that has crashed.
+  attempt: 2,
+  sinceMs: 0,
+  timer: { name, id, failures },
+  place: null,
+  timeoutMs: 0,
+  chain: [],
+  traceparent: null,
+  caller: null,
+  ...FROM_THIS_PROCESS,
+});
