@@ -56,7 +56,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     resumeSetAside: { id: "t", isDiscarded: false },
     setAside: { skip: 0 },
     revokedSecrets: { skip: 0 },
-    list: { ...actor, slot: 0, skip: 0 },
+    list: { ...actor, slot: 0 },
     hosts: undefined,
     counts: undefined,
   },

@@ -225,7 +225,7 @@ function isStorable(value: unknown): boolean {
 
 function firstOf<R extends OwnerRow>(owners: Table<R>, name: string, count: number): R[] {
   const first: R[] = [];
-  for (const owner of owners.rowsOf(name)) if (first.push(owner) === count) break;
+  for (const owner of owners.valuesOf(name)) if (first.push(owner) === count) break;
   return first;
 }
 

@@ -148,7 +148,7 @@ export const queueQueries = {
 
   /** All schedules of a queue, without their data. */
   schedules: (state: State, { queue }: OfQueue) =>
-    Array.from(state.schedules.rowsOf(queue), ({ id, repetition, timeMs, isAdded }) => ({
+    Array.from(state.schedules.valuesOf(queue), ({ id, repetition, timeMs, isAdded }) => ({
       id,
       ...repetition,
       nextAt: isAdded ? null : timeMs,

@@ -48,6 +48,6 @@ export const outboxCommands = {
     context.useReserve();
     const deleted = receipts.filter((receipt) => state.receipts.delete("", receipt));
     if (deleted.length > 0) state.outbox.put("", { id: "", round: context.fencingToken() });
-    return { round: roundOf(state), receipts: Array.from(state.receipts.rowsOf(""), ({ id }) => id) };
+    return { round: roundOf(state), receipts: Array.from(state.receipts.valuesOf(""), ({ id }) => id) };
   },
 };

@@ -98,10 +98,7 @@ const GROUP_BYTES = 400;
 const LIMITS_BYTES = 180;
 const START_BYTES = 96;
 const IDLE_BYTES = 200;
-/** The memory of a row's entry in its table, for the rows that are measured. */
-const ENTRY_BYTES = 56;
 
-const sizeOfRow = (row: Row): number => ENTRY_BYTES + sizeOf(row);
 const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
   GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
 
@@ -141,8 +138,8 @@ export class State extends Tables {
     sizeOf: ({ id }) => IDLE_BYTES + sizeOfText(id),
     onChange: (name, before, after) => this.#queue(name).idle.indexClient(before, after),
   });
-  readonly deduplications: Table<DeduplicationRow> = this.addTable({ sizeOf: sizeOfRow });
-  readonly schedules: Table<ScheduleRow> = this.addTable({ sizeOf: sizeOfRow });
+  readonly deduplications: Table<DeduplicationRow> = this.addTable();
+  readonly schedules: Table<ScheduleRow> = this.addTable();
   /**
    * Stored under the parent's queue, see `children.ts`. Their size here is 0, because it counts as the parent's size.
    */
@@ -157,7 +154,7 @@ export class State extends Tables {
    * The state for moving jobs from the PostgreSQL outbox, see `receipts.ts`. These rows belong to no queue, and are
    * stored under the name "".
    */
-  readonly receipts: Table<Row> = this.addTable({ sizeOf: sizeOfRow, isExempt: true });
+  readonly receipts: Table<Row> = this.addTable({ isExempt: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isExempt: true });
 
   #queue(name: string): QueueState {

@@ -62,7 +62,7 @@ export class LastRuns {
   }
 
   *names(): Generator<string> {
-    for (const { id } of this.#runs.rowsOf("")) yield id;
+    for (const { id } of this.#runs.valuesOf("")) yield id;
   }
 
   /** Returns the time up to which the runs of a job are done. */

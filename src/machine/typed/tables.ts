@@ -11,7 +11,7 @@ import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 import { readValue, writeValue } from "../../platform/codec/value-codec.ts";
 import { packPieces } from "../pieces.ts";
 import type { Share } from "../quota.ts";
-import { sizeOfText } from "../size.ts";
+import { sizeOf, sizeOfText } from "../size.ts";
 
 /** A plain value without Maps and Sets. Once a row is in a table, the row and its nested values must not change. */
 export interface Row {
@@ -27,8 +27,8 @@ export interface RowFormat<R> {
 }
 
 export interface TableOptions<R> {
-  /** Returns the memory of a row, with its places in the table and in indexes. See `size.ts`. */
-  sizeOf(row: R): number;
+  /** Returns the memory of a row, with its places in the table and in indexes. By default, `size.ts` measures it. */
+  readonly sizeOf?: (row: R) => number;
   /** If true, the rows do not count towards their name's share of the quota. The machine itself has to bound them. */
   readonly isExempt?: boolean;
   /**
@@ -64,6 +64,13 @@ interface RowChange<R extends Row = Row> {
 
 /** The memory of a `Part` and its Map, without the rows and the name. */
 const PART_BYTES = 280;
+/** The memory of a row's entry in the Map of its `Part`. */
+const ENTRY_BYTES = 56;
+
+export const sizeOfRow = (row: Row): number => ENTRY_BYTES + sizeOf(row);
+
+/** The name for rows that belong to the whole machine. */
+export const NO_NAME = "";
 
 /** Rows by a name, such as that of a queue, and by their id. */
 export class Table<R extends Row> {
@@ -102,7 +109,7 @@ export class Table<R extends Row> {
   }
 
   /** Yields the rows of a name, in the order in which their ids were added. */
-  *rowsOf(name: string): Generator<R> {
+  *valuesOf(name: string): Generator<R> {
     for (const row of this.#parts.get(name)?.rows.values() ?? []) if (row !== undefined) yield row;
   }
 
@@ -118,7 +125,7 @@ export class Table<R extends Row> {
       part = { name, rows: new Map(), count: 0, bytes: 0 };
       this.#parts.set(name, part);
     }
-    const { sizeOf, onChange } = this.options;
+    const { sizeOf = sizeOfRow, onChange } = this.options;
     const before = part.rows.get(id);
     part.rows.set(id, after);
     const added = Number(after !== undefined) - Number(before !== undefined);
@@ -162,8 +169,9 @@ export class Tables {
   /** The changes of the running command. */
   readonly #journal: RowChange[] = [];
   #bytes = 0;
+  #chargedName: string | null = null;
 
-  addTable<R extends Row>(options: TableOptions<NoInfer<R>>): Table<R> {
+  addTable<R extends Row>(options: TableOptions<NoInfer<R>> = {}): Table<R> {
     const table = new Table(options, this.#journal as unknown as RowChange<R>[]);
     this.#tables.push(table as unknown as Table<Row>);
     return table;
@@ -208,6 +216,7 @@ export class Tables {
       throw error;
     } finally {
       journal.length = 0;
+      this.#chargedName = null;
     }
   }
 
@@ -224,16 +233,27 @@ export class Tables {
     return growths;
   }
 
+  /** Names the share of the quota that must have room for the running command, whichever rows the command writes. */
+  chargeTo(name: string): void {
+    this.#chargedName = name;
+  }
+
   /**
-   * Among the names that the running command has written without shrinking them, returns the name with the most bytes,
-   * and its size before the command.
+   * Returns the name that must have room for the running command, and its size before the command. Without `chargeTo`,
+   * that is the largest of the names that the command has written without shrinking them.
    */
-  largestShare(): Share | null {
-    let largest: Share | null = null;
-    for (const [name, growth] of this.#growthByName()) {
-      let bytes = -growth;
+  chargedShare(): Share | null {
+    const growths = this.#growthByName();
+    const shareOf = (name: string): Share => {
+      let bytes = -(growths.get(name) ?? 0);
       for (const table of this.#tables) if (table.options.isExempt !== true) bytes += table.bytesOf(name);
-      if (growth >= 0 && bytes > (largest?.bytes ?? -1)) largest = { name, bytes };
+      return { name, bytes };
+    };
+    if (this.#chargedName !== null) return shareOf(this.#chargedName);
+    let largest: Share | null = null;
+    for (const [name, growth] of growths) {
+      const share = shareOf(name);
+      if (growth >= 0 && share.bytes > (largest?.bytes ?? -1)) largest = share;
     }
     return largest;
   }

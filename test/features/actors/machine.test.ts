@@ -355,8 +355,17 @@ test("old calls are forgotten without a save, which may be rejected for the quot
 test("a list has only the actors whose names begin with its prefix", () => {
   const machine = newMachine();
   save(machine, []);
-  const list = (prefix: string) => machine.query("list", { name: prefix, slot: slotOf("lobby"), skip: 0 }).ids;
+  const list = (prefix: string) => machine.query("list", { name: prefix, slot: slotOf("lobby") }).ids;
   assert.equal([list("room/"), list("room/lob"), list("room/team/")], [["lobby"], ["lobby"], []]);
+});
+
+test("a list continues after the last id of the previous page", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const ids = Array.from({ length: 2_000 }, (_, i) => `x${i}`).filter((id) => slotOf(id) === 0);
+  for (const id of ids) saveDue(machine, id);
+  const [after, ...rest] = ids.toSorted();
+  assert.equal(machine.query("list", { name: "room/", slot: 0, after }), { ids: rest, more: false });
 });
 
 test("a one-way call is received once, and is set aside when it has failed too often", () => {
@@ -374,6 +383,36 @@ test("a one-way call is received once, and is set aside when it has failed too o
   machine.command("resumeSetAside", { id, isDiscarded: false });
   save(machine, [], { receipts: take().map(({ failures }) => ({ id, failures, repeatMs: null })) });
   assert.equal([machine.query("sentCounts", undefined), machine.query("setAside", { skip: 0 }).calls], [[], []]);
+});
+
+test("the slots with due calls take turns, also after a rejected save and after a snapshot", async () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const [x1 = "", x2 = ""] = Array.from({ length: 2_000 }, (_, i) => `x${i}`).filter((id) => slotOf(id) === 0);
+  for (const [i, id] of [x1, x2, "y", "z"].entries()) saveDue(machine, id, i);
+  const takeUpTo = (maxActors: number) =>
+    machine.command("takeCalls", { host: "a", maxActors }).actors.map(([call]) => call?.name);
+  assert.equal(takeUpTo(1), [`room/${x1}`]);
+  const { content } = machine;
+  const receipts = [{ id: "2", failures: 0, repeatMs: null }];
+  const rejected = saveRequest(machine, { name: "room/y", token: ownerOf(machine, "y").token, revision: 1, receipts });
+  assert.throws(() => machine.command("save", rejected), /REPEATED/);
+  assert.is(machine.content, content);
+  assert.equal(takeUpTo(2), ["room/y"]);
+  await machine.restart();
+  assert.equal(takeUpTo(4), ["room/z", `room/${x2}`]);
+});
+
+test("the memory of old calls is freed, even if they are too many for one command", () => {
+  const machine = newMachine();
+  save(machine, [callOf()]);
+  machine.advance(3 * GENERATION_MS);
+  const { quotaBytes } = machine;
+  const sinceMs = machine.query("generation", { name });
+  const calls = Array.from({ length: 6_000 }, (_, i) => callOf({ lane: `${i}`, sinceMs }));
+  machine.command("save", saveRequest(machine, { revision: 1, results: calls.map((call) => [call, Uint8Array.of()]) }));
+  machine.advance(2 * GENERATION_MS);
+  assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);
 });
 
 test.run();

@@ -84,10 +84,21 @@ test("the quota sees the largest name that grows, with its size before, and no r
   const bytes = state.notes.bytesOf("large");
   state.change(({ history }) => {
     history.put("small", { id: "1", text: "x".repeat(5_000) });
-    assert.is(state.largestShare(), null);
+    assert.is(state.chargedShare(), null);
     for (const name of ["small", "large", "shrinks"]) put(name, "1", 200);
-    assert.equal(state.largestShare(), { name: "large", bytes });
+    assert.equal(state.chargedShare(), { name: "large", bytes });
   });
+});
+
+test("a command can name the share that must have room for it, and the next command does not inherit that", () => {
+  const state = new Notes();
+  state.change(({ notes }) => notes.put("large", { id: "1", text: "x".repeat(100) }));
+  state.change(({ notes }) => {
+    state.chargeTo("small");
+    for (const name of ["small", "large"]) notes.put(name, { id: "2", text: "x" });
+    assert.equal(state.chargedShare(), { name: "small", bytes: 0 });
+  });
+  state.change(() => assert.is(state.chargedShare(), null));
 });
 
 test.run();

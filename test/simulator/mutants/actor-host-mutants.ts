@@ -82,7 +82,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine/versions.ts",
-        find: "state.types.get(name)?.neededVersion ?? 0, newest",
+        find: "state.types.get(NO_NAME, name)?.neededVersion ?? 0, newest",
         replace: "0, newest",
       },
     ],

@@ -27,8 +27,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine/slots.ts",
-        find: "tokens.set(slot, context.fencingToken());",
-        replace: "if (tokens.get(slot) === 0) tokens.set(slot, context.fencingToken());",
+        find: "token: context.fencingToken()",
+        replace: "token: record.token || context.fencingToken()",
       },
     ],
   },
@@ -318,8 +318,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine/slots.ts",
-        find: "if (owner === null || !state.hosts.has(owner)) free.push(slot);",
-        replace: "if (owner === null) free.push(slot);",
+        find: "if (owner === null || state.hosts.get(NO_NAME, owner) === undefined) free.push(record);",
+        replace: "if (owner === null) free.push(record);",
       },
     ],
   },

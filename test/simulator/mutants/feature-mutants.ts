@@ -13,7 +13,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
       {
         file: "features/lock/machine.ts",
         find: "of firstOf(waiting, name, 1)",
-        replace: "of [...waiting.rowsOf(name)].slice(-1)",
+        replace: "of [...waiting.valuesOf(name)].slice(-1)",
       },
     ],
   },

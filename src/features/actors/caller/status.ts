@@ -91,10 +91,11 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
   async *list({ name }, options = {}) {
     checkOptions("actors.list", options, READ_OPTIONS);
     for (let slot = 0; slot < SLOTS; slot++) {
-      for (let skip = 0, more = true; more; ) {
-        const page = await machine().list({ name: `${name}/`, slot, skip }, options);
+      let after: string | undefined;
+      for (let more = true; more; ) {
+        const page = await machine().list({ name: `${name}/`, slot, after }, options);
         yield* page.ids;
-        skip += page.ids.length;
+        after = page.ids.at(-1);
         more = page.more;
       }
     }

@@ -112,7 +112,7 @@ export const ACTOR_ARGS = {
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
   setAside: args({ skip: COUNT }),
   revokedSecrets: args({ skip: COUNT }),
-  list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),
+  list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
   hosts: declare(v.undefined("there must be no arguments")),
   sentCounts: declare(v.undefined("there must be no arguments")),
   counts: declare(v.undefined("there must be no arguments")),

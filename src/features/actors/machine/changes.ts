@@ -57,7 +57,7 @@ export function applyChange(name: string, base: SavedActor | undefined, change: 
       return invalid();
     }
   };
-  const findTimer = (i: number): ActorTimer => ({ ...((baseId === undefined ? null : base?.timers[i]) ?? invalid()) });
+  const findTimer = (i: number): ActorTimer => (baseId === undefined ? null : base?.timers[i]) ?? invalid();
   const timers = change.timers.map((timer) => (typeof timer === "number" ? findTimer(timer) : timer));
   if (baseId === undefined) return { version, state, previous, timers };
   return {

@@ -10,12 +10,13 @@
  */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
-import { setIn } from "./saved-calls.ts";
+import { NO_NAME } from "../../../machine/typed/tables.ts";
 import {
   type DueCall,
   type DueNotice,
   findOwner,
   findSentCall,
+  isClosing,
   isKeptSlot,
   type State,
   splitName,
@@ -56,62 +57,60 @@ export interface TakenCalls {
 
 /** Makes a call due, and notifies the owner of its actor. */
 export function addDueCall(state: State, call: Pick<DueCall, "name" | "id" | "failures">, context: Context): void {
-  setIn(state.due, call.name, call.id, { crashes: 0, returns: 0, isDiscarded: false, ...call });
+  state.due.put(call.name, { crashes: 0, returns: 0, isDiscarded: false, ...call });
   updateActor(state, call.name, context);
 }
 
 /** Removes calls of an actor that are due or set aside. Ignores ids that belong to neither kind. */
 export function removeDueCalls(state: State, name: string, ids: readonly string[], context: Context): void {
-  for (const id of ids) state.setAside.delete(id);
-  const calls = state.due.get(name);
-  if (calls === undefined) return;
-  const ofHost = takenByOwner(state, name);
-  const taken = ofHost?.get(name);
-  for (const id of ids) {
-    calls.delete(id);
-    taken?.delete(id);
-  }
-  if (taken?.size === 0) ofHost?.delete(name);
-  if (calls.size === 0) state.due.delete(name);
+  for (const id of ids) state.setAside.delete(NO_NAME, id);
+  if (state.due.countOf(name) === 0) return;
+  for (const id of ids) state.due.delete(name, id);
+  const owner = ownerOf(state, name) ?? "";
+  const callIds = state.taken.get(owner, name)?.callIds.filter((id) => !ids.includes(id)) ?? [];
+  if (callIds.length === 0) state.taken.delete(owner, name);
+  else state.taken.put(owner, { id: name, callIds });
   updateActor(state, name, context);
+}
+
+/** Stops running a call until an operator retries or discards it. */
+export function setCallAside(state: State, call: DueCall, { loggedAt }: Pick<Context, "loggedAt">): void {
+  state.setAside.put(NO_NAME, { ...call, setAsideAt: loggedAt });
 }
 
 /** Gives a host the due calls of its actors, until it runs the calls of `maxActors` actors. The slots take turns. */
 export function takeDueCalls(state: State, host: string, maxActors: number): TakenCalls {
-  const taken = state.taken.get(host);
   const actors: TakenCall[][] = [];
-  if (taken === undefined) return { actors, more: null };
+  if (state.hosts.get(NO_NAME, host) === undefined) return { actors, more: null };
   let bytes = 0;
-  const isFull = (): boolean => taken.size >= maxActors || bytes >= MAX_TAKEN_BYTES;
+  const countTaken = (): number => state.taken.countOf(host);
+  const isFull = (): boolean => countTaken() >= maxActors || bytes >= MAX_TAKEN_BYTES;
   const take = (name: string, calls: DueCall[]): void => {
     removeWaiting(state, name);
-    taken.set(name, new Set(calls.map(({ id }) => id)));
+    state.taken.put(host, { id: name, callIds: calls.map(({ id }) => id) });
     const batch = calls.map((call) => toTakenCall(state, call));
     for (const { sent } of batch) bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0);
     actors.push(batch);
   };
-  const suspects = [...state.suspects].filter((name) => mayTake(state, host, name));
-  if (suspects.length > 0 && mostCrashes(state, taken) < CRASHES_OF_SUSPECT) {
-    const [name = ""] = suspects;
-    const calls = firstCalls(state, name);
+  const suspect = [...state.suspects.valuesOf(NO_NAME)].find(({ id }) => mayTake(state, host, id))?.id;
+  if (suspect !== undefined && mostCrashes(state, host) < CRASHES_OF_SUSPECT) {
+    const calls = firstCalls(state, suspect);
     const mustRunAlone = calls.some(({ crashes }) => crashes >= MAX_CRASHES);
-    if (mustRunAlone && taken.size > 0) return { actors, more: "later" };
-    take(name, calls);
+    if (mustRunAlone && countTaken() > 0) return { actors, more: "later" };
+    take(suspect, calls);
   }
-  if (mostCrashes(state, taken) >= MAX_CRASHES) return { actors, more: "later" };
-  for (const key of [...state.ready.keys()]) {
-    const names = state.ready.get(key) ?? new Set();
-    const [first = ""] = names;
-    if (!mayTake(state, host, first)) continue;
-    for (const name of names) {
+  if (mostCrashes(state, host) >= MAX_CRASHES) return { actors, more: "later" };
+  for (const key of state.slotsByTurn.valuesArray()) {
+    if (!mayTake(state, host, firstReady(state, key))) continue;
+    for (const { id: name } of state.ready.valuesOf(key)) {
       if (isFull()) break;
       take(name, firstCalls(state, name));
     }
     if (!isFull()) continue;
-    if (state.ready.delete(key)) state.ready.set(key, names);
-    return { actors, more: taken.size < maxActors ? "now" : "later" };
+    if (state.ready.countOf(key) > 0) giveLastTurn(state, key);
+    return { actors, more: countTaken() < maxActors ? "now" : "later" };
   }
-  return { actors, more: suspects.length > 0 ? "later" : null };
+  return { actors, more: suspect === undefined ? null : "later" };
 }
 
 function toTakenCall(state: State, { name, id, failures, isDiscarded }: DueCall): TakenCall {
@@ -133,38 +132,38 @@ export function returnDueCalls(
   { host, name, ids }: { readonly host: string; readonly name: string; readonly ids: readonly string[] },
   context: Context,
 ): void {
-  const taken = state.taken.get(host);
-  const call = state.due.get(name)?.get(ids.find((id) => taken?.get(name)?.has(id)) ?? "");
+  const callIds = state.taken.get(host, name)?.callIds;
+  const call = state.due.get(name, ids.find((id) => callIds?.includes(id)) ?? "");
   if (call === undefined) return;
-  taken?.delete(name);
+  state.taken.delete(host, name);
   const { returns } = call;
-  setIn(state.due, name, call.id, { ...call, returns: returns + 1 });
+  state.due.put(name, { ...call, returns: returns + 1 });
   const delayMs = returns === 0 ? 0 : Math.min(500 * 2 ** returns, MAX_POSTPONED_MS);
   context.setTimer(`resume ${name}`, delayMs, "resumeCalls", { name });
 }
 
 /** Counts a crash for each call that a host has taken. */
 export function countCrashes(state: State, host: string, context: Context): void {
-  const taken = state.taken.get(host) ?? new Map<string, Set<string>>();
-  for (const [name, ids] of [...taken]) {
-    const isAlone = taken.size === 1 && ids.size === 1;
-    for (const id of [...ids]) {
-      const before = state.due.get(name)?.get(id);
+  for (const { id: name, callIds } of state.taken.valuesOf(host)) {
+    const isAlone = state.taken.countOf(host) === 1 && callIds.length === 1;
+    for (const id of callIds) {
+      const before = state.due.get(name, id);
       if (before === undefined) continue;
       const call = { ...before, crashes: before.crashes + 1 };
       if (isAlone && call.crashes >= MAX_CRASHES) {
         removeDueCalls(state, name, [id], context);
-        state.setAside.set(id, { call, setAsideAt: context.loggedAt });
-      } else setIn(state.due, name, id, call);
+        setCallAside(state, call, context);
+      } else state.due.put(name, call);
     }
   }
 }
 
 /** Makes a call that was set aside due again. Returns false if there is none with this id. */
 export function resumeSetAside(state: State, id: string, isDiscarded: boolean, context: Context): boolean {
-  const call = state.setAside.get(id)?.call;
-  if (call === undefined) return false;
-  state.setAside.delete(id);
+  const record = state.setAside.get(NO_NAME, id);
+  if (record === undefined) return false;
+  state.setAside.delete(NO_NAME, id);
+  const { setAsideAt: _, ...call } = record;
   // Lowers the crash count, so that the call need not run alone. Running alone would hold up all other due calls of its
   // host until the longest running call has ended.
   const resumed: DueCall = { ...call, crashes: Math.min(call.crashes, CRASHES_OF_SUSPECT), isDiscarded };
@@ -177,14 +176,12 @@ export function resumeSetAside(state: State, id: string, isDiscarded: boolean, c
  * ended, does so for all of its calls.
  */
 export function takeBackCalls(state: State, host: string): void {
-  const taken = state.taken.get(host);
-  const hasEnded = !state.hosts.has(host);
-  for (const name of [...(taken?.keys() ?? [])]) {
+  const hasEnded = state.hosts.get(NO_NAME, host) === undefined;
+  for (const { id: name } of state.taken.valuesOf(host)) {
     if (!hasEnded && ownerOf(state, name) === host) continue;
-    taken?.delete(name);
+    state.taken.delete(host, name);
     addWaiting(state, name);
   }
-  if (hasEnded) state.taken.delete(host);
 }
 
 /**
@@ -192,7 +189,7 @@ export function takeBackCalls(state: State, host: string): void {
  * former owner keeps or releases that actor.
  */
 export function regroupWaiting(state: State, key: string): void {
-  for (const name of [...(state.ready.get(key) ?? [])]) {
+  for (const { id: name } of state.ready.valuesOf(key)) {
     if (slotKeyOf(state, name) === key) continue;
     removeWaiting(state, name, key);
     addWaiting(state, name);
@@ -201,8 +198,8 @@ export function regroupWaiting(state: State, key: string): void {
 
 /** Notifies the owners of all actors with waiting due calls. Has to be called when slots have new owners. */
 export function notifyOwners(state: State, context: Context): void {
-  const owners = new Set([...state.suspects].map((name) => ownerOf(state, name)));
-  for (const [first = ""] of state.ready.values()) owners.add(ownerOf(state, first));
+  const owners = new Set([...state.suspects.valuesOf(NO_NAME)].map(({ id }) => ownerOf(state, id)));
+  for (const key of state.slotsByTurn.values()) owners.add(ownerOf(state, firstReady(state, key)));
   for (const owner of owners) if (owner !== null) context.emit(NOTICE, dueTopic(owner));
 }
 
@@ -211,9 +208,9 @@ export function notifyOwners(state: State, context: Context): void {
  * calls of the actor.
  */
 export function updateActor(state: State, name: string, context: Context): void {
-  if (takenByOwner(state, name)?.has(name) === true) return;
   const owner = ownerOf(state, name);
-  if (!state.due.has(name)) removeWaiting(state, name);
+  if (owner !== null && state.taken.get(owner, name) !== undefined) return;
+  if (state.due.countOf(name) === 0) removeWaiting(state, name);
   else if (addWaiting(state, name) && owner !== null) context.emit(NOTICE, dueTopic(owner));
 }
 
@@ -221,27 +218,40 @@ const NOTICE: DueNotice = { isDue: true };
 
 /** Lists an actor in `ready` or `suspects`. Returns false if it was already listed there. */
 function addWaiting(state: State, name: string): boolean {
-  const [first] = state.due.get(name)?.values() ?? [];
+  const [first] = state.due.valuesOf(name);
   const isSuspect = first !== undefined && first.crashes >= CRASHES_OF_SUSPECT;
   const key = slotKeyOf(state, name);
-  if ((isSuspect ? state.suspects : state.ready.get(key))?.has(name) === true) return false;
-  removeWaiting(state, name);
-  const names = isSuspect ? state.suspects : state.ready.get(key);
-  if (names === undefined) state.ready.set(key, new Set([name]));
-  else names.add(name);
+  if ((isSuspect ? state.suspects.get(NO_NAME, name) : state.ready.get(key, name)) !== undefined) return false;
+  removeWaiting(state, name, key);
+  if (isSuspect) state.suspects.put(NO_NAME, { id: name });
+  else {
+    if (state.ready.countOf(key) === 0) giveLastTurn(state, key);
+    state.ready.put(key, { id: name });
+  }
   return true;
 }
 
 function removeWaiting(state: State, name: string, key = slotKeyOf(state, name)): void {
-  const { ready, suspects } = state;
-  suspects.delete(name);
-  if (ready.get(key)?.delete(name) === true && ready.get(key)?.size === 0) ready.delete(key);
+  const { ready, turns, suspects } = state;
+  suspects.delete(NO_NAME, name);
+  if (ready.delete(key, name) && ready.countOf(key) === 0) turns.delete(NO_NAME, key);
+}
+
+/** Puts a slot at the end of the queue of slots with waiting actors. */
+function giveLastTurn({ turns, slotsByTurn }: State, key: string): void {
+  turns.put(NO_NAME, { id: key, turn: (slotsByTurn.maxKey() ?? 0) + 1 });
+}
+
+/** Returns the name of the actor that has waited longest in a slot. */
+function firstReady({ ready }: State, key: string): string {
+  const [first] = ready.valuesOf(key);
+  return first?.id ?? "";
 }
 
 /** Returns the next batch of an actor: either a single suspect, or the calls before the first suspect. */
 function firstCalls({ due }: State, name: string): DueCall[] {
   const calls: DueCall[] = [];
-  for (const call of due.get(name)?.values() ?? []) {
+  for (const call of due.valuesOf(name)) {
     if (call.crashes >= CRASHES_OF_SUSPECT) return calls.length === 0 ? [call] : calls;
     if (calls.push(call) === MAX_TAKEN_CALLS) break;
   }
@@ -252,24 +262,24 @@ function firstCalls({ due }: State, name: string): DueCall[] {
  * Returns the highest crash count among the calls that a host has taken. Checking the first call of each actor is
  * enough, because a suspect is always a batch of its own.
  */
-function mostCrashes({ due }: State, taken: ReadonlyMap<string, ReadonlySet<string>>): number {
+function mostCrashes({ due, taken }: State, host: string): number {
   let most = 0;
-  for (const [name, [id = ""]] of taken) most = Math.max(most, due.get(name)?.get(id)?.crashes ?? 0);
+  for (const { id: name, callIds } of taken.valuesOf(host)) {
+    most = Math.max(most, due.get(name, callIds[0] ?? "")?.crashes ?? 0);
+  }
   return most;
 }
 
 /**
  * Whether a host may take the due calls of an actor. A host that is closing, or is releasing the actor's slot, must
- * not. A host that has the actor in `TypeState.kept` may, because a long method that interleaves could otherwise delay
+ * not. A host that has the actor in `State.kept` may, because a long method that interleaves could otherwise delay
  * these calls.
  */
 function mayTake(state: State, host: string, name: string): boolean {
   const { slot, owner, isMoving } = findOwner(state, name);
-  return owner === host && (isKeptSlot(slot) || (!isMoving && state.hosts.get(host)?.types.length !== 0));
+  return owner === host && (isKeptSlot(slot) || (!isMoving && !isClosing(state, host)));
 }
 
 const ownerOf = (state: State, name: string): string | null => findOwner(state, name).owner;
-
-const takenByOwner = (state: State, name: string) => state.taken.get(ownerOf(state, name) ?? "");
 
 const slotKeyOf = (state: State, name: string): string => `${splitName(name)[0]}/${findOwner(state, name).slot}`;

@@ -8,11 +8,12 @@
  * `src/guides/how-it-works/actors.md` gives an overview.
  */
 
-import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
+import { defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
+import { NO_NAME } from "../../../machine/typed/tables.ts";
 import type { Metric } from "../../../platform/codec/prometheus.ts";
 import { ACTORS } from "../../../transport/protocol/topics.ts";
 import { full } from "../../shared/checks.ts";
-import { ACTOR_ARGS, MAX_TYPES } from "./arguments.ts";
+import { ACTOR_ARGS } from "./arguments.ts";
 import { type ActorChange, applyChange, sizeOfActor } from "./changes.ts";
 import {
   addDueCall,
@@ -26,19 +27,17 @@ import {
 import {
   type CallAttempt,
   type CallStatus,
-  forgetOldCalls,
-  GENERATION_MS,
+  forgetCalls,
   keepCall,
-  newGeneration,
   type OvertakenCall,
+  prepareGeneration,
   saveCall,
-  saveDeletion,
   saveOvertaken,
   statusOf,
 } from "./saved-calls.ts";
 import { listSetAside, setFailedAside, updateTimers } from "./scheduled-calls.ts";
 import { addSentCalls, type Receipt, saveReceipts } from "./sent-calls.ts";
-import { placeSlots, releaseKept, releaseSlot } from "./slots.ts";
+import { addType, deleteUnusedTypes, placeSlots, releaseKept, releaseSlot } from "./slots.ts";
 import {
   type DueCall,
   type DueNotice,
@@ -46,14 +45,13 @@ import {
   findActor,
   findOwner,
   type Host,
+  isClosing,
   type LastSave,
-  newType,
   type OwnedSlot,
   type SavedActor,
   type SentCall,
   type SlotChange,
-  type State,
-  slotOf,
+  State,
   splitName,
   toSaved,
 } from "./state.ts";
@@ -104,29 +102,11 @@ const MAX_PAGE_SIZE = 1_000;
 export const actors = defineMachine({
   name: ACTORS,
   version: 1,
-  state: (): State => ({
-    hosts: new Map(),
-    outdatedHosts: new Map(),
-    types: new Map(),
-    young: newGeneration(0),
-    old: newGeneration(0),
-    timerCalls: new Map(),
-    sentCalls: new Map(),
-    due: new Map(),
-    ready: new Map(),
-    suspects: new Set(),
-    taken: new Map(),
-    setAside: new Map(),
-  }),
+  state: () => new State(),
+  hasTables: true,
   key: "name",
-  shareOf({ types, young, old, sentCalls }, actor) {
-    const [name] = splitName(actor);
-    const maps = [types, young.calls, young.deleted, old.calls, old.deleted, sentCalls];
-    return { name, parts: maps.map((map) => map.get(name)) };
-  },
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave", "forgetHost"],
   changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),
-  sharesLeaves: true,
   args: ACTOR_ARGS,
   commands: {
     /**
@@ -135,17 +115,10 @@ export const actors = defineMachine({
      */
     join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
       context.useReserve();
-      if (!state.hosts.has(host) && state.hosts.size >= MAX_HOSTS) throw full("hosts of actors", { hosts: MAX_HOSTS });
-      for (const { name, version } of types) {
-        const type = state.types.get(name) ?? newType();
-        type.newestVersion = Math.max(type.newestVersion, version);
-        if (state.types.has(name)) continue;
-        if (state.types.size >= MAX_TYPES) throw full("types of actors", { types: MAX_TYPES });
-        state.types.set(name, type);
-      }
+      for (const hosted of types) addType(state, hosted);
       if (types.length === 0) rememberOutdated(state, host);
-      state.hosts.set(host, { types, zone, process });
-      if (!state.taken.has(host)) state.taken.set(host, new Map());
+      state.hosts.put(NO_NAME, { id: host, types, zone, process });
+      if (state.hosts.countOf(NO_NAME) > MAX_HOSTS) throw full("hosts of actors", { hosts: MAX_HOSTS });
       context.attach(host, "leave", { host });
       placeSlots(state, context);
       return types.filter((hosted) => willConvert(state, hosted)).map(({ name }) => name);
@@ -168,15 +141,15 @@ export const actors = defineMachine({
 
     /** Removes a host whose lease has ended. Other hosts get its slots at once. */
     leave(state, { host }: Pick<HostRequest, "host">, context): void {
-      const isClosed = state.hosts.get(host)?.types.length === 0;
+      const isClosed = isClosing(state, host);
       if (!isClosed) countCrashes(state, host, context);
       rememberOutdated(state, host);
       forgetOutdatedLater(state, host, isClosed, context);
-      state.hosts.delete(host);
+      state.hosts.delete(NO_NAME, host);
       releaseKept(state, host, context);
       takeBackCalls(state, host);
       placeSlots(state, context, !isClosed);
-      for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
+      deleteUnusedTypes(state);
     },
 
     /**
@@ -184,20 +157,14 @@ export const actors = defineMachine({
      * over.
      */
     forgetHost(state, { host }: Pick<HostRequest, "host">, context): void {
-      state.outdatedHosts.delete(host);
+      state.outdatedHosts.delete(NO_NAME, host);
       placeSlots(state, context);
     },
 
-    /**
-     * Deletes the results of old calls. Saves do that too, but a timer is needed because a save that the quota rejects
-     * changes nothing.
-     */
+    /** Deletes the results of old calls. */
     forgetCalls(state, _: undefined, context): void {
-      forgetOldCalls(state, context.elapsedMs);
-      const hasCalls = [state.young, state.old].some(
-        ({ calls, deleted, kept }) => calls.size + deleted.size + kept.size > 0,
-      );
-      if (hasCalls) forgetCallsLater(context);
+      context.skipQuota(); // A full quota must not delay the command that frees memory.
+      forgetCalls(state, context);
     },
 
     /**
@@ -207,17 +174,16 @@ export const actors = defineMachine({
     save(state, request: SaveRequest, context): number {
       const { name, token, revision, saveId, results, sent, receipts } = request;
       const [type, id] = splitName(name);
-      const present = state.types.get(type);
-      const slot = present?.slots.get(slotOf(id));
+      state.chargeTo(type);
       const owned = findOwner(state, name);
-      if (present === undefined || slot === undefined || owned.owner === null || owned.token !== token) {
+      if (owned.owner === null || owned.token !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
-      makeRoomForCalls(state, context);
-      const before = slot.actors.get(id);
+      prepareGeneration(state, context);
+      const before = state.actors.get(type, id);
       // If no earlier save is known, any revision is accepted, because a destroyed actor can stay awake for longer than
       // its deletion is remembered.
-      const last = before ?? findDeleted(state, name);
+      const last = before ?? state.deleted.get(type, id);
       // The host has sent the same save again.
       if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision;
       if (last !== undefined && last.revision !== revision) {
@@ -240,16 +206,19 @@ export const actors = defineMachine({
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
-        slot.actors.delete(id);
-        saveDeletion(state, name, save);
-      } else slot.actors.set(id, toSaved(actor, save));
+        state.actors.delete(type, id);
+        state.deleted.put(type, id, save);
+      } else state.actors.put(type, { id, ...toSaved(actor, save) });
       for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
-      if (actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
+      if (actor !== null && raiseNeededVersion(state, type, actor)) placeSlots(state, context);
       return save.revision;
     },
 
     /** Makes a call due. Its timer runs this command when the time has come. */
-    callDue: (state, call: Pick<DueCall, "name" | "id" | "failures">, context) => addDueCall(state, call, context),
+    callDue(state, call: Pick<DueCall, "name" | "id" | "failures">, context): void {
+      chargeToType(state, call.name);
+      addDueCall(state, call, context);
+    },
 
     /**
      * Gives a host due calls to run. When more calls are due, a change after `revision` is emitted on the host's
@@ -260,18 +229,22 @@ export const actors = defineMachine({
       return {
         ...takeDueCalls(state, host, maxActors),
         revision: context.revision,
-        setAsideCount: state.setAside.size,
+        setAsideCount: state.setAside.countOf(NO_NAME),
       };
     },
 
     /** Takes back the calls of an actor, because the host could not run some of them. */
     returnCalls(state, request: Parameters<typeof returnDueCalls>[1], context): void {
       context.useReserve();
+      chargeToType(state, request.name);
       returnDueCalls(state, request, context);
     },
 
     /** Runs when the delay of `returnCalls` has passed, and lets the host take the returned calls again. */
-    resumeCalls: (state, { name }: Pick<DueCall, "name">, context) => updateActor(state, name, context),
+    resumeCalls(state, { name }: Pick<DueCall, "name">, context): void {
+      chargeToType(state, name);
+      updateActor(state, name, context);
+    },
 
     /** Retries or discards a call that is set aside. Returns false if no such call has this id. */
     resumeSetAside(state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean {
@@ -285,7 +258,8 @@ export const actors = defineMachine({
      */
     keepCall(state, { name, call }: CallRequest, context): void {
       context.useReserve();
-      makeRoomForCalls(state, context);
+      chargeToType(state, name);
+      prepareGeneration(state, context);
       keepCall(state, name, call);
     },
 
@@ -295,7 +269,8 @@ export const actors = defineMachine({
      */
     closeCall(state, { name, call }: CallRequest, context): CallStatus {
       context.useReserve();
-      makeRoomForCalls(state, context);
+      chargeToType(state, name);
+      prepareGeneration(state, context);
       const status = statusOf(state, name, call);
       if (status.type === "new") saveCall(state, name, call, null);
       return status;
@@ -307,20 +282,21 @@ export const actors = defineMachine({
      * follow later changes, subscribe after `revision`.
      */
     placement(state, { name }: Pick<SaveRequest, "name">, { revision }): SlotChange & { readonly revision: number } {
-      const type = state.types.get(splitName(name)[0]);
-      return { ...(type === undefined ? { hosts: [], slots: [] } : encodeSlots(type)), revision };
+      const [type] = splitName(name);
+      return { ...encodeSlots([...state.slots.valuesOf(type), ...state.kept.valuesOf(type)]), revision };
     },
 
     /** Returns the most recent save of an actor. If it has saved nothing, `actor` is null. */
     load(state, { name }: Pick<SaveRequest, "name">): { readonly actor: SavedActor | null; readonly revision: number } {
-      const actor = findActor(state, name) ?? null;
-      return { actor, revision: (actor ?? findDeleted(state, name))?.revision ?? 0 };
+      const record = findActor(state, name);
+      const last = record ?? state.deleted.get(...splitName(name));
+      return { actor: record === undefined ? null : toSaved(record, record), revision: last?.revision ?? 0 };
     },
 
     /**
      * Returns the `sinceMs` for new calls. The argument only lets the cluster check that the caller may use some actor.
      */
-    generation: (state, _: Pick<SaveRequest, "name">): number => state.young.sinceMs,
+    generation: (state, _: Pick<SaveRequest, "name">): number => state.generations.youngMs,
 
     /** Returns the status of an attempt of a call. The host decides by it whether to run the method. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
@@ -335,94 +311,65 @@ export const actors = defineMachine({
     setAside: (state, { skip }: { readonly skip: number }) => listSetAside(state, skip),
 
     /** Returns the number of one-way calls that have not taken effect, by the type of the sender. */
-    sentCounts: (state) => countSent(state.sentCalls),
+    sentCounts: (state) => countSent(state),
 
     /**
-     * Returns a page of the saved actors in one slot whose names begin with `name`, such as `room/`. Leaves out the
-     * first `skip` actors.
+     * Returns a page of the saved actors in one slot whose names begin with `name`, such as `room/`. The ids are
+     * sorted, and the page begins after the id `after`.
      */
     list(
       state,
-      { name, slot, skip }: Pick<SaveRequest, "name"> & { readonly slot: number; readonly skip: number },
+      { name, slot, after }: Pick<SaveRequest, "name"> & { readonly slot: number; readonly after?: string | undefined },
     ): { readonly ids: readonly string[]; readonly more: boolean } {
       const ids: string[] = [];
       const [type, prefix] = splitName(name);
-      let position = 0;
-      for (const id of state.types.get(type)?.slots.get(slot)?.actors.keys() ?? []) {
-        if (!id.startsWith(prefix)) continue;
+      for (const id of state.idsBySlot.get(`${type}/${slot}`)?.keys(after ?? prefix) ?? []) {
+        if (!id.startsWith(prefix)) break;
         if (ids.length === MAX_PAGE_SIZE) return { ids, more: true };
-        if (position++ >= skip) ids.push(id);
+        if (id !== after) ids.push(id);
       }
       return { ids, more: false };
     },
 
-    hosts: (state) => [...state.hosts].map(([host, described]): HostRequest => ({ ...described, host })),
+    hosts: (state) =>
+      [...state.hosts.valuesOf(NO_NAME)].map(({ id, ...described }): HostRequest => ({ ...described, host: id })),
 
     /** Returns the number of saved actors of each type. */
-    counts: (state) => countActors(state.types),
+    counts: (state) => countActors(state),
   },
-  metrics: ({ hosts, types, sentCalls, setAside }): readonly Metric[] => [
+  metrics: (state): readonly Metric[] => [
     {
       name: "conclave_actor_hosts",
       type: "gauge",
       help: "Processes that run virtual actors.",
-      samples: [{ value: hosts.size }],
+      samples: [{ value: state.hosts.countOf(NO_NAME) }],
     },
     {
       name: "conclave_actors",
       type: "gauge",
       help: "Virtual actors that have saved their state, awake or not.",
-      samples: countActors(types).map(({ type, count }) => ({ labels: { type }, value: count })),
+      samples: countActors(state).map(({ type, count }) => ({ labels: { type }, value: count })),
     },
     {
       name: "conclave_actor_sent_calls",
       type: "gauge",
       help: "One-way calls of actors that have not taken effect, by the type of the sender.",
-      samples: countSent(sentCalls).map(({ type, count }) => ({ labels: { type }, value: count })),
+      samples: countSent(state).map(({ type, count }) => ({ labels: { type }, value: count })),
     },
     {
       name: "conclave_actor_calls_set_aside",
       type: "gauge",
       help: "Scheduled and one-way calls that no longer run, because they have crashed or failed too often.",
-      samples: [{ value: setAside.size }],
+      samples: [{ value: state.setAside.countOf(NO_NAME) }],
     },
   ],
 });
 
-const countActors = (types: State["types"]): readonly { readonly type: string; readonly count: number }[] =>
-  [...types].map(([type, { slots }]) => ({
-    type,
-    count: [...slots.values()].reduce((sum, slot) => sum + slot.actors.size, 0),
-  }));
+/** Makes the running command count towards the share of the quota that the type of an actor has. */
+const chargeToType = (state: State, name: string): void => state.chargeTo(splitName(name)[0]);
 
-const countSent = (sentCalls: State["sentCalls"]): ReturnType<typeof countActors> =>
-  [...sentCalls].map(([type, calls]) => ({ type, count: calls.size }));
+const countActors = ({ types, actors }: State): readonly { readonly type: string; readonly count: number }[] =>
+  [...types.valuesOf(NO_NAME)].map(({ id }) => ({ type: id, count: actors.countOf(id) }));
 
-const forgetCallsLater = (context: CommandContext<never>): void =>
-  context.setTimer("forget calls", GENERATION_MS / 2, "forgetCalls");
-
-/**
- * Deletes the results of old calls. The first call of a generation also starts the timer that deletes them if no later
- * call does.
- */
-function makeRoomForCalls(state: State, context: CommandContext<never>): void {
-  forgetOldCalls(state, context.elapsedMs);
-  if (state.young.calls.size + state.young.kept.size === 0) forgetCallsLater(context);
-}
-
-/**
- * Deletes a type that no host runs, and that has no saved actors. A closing host lists no types, but still runs actors
- * until it releases its slots.
- */
-function deleteIfUnused({ types, hosts }: State, type: string): void {
-  if ([...hosts.values()].some((host) => host.types.some(({ name }) => name === type))) return;
-  const { slots, owners, kept } = types.get(type) ?? newType();
-  const isRun = kept.size > 0 || [...owners.values()].some((owner) => owner !== null);
-  if (!isRun && [...slots.values()].every(({ actors }) => actors.size === 0)) types.delete(type);
-}
-
-/** Returns the final save of an actor that was deleted recently. */
-function findDeleted({ young, old }: State, name: string): LastSave | undefined {
-  const [type, id] = splitName(name);
-  return young.deleted.get(type)?.get(id) ?? old.deleted.get(type)?.get(id);
-}
+const countSent = ({ sentCalls }: State): ReturnType<typeof countActors> =>
+  [...sentCalls.names()].map((type) => ({ type, count: sentCalls.countOf(type) }));

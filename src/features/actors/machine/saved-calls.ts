@@ -4,27 +4,21 @@
  * A caller sends its calls in lanes. A lane has one open call at a time, and its calls have rising numbers. So the
  * machine stores only the most recently saved call of each lane, and rejects every call with a lower number.
  *
- * Lanes are stored in two generations, young and old, and are forgotten when the old generation is deleted. Each call
- * names a generation that began before its first attempt. If that generation is deleted, the call might have been saved
+ * Lanes are stored in two generations, young and old, and are forgotten when the old generation expires. Each call
+ * names a generation that began before its first attempt. If that generation has expired, the call might have been saved
  * and forgotten, so it is rejected too.
  *
  * The method of a scheduled or one-way call can run again at any later time. So the calls that it makes are stored in
  * `timerCalls`, and enter a generation only when it can no longer run again.
  *
- * A *long call* has a long timeout, or comes from a user with an access token. It stays valid after its generation is
- * deleted, as long as its host reports in each generation that it is still open. The calls that its method has made are
+ * A *long call* has a long timeout, or comes from a user with an access token. It stays valid after its generation has
+ * expired, as long as its host reports in each generation that it is still open. The calls that its method has made are
  * kept too, because the method repeats them if it runs again.
  */
 
-import {
-  type CallGeneration,
-  findActor,
-  findSentCall,
-  type LastSave,
-  type SavedCall,
-  type State,
-  splitName,
-} from "./state.ts";
+import type { CommandContext } from "../../../machine/typed/definition.ts";
+import { NO_NAME } from "../../../machine/typed/tables.ts";
+import { findActor, findSentCall, type SavedCall, type State, splitName } from "./state.ts";
 
 /** The scheduled or one-way method that has made a call, directly or through other actors. */
 export interface CallingTimer {
@@ -72,60 +66,71 @@ export type CallStatus =
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
 
-export const newGeneration = (sinceMs: number): CallGeneration => ({
-  calls: new Map(),
-  deleted: new Map(),
-  kept: new Set(),
-  byRoot: new Map(),
-  sinceMs,
-});
+const recentTablesOf = ({ calls, deleted, longCalls, lanesByRoot }: State) => [calls, deleted, longCalls, lanesByRoot];
 
-/** Begins a new generation and deletes the older one, if the younger one is old enough. */
-export function forgetOldCalls(state: State, nowMs: number): void {
-  if (nowMs - state.young.sinceMs < GENERATION_MS) return;
-  for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1));
-  state.old = state.young;
-  state.young = newGeneration(nowMs);
+const forgetLater = (delayMs: number, context: CommandContext<never>): void =>
+  context.setTimer("forget calls", delayMs, "forgetCalls");
+
+/**
+ * Has to be called before a command saves a call or a deletion. Begins a new generation if it is time, and makes sure
+ * that the timer of `forgetCalls` is set.
+ */
+export function prepareGeneration(state: State, context: CommandContext<never>): void {
+  const hasBegun = beginGenerationIfDue(state, context.elapsedMs);
+  if (recentTablesOf(state).every(({ isEmpty }) => isEmpty)) forgetLater(GENERATION_MS / 2, context);
+  else if (hasBegun) forgetLater(0, context);
 }
 
-/** Copies the calls that a long call has made into the young generation. */
-function moveToYoung({ old, young }: State, root: string): void {
-  for (const key of old.byRoot.get(root) ?? []) {
+/** Deletes a batch of expired records, and sets its own timer again while any records are left. */
+export function forgetCalls(state: State, context: CommandContext<never>): void {
+  beginGenerationIfDue(state, context.elapsedMs);
+  const tables = recentTablesOf(state);
+  if (!tables.every((table) => table.deleteExpired())) forgetLater(0, context);
+  else if (tables.some(({ isEmpty }) => !isEmpty)) forgetLater(GENERATION_MS / 2, context);
+}
+
+/** Begins a new generation, if the young one is old enough. Returns whether it has done so. */
+function beginGenerationIfDue(state: State, nowMs: number): boolean {
+  const { youngMs } = state.generations;
+  if (nowMs - youngMs < GENERATION_MS) return false;
+  for (const id of state.longCalls.valuesOf(NO_NAME, youngMs))
+    if (id.endsWith("/")) moveToYoung(state, id.slice(0, -1));
+  state.beginGeneration(nowMs);
+  return true;
+}
+
+/** Moves the calls that a long call has made from the old generation to the young one. */
+function moveToYoung({ calls, lanesByRoot, generations }: State, root: string): void {
+  for (const key of lanesByRoot.valuesOf(root, generations.oldMs)) {
     const [type, lane] = splitName(key);
-    const saved = old.calls.get(type)?.get(lane);
+    const saved = calls.getOld(type, lane);
     if (saved === undefined) continue;
-    setIn(young.calls, type, lane, { ...saved });
-    addToRoot(young, root, key);
+    calls.put(type, lane, saved);
+    lanesByRoot.put(root, key, key);
   }
-}
-
-function addToRoot({ byRoot }: CallGeneration, root: string, key: string): void {
-  const keys = byRoot.get(root);
-  if (keys === undefined) byRoot.set(root, new Set([key]));
-  else keys.add(key);
 }
 
 /** Keeps a long call valid after the present generation, unless the call has ended. */
 export function keepCall(state: State, name: string, call: CallAttempt): void {
   if (call.root === undefined || statusOf(state, name, call).type !== "new") return;
-  state.young.kept.add(`${call.root}/`);
-  if (isRoot(call)) state.young.kept.add(call.root);
+  const ids = isRoot(call) ? [`${call.root}/`, call.root] : [`${call.root}/`];
+  for (const id of ids) state.longCalls.put(NO_NAME, id, id);
 }
 
 const isRoot = ({ lane, number, root }: CallAttempt): boolean => root === `${lane}.${number}`;
 
-function isKept({ young, old }: State, call: CallAttempt): boolean {
+function isKept({ longCalls }: State, call: CallAttempt): boolean {
   if (call.root === undefined) return false;
   // A long call and the calls of its method have separate keys. The method's calls can stay open for longer, and that
   // must not make an attempt of the long call count as new again.
   const key = isRoot(call) ? call.root : `${call.root}/`;
-  return young.kept.has(key) || old.kept.has(key);
+  return longCalls.get(NO_NAME, key) !== undefined;
 }
 
 function findLast(state: State, name: string, { lane, timer }: CallAttempt): SavedCall | undefined {
   const [type] = splitName(name);
-  const ofTimer = timer === null ? undefined : state.timerCalls.get(timer.id)?.get(`${type}/${lane}`);
-  return ofTimer ?? state.young.calls.get(type)?.get(lane) ?? state.old.calls.get(type)?.get(lane);
+  const ofTimer = timer === null ? undefined : state.timerCalls.get(timer.id, `${type}/${lane}`)?.call;
+  return ofTimer ?? state.calls.get(type, lane);
 }
 
 /** Saves the answer of an overtaken call, unless its lane already has a result for that call, or has a later call. */
@@ -146,7 +151,7 @@ export function statusOf(state: State, name: string, call: CallAttempt): CallSta
     if (last.answer !== undefined && failures === 0) return { type: "overtaken", answer: last.answer };
     if ((failures || call.attempt - last.attempt) <= 0) return { type: "closed" };
   }
-  const isKnown = call.sinceMs >= state.old.sinceMs || isKept(state, call) || isScheduled(state, call.timer);
+  const isKnown = call.sinceMs >= state.generations.oldMs || isKept(state, call) || isScheduled(state, call.timer);
   return { type: isKnown ? "new" : "forgotten" };
 }
 
@@ -165,18 +170,12 @@ export function saveCall(
   const { lane, number, attempt, timer } = call;
   const [type] = splitName(name);
   const saved = { number, failures: timer?.failures ?? 0, attempt, result, ...(answer !== undefined && { answer }) };
-  if (timer !== null && isScheduled(state, timer)) setIn(state.timerCalls, timer.id, `${type}/${lane}`, saved);
+  const key = `${type}/${lane}`;
+  if (timer !== null && isScheduled(state, timer)) state.timerCalls.put(timer.id, { id: key, call: saved });
   else {
-    state.old.calls.get(type)?.delete(lane);
-    setIn(state.young.calls, type, lane, saved);
-    if (call.root !== undefined && !isRoot(call)) addToRoot(state.young, call.root, `${type}/${lane}`);
+    state.calls.put(type, lane, saved);
+    if (call.root !== undefined && !isRoot(call)) state.lanesByRoot.put(call.root, key, key);
   }
-}
-
-/** Remembers the final save of an actor that is deleted. */
-export function saveDeletion({ young }: State, name: string, save: LastSave): void {
-  const [type, id] = splitName(name);
-  setIn(young.deleted, type, id, save);
 }
 
 /**
@@ -190,16 +189,10 @@ export const isCausedByUser = ({ root = "" }: CallAttempt): boolean => /^\d+:/.t
 
 /** Moves the calls of a deleted timer to the young generation. */
 export function releaseTimerCalls(state: State, timer: string): void {
-  for (const [key, saved] of state.timerCalls.get(timer) ?? [])
-    setIn(state.young.calls, ...splitName(key), { ...saved });
-  state.timerCalls.delete(timer);
-}
-
-/** Sets a value in a Map of Maps. */
-export function setIn<Value>(maps: Map<string, Map<string, Value>>, outer: string, key: string, value: Value): void {
-  const map = maps.get(outer);
-  if (map === undefined) maps.set(outer, new Map([[key, value]]));
-  else map.set(key, value);
+  for (const { id, call } of state.timerCalls.valuesOf(timer)) {
+    state.calls.put(...splitName(id), call);
+    state.timerCalls.delete(timer, id);
+  }
 }
 
 const isScheduled = (state: State, timer: CallingTimer | null): boolean =>

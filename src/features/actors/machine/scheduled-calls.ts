@@ -4,8 +4,9 @@
  */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
+import { NO_NAME } from "../../../machine/typed/tables.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { MAX_CRASHES, removeDueCalls } from "./due-actors.ts";
+import { MAX_CRASHES, removeDueCalls, setCallAside } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
 import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
 
@@ -55,8 +56,7 @@ export function setFailedAside(
 ): void {
   if (findCall(state, failed)?.failures !== failed.failures) return;
   context.clearTimer(timerOf(failed.name, failed.id));
-  const call = { ...failed, crashes: MAX_CRASHES, returns: 0, isDiscarded: false };
-  state.setAside.set(failed.id, { call, setAsideAt: context.loggedAt });
+  setCallAside(state, { ...failed, crashes: MAX_CRASHES, returns: 0, isDiscarded: false }, context);
 }
 
 const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
@@ -64,10 +64,10 @@ const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
 
 /** Returns the calls that are set aside, oldest first, after the first `skip`. */
 export function listSetAside(state: State, skip: number) {
-  const page = [...state.setAside.values()].slice(skip, skip + MAX_SET_ASIDE_PAGE);
-  const calls = page.map(({ call, setAsideAt }) => {
+  const page = [...state.setAside.valuesOf(NO_NAME)].slice(skip, skip + MAX_SET_ASIDE_PAGE);
+  const calls = page.map((call) => {
     const { method = "", args = null } = findCall(state, call) ?? {};
-    return { id: call.id, actor: call.name, method, args, crashes: call.crashes, setAsideAt };
+    return { id: call.id, actor: call.name, method, args, crashes: call.crashes, setAsideAt: call.setAsideAt };
   });
-  return { calls, more: skip + calls.length < state.setAside.size };
+  return { calls, more: skip + calls.length < state.setAside.countOf(NO_NAME) };
 }

@@ -10,8 +10,8 @@
  */
 
 import { type CommandContext, Rejection } from "../../../machine/typed/definition.ts";
-import { addDueCall, removeDueCalls } from "./due-actors.ts";
-import { releaseTimerCalls, setIn } from "./saved-calls.ts";
+import { addDueCall, removeDueCalls, setCallAside } from "./due-actors.ts";
+import { releaseTimerCalls } from "./saved-calls.ts";
 import { timerOf } from "./scheduled-calls.ts";
 import { type DueNotice, findSentCall, type PendingCall, type SentCall, type State, splitName } from "./state.ts";
 
@@ -35,7 +35,7 @@ export function addSentCalls(
   const [type] = splitName(sender);
   for (const [name, method, args] of calls) {
     const id = `${type}/${context.fencingToken()}`;
-    setIn(state.sentCalls, type, id, { name, method, args, failures: 0 });
+    state.sentCalls.put(type, { id, name, method, args, failures: 0 });
     addDueCall(state, { name, id, failures: 0 }, context);
   }
 }
@@ -54,24 +54,15 @@ export function saveReceipts(
     if (call?.name !== name || call.failures !== failures) {
       throw new Rejection("REPEATED", undefined, `A call that was sent to "${name}" has run before.`);
     }
+    const [senderType] = splitName(id);
     if (repeatMs === null) {
-      removeCall(state, id);
+      state.sentCalls.delete(senderType, id);
+      releaseTimerCalls(state, id);
       continue;
     }
     const next = { name, id, failures: failures + 1 };
-    setIn(state.sentCalls, splitName(id)[0], id, { ...call, failures: next.failures });
+    state.sentCalls.put(senderType, { ...call, failures: next.failures });
     if (next.failures < MAX_FAILURES) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
-    else {
-      const due = { ...next, crashes: 0, returns: 0, isDiscarded: false };
-      state.setAside.set(id, { call: due, setAsideAt: context.loggedAt });
-    }
+    else setCallAside(state, { ...next, crashes: 0, returns: 0, isDiscarded: false }, context);
   }
-}
-
-function removeCall(state: State, id: string): void {
-  const [type] = splitName(id);
-  const calls = state.sentCalls.get(type);
-  calls?.delete(id);
-  if (calls?.size === 0) state.sentCalls.delete(type);
-  releaseTimerCalls(state, id);
 }

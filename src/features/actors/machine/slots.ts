@@ -1,8 +1,22 @@
 /** Decides which host owns which slots. `machine.ts` explains both terms. */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
+import { NO_NAME } from "../../../machine/typed/tables.ts";
+import { full } from "../../shared/checks.ts";
+import { MAX_TYPES } from "./arguments.ts";
 import { notifyOwners, regroupWaiting } from "./due-actors.ts";
-import { type DueNotice, encodeSlots, isKeptSlot, type OwnedSlot, type SlotChange, type State } from "./state.ts";
+import {
+  type DueNotice,
+  encodeSlots,
+  type HostedType,
+  isClosing,
+  isKeptSlot,
+  type OwnedSlot,
+  SLOTS,
+  type SlotChange,
+  type SlotOwner,
+  type State,
+} from "./state.ts";
 import { selectByVersion } from "./versions.ts";
 
 /** The maximum number of slots of a type that move at a time, unless their owner closes or has ended. */
@@ -10,71 +24,104 @@ const MAX_MOVES = 16;
 
 type Context = CommandContext<SlotChange | DueNotice>;
 
+/** Records that a host runs a type. A new type gets its slots, without owners. */
+export function addType({ types, slots }: State, { name, version }: HostedType): void {
+  const type = types.get(NO_NAME, name) ?? { id: name, neededVersion: 0, newestVersion: 0 };
+  types.put(NO_NAME, { ...type, newestVersion: Math.max(type.newestVersion, version) });
+  if (types.countOf(NO_NAME) > MAX_TYPES) throw full("types of actors", { types: MAX_TYPES });
+  for (let slot = slots.countOf(name); slot < SLOTS; slot++) {
+    slots.put(name, { id: `${slot}`, slot, owner: null, token: 0, isMoving: false });
+  }
+}
+
+/**
+ * Deletes the types that no host runs, and that have no saved actors. A closing host lists no types, but still runs
+ * actors until it releases its slots.
+ */
+export function deleteUnusedTypes({ hosts, types, slots, kept, actors }: State): void {
+  const hosted = new Set([...hosts.valuesOf(NO_NAME)].flatMap((host) => host.types.map(({ name }) => name)));
+  for (const { id: type } of types.valuesOf(NO_NAME)) {
+    if (hosted.has(type) || kept.countOf(type) > 0 || actors.countOf(type) > 0) continue;
+    if ([...slots.valuesOf(type)].some(({ owner }) => owner !== null)) continue;
+    for (const { id } of slots.valuesOf(type)) slots.delete(type, id);
+    types.delete(NO_NAME, type);
+  }
+}
+
 /** Releases a slot, unless it has another owner by now. */
 export function releaseSlot(state: State, host: string, released: OwnedSlot, context: Context): void {
   const { type, slot, token, kept = [] } = released;
-  const present = state.types.get(type);
-  if (present === undefined) return;
+  const present = (isKeptSlot(slot) ? state.kept : state.slots).get(type, `${slot}`);
+  if (present?.owner !== host || present.token !== token) return;
   if (isKeptSlot(slot)) {
-    if (present.kept.get(slot)?.owner !== host || present.kept.get(slot)?.token !== token) return;
-    present.kept.delete(slot);
-    context.emit(encodeSlots(present, [slot]), `${type}/`);
-  } else if (present.owners.get(slot) === host && present.tokens.get(slot) === token) {
-    present.owners.set(slot, null);
-    const added = kept.filter((own) => own.startsWith(`${slot}-`) && !present.kept.has(own));
+    state.kept.delete(type, slot);
+    context.emit(encodeSlots([{ ...present, owner: null, token: 0 }]), `${type}/`);
+  } else {
+    state.slots.put(type, { ...present, owner: null });
+    const added = kept
+      .filter((id) => id.startsWith(`${slot}-`) && state.kept.get(type, id) === undefined)
+      .map((id) => ({ id, slot: id, owner: host, token, isMoving: true }));
     if (added.length === 0) return;
-    for (const own of added) present.kept.set(own, { owner: host, token });
+    for (const record of added) state.kept.put(type, record);
     // Emitted before the slot's next owner, so that no caller sends a call for a kept actor to that owner.
-    context.emit(encodeSlots(present, added), `${type}/`);
+    context.emit(encodeSlots(added), `${type}/`);
   }
   regroupWaiting(state, `${type}/${slot}`);
 }
 
-/** Releases all actors that a host has in `TypeState.kept`. */
+/** Releases all actors that a host has in `State.kept`. */
 export function releaseKept(state: State, host: string, context: Context): void {
-  for (const [type, { kept }] of state.types) {
-    for (const [slot, { owner, token }] of [...kept]) {
-      if (owner === host) releaseSlot(state, host, { type, slot, token }, context);
-    }
+  for (const type of state.kept.names()) {
+    for (const { slot, token } of state.kept.valuesOf(type)) releaseSlot(state, host, { type, slot, token }, context);
   }
 }
 
 /** Gives slots without an owner to hosts, and asks hosts with too many slots to release some. */
 export function placeSlots(state: State, context: Context, isAfterCrash = false): void {
-  const closing = new Set([...state.hosts].filter(([, { types }]) => types.length === 0).map(([host]) => host));
-  for (const [name, type] of state.types) {
-    const { owners, tokens, moving } = type;
-    const changed = new Set<number>();
-    /** The number of slots that each host has, or will have when all moves are complete. */
-    const loads = new Map(findHosts(state, name).map((host) => [host, 0]));
-    const free: number[] = [];
-    for (const [slot, owner] of owners) {
-      if (owner === null || !state.hosts.has(owner)) free.push(slot);
-      else if (loads.has(owner) && !moving.has(slot)) loads.set(owner, (loads.get(owner) ?? 0) + 1);
-    }
-    for (const slot of free) {
-      moving.delete(slot);
-      const owner = addToLeast(loads);
-      if (owner === null && owners.get(slot) === null) continue;
-      owners.set(slot, owner);
-      tokens.set(slot, context.fencingToken());
-      changed.add(slot);
-    }
-    for (const _ of moving) addToLeast(loads);
-    for (const [slot, owner] of owners) {
-      if (loads.size === 0) break;
-      if (owner === null || moving.has(slot) || (moving.size >= MAX_MOVES && !closing.has(owner))) continue;
-      const load = loads.get(owner);
-      if (load !== undefined && load - Math.min(...loads.values()) <= 1) continue;
-      if (load !== undefined) loads.set(owner, load - 1);
-      addToLeast(loads);
-      moving.add(slot);
-      changed.add(slot);
-    }
+  for (const { id: type } of state.types.valuesOf(NO_NAME)) {
+    const changed = placeSlotsOf(state, type, context);
     if (changed.size === 0) continue;
-    context.emit({ ...encodeSlots(type, changed), ...(isAfterCrash && { isAfterCrash }) }, `${name}/`);
+    context.emit({ ...encodeSlots(changed.values()), ...(isAfterCrash && { isAfterCrash }) }, `${type}/`);
   }
   notifyOwners(state, context);
+}
+
+/** Places the slots of one type. Returns the slots that it has changed, by id. */
+function placeSlotsOf(state: State, type: string, context: Context): ReadonlyMap<string, SlotOwner> {
+  const changed = new Map<string, SlotOwner>();
+  const put = (record: SlotOwner & { readonly id: string }): void => {
+    state.slots.put(type, record);
+    changed.set(record.id, record);
+  };
+  /** The number of slots that each host has, or will have when all moves are complete. */
+  const loads = new Map(findHosts(state, type).map((host) => [host, 0]));
+  const free = [];
+  let moves = 0;
+  for (const record of state.slots.valuesOf(type)) {
+    const { owner, isMoving } = record;
+    if (owner === null || state.hosts.get(NO_NAME, owner) === undefined) free.push(record);
+    else if (isMoving) moves++;
+    else if (loads.has(owner)) loads.set(owner, (loads.get(owner) ?? 0) + 1);
+  }
+  for (const record of free) {
+    const owner = addToLeast(loads);
+    if (owner !== null || record.owner !== null)
+      put({ ...record, owner, token: context.fencingToken(), isMoving: false });
+    else if (record.isMoving) state.slots.put(type, { ...record, isMoving: false });
+  }
+  if (loads.size === 0) return changed;
+  for (let i = 0; i < moves; i++) addToLeast(loads);
+  for (const record of state.slots.valuesOf(type)) {
+    const { owner, isMoving } = record;
+    if (owner === null || isMoving || (moves >= MAX_MOVES && !isClosing(state, owner))) continue;
+    const load = loads.get(owner);
+    if (load !== undefined && load - Math.min(...loads.values()) <= 1) continue;
+    if (load !== undefined) loads.set(owner, load - 1);
+    addToLeast(loads);
+    put({ ...record, isMoving: true });
+    moves++;
+  }
+  return changed;
 }
 
 /**
@@ -82,7 +129,7 @@ export function placeSlots(state: State, context: Context, isAfterCrash = false)
  * the next slot.
  */
 function findHosts(state: State, type: string): readonly string[] {
-  const found = [...state.hosts].flatMap(([host, { types, zone }]) =>
+  const found = [...state.hosts.valuesOf(NO_NAME)].flatMap(({ id: host, types, zone }) =>
     types.filter(({ name }) => name === type).map((hosted) => ({ ...hosted, host, zone })),
   );
   const able = selectByVersion(state, type, found);

@@ -1,10 +1,16 @@
 /**
  * The state of the machine that places and stores virtual actors. `machine.ts` explains hosts and slots,
  * `saved-calls.ts` lanes and generations, and `due-actors.ts` due calls and suspects.
+ *
+ * The state consists of tables. This folder calls an entry of a table a *record*, because "rows" are the data that
+ * methods of actors store.
  */
 
+import { NO_NAME, sizeOfRow, type Table, Tables } from "../../../machine/typed/tables.ts";
 import { sha256 } from "../../../platform/codec/sha256.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
+import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
+import { type Generations, RecentTable } from "./generations.ts";
 
 /** A type of actors that a host can run. */
 export interface HostedType {
@@ -66,7 +72,7 @@ export interface DueNotice {
 export type SentCall = readonly [name: string, method: string, args: Uint8Array];
 
 /** A one-way call that has not taken effect yet. */
-export interface PendingCall extends Pick<ActorTimer, "method" | "args" | "failures"> {
+export interface PendingCall extends Pick<ActorTimer, "id" | "method" | "args" | "failures"> {
   /** The type and the id of the receiver. */
   readonly name: string;
 }
@@ -91,29 +97,14 @@ export interface ActorContent {
 
 export interface SavedActor extends ActorContent, LastSave {}
 
-/** The actors in a slot. */
-export interface Slot {
-  /** The saved actors, by id. */
-  readonly actors: Map<string, SavedActor>;
-}
-
-/**
- * The slots of a type of actors, by number. Owners and tokens have Maps of their own instead of being fields of `Slot`,
- * because reading hundreds of small objects in a command is slow.
- */
-export interface TypeState {
-  readonly slots: Map<number, Slot>;
-  readonly owners: Map<number, string | null>;
-  /** The fencing token of each slot. It is larger than the token of every earlier owner. */
-  readonly tokens: Map<number, number>;
-  /** The slots that their owners are asked to release, so that other hosts get them. */
-  readonly moving: Set<number>;
-  /** The actors that stay with the former owner of their slot until their long calls have ended, by `keptSlotOf`. */
-  readonly kept: Map<string, { readonly owner: string; readonly token: number }>;
+/** A type of actors. It exists while a host runs it, or while it has saved actors. */
+export interface ActorType {
+  /** The name of the type. */
+  readonly id: string;
   /** The oldest version that can read everything that was ever saved; 0 before the first save. */
-  neededVersion: number;
+  readonly neededVersion: number;
   /** The highest version of this type with which any host has ever joined. */
-  newestVersion: number;
+  readonly newestVersion: number;
 }
 
 /** The most recently saved call of a lane. */
@@ -133,57 +124,108 @@ export interface SavedCall {
   readonly answer?: Uint8Array;
 }
 
-/**
- * The calls and deletions that were saved within about two minutes. They let the machine recognize repeated calls and
- * saves.
- */
-export interface CallGeneration {
-  /** By type and lane. Each type has lanes of its own, because a client may have access to only one type. */
-  readonly calls: Map<string, Map<string, SavedCall>>;
-  /** The final saves of deleted actors, by type and id. */
-  readonly deleted: Map<string, Map<string, LastSave>>;
-  /**
-   * The ids of long calls that were still open in this generation. An id with "/" at its end stands for the calls that
-   * the long call's method makes.
-   */
-  readonly kept: Set<string>;
-  /** The calls that the methods of long calls have made, as `type/lane`, by the id of the long call. */
-  readonly byRoot: Map<string, Set<string>>;
-  /** The `elapsedMs` of the cluster at which this generation began. */
-  readonly sinceMs: number;
-}
+type WithId<T = unknown> = T & { readonly id: string };
 
-export interface State {
+/** For the tables whose records count towards no type's share of the quota. */
+const EXEMPT = { isExempt: true };
+/** The memory of a tree in `State.idsBySlot`, and of each id in it. */
+const TREE_BYTES = 300;
+const TREE_ENTRY_BYTES = 16;
+const FIRST_GENERATIONS: Generations = { youngMs: 0, oldMs: 0 };
+
+/**
+ * A table addresses a record by a name and an id. Each comment below says what these are. A table with only ids keeps
+ * its records under `NO_NAME`.
+ */
+export class State extends Tables {
   /** The hosts by id. A host without types is closing. */
-  readonly hosts: Map<string, Host>;
+  readonly hosts = this.addTable<WithId<Host>>(EXEMPT);
   /**
-   * The hosts that are closing or have just ended, with those of their types for which a newer version exists. Such a
-   * host might restart, so newer hosts must not yet save states that it can't read.
+   * The hosts that are closing or have just ended, by id, with those of their types for which a newer version exists.
+   * Such a host might restart, so newer hosts must not yet save states that it can't read.
    */
-  readonly outdatedHosts: Map<string, readonly HostedType[]>;
-  readonly types: Map<string, TypeState>;
-  young: CallGeneration;
-  old: CallGeneration;
+  readonly outdatedHosts = this.addTable<WithId<Pick<Host, "types">>>(EXEMPT);
+  /** The types by id. */
+  readonly types = this.addTable<ActorType>(EXEMPT);
+  /** The owners of all slots, by type and slot. */
+  readonly slots = this.addTable<WithId<SlotOwner>>();
+  /** The actors that stay with the former owner of their slot until their long calls have ended, by type and `keptSlotOf`. */
+  readonly kept = this.addTable<WithId<SlotOwner>>();
+
+  /** The saved actors, by type and id. */
+  readonly actors: Table<WithId<SavedActor>> = this.addTable({
+    sizeOf: (actor) => sizeOfRow(actor) + TREE_ENTRY_BYTES,
+    onChange: (type, before, after) => this.#indexActor(type, before, after),
+  });
+  /** An index: the sorted ids of the saved actors, by `type/slot`. */
+  readonly idsBySlot = new Map<string, Tree<string, undefined>>();
+
+  readonly #generations = this.addTable<WithId<Generations>>(EXEMPT);
+  /** The recent calls, by type and lane. Each type has lanes of its own, because a client may have access to only one type. */
+  readonly calls: RecentTable<SavedCall> = new RecentTable(this);
+  /** The final saves of recently deleted actors, by type and id. */
+  readonly deleted: RecentTable<LastSave> = new RecentTable(this);
+  /**
+   * The ids of the long calls that were recently still open, as keys and values. An id with "/" at its end stands for
+   * the calls that the long call's method makes.
+   */
+  readonly longCalls: RecentTable<string> = new RecentTable(this, EXEMPT);
+  /** The calls that the methods of long calls have made, by the id of the long call. Keys and values are `type/lane`. */
+  readonly lanesByRoot: RecentTable<string> = new RecentTable(this, EXEMPT);
   /**
    * The calls that scheduled and one-way methods have made, kept while these methods might run again. By the id of the
-   * timer, and then by `type/lane`.
+   * timer and `type/lane`.
    */
-  readonly timerCalls: Map<string, Map<string, SavedCall>>;
-  /**
-   * The one-way calls that have not taken effect, by the sender's type and then by id. An id is that type, "/" and a
-   * number.
-   */
-  readonly sentCalls: Map<string, Map<string, PendingCall>>;
-  /** The due calls, by the name of the actor and then by id, in the order in which they fell due. */
-  readonly due: Map<string, Map<string, DueCall>>;
-  /** The names of the actors whose due calls wait for their host, by `type/slot`. */
-  readonly ready: Map<string, Set<string>>;
-  /** The names of the actors whose due calls wait for their host, and whose first due call is a suspect. */
-  readonly suspects: Set<string>;
-  /** The ids of the due calls that each host runs, by the name of the actor. */
-  readonly taken: Map<string, Map<string, Set<string>>>;
+  readonly timerCalls = this.addTable<WithId<{ readonly call: SavedCall }>>(EXEMPT);
+
+  /** The one-way calls that have not taken effect, by the sender's type and id. An id is that type, "/" and a number. */
+  readonly sentCalls = this.addTable<PendingCall>();
+  /** The due calls, by the name of the actor and id, in the order in which they fell due. */
+  readonly due = this.addTable<DueCall>(EXEMPT);
+  /** The actors whose due calls wait for their host, by `type/slot` and the name of the actor. */
+  readonly ready = this.addTable<WithId>(EXEMPT);
+  /** The position in a queue of each `type/slot` that `ready` has. */
+  readonly turns: Table<WithId<{ readonly turn: number }>> = this.addTable({
+    isExempt: true,
+    onChange: (_, before, after) => {
+      if (before !== undefined) this.slotsByTurn.delete(before.turn);
+      if (after !== undefined) this.slotsByTurn.set(after.turn, after.id);
+    },
+  });
+  /** An index: that queue. */
+  readonly slotsByTurn = emptyTree<number, string>();
+  /** The actors whose due calls wait for their host, and whose first due call is a suspect. The id is the actor's name. */
+  readonly suspects = this.addTable<WithId>(EXEMPT);
+  /** The ids of the due calls that are running, by host and the name of the actor. */
+  readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>(EXEMPT);
   /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
-  readonly setAside: Map<string, { readonly call: DueCall; readonly setAsideAt: number }>;
+  readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>(EXEMPT);
+
+  get generations(): Generations {
+    return this.#generations.get(NO_NAME, "") ?? FIRST_GENERATIONS;
+  }
+
+  /** Makes the young generation the old one. */
+  beginGeneration(nowMs: number): void {
+    this.#generations.put(NO_NAME, { id: "", youngMs: nowMs, oldMs: this.generations.youngMs });
+  }
+
+  /** Updates `idsBySlot`, and returns the growth of the memory of its trees. */
+  #indexActor(type: string, before: WithId | undefined, after: WithId | undefined): number {
+    const actor = before ?? after;
+    if (actor === undefined || (before !== undefined && after !== undefined)) return 0;
+    const key = `${type}/${slotOf(actor.id)}`;
+    const ids = this.idsBySlot.get(key) ?? emptyTree();
+    if (after !== undefined) {
+      ids.set(actor.id, undefined);
+      this.idsBySlot.set(key, ids);
+      return ids.size === 1 ? TREE_BYTES : 0;
+    }
+    ids.delete(actor.id);
+    if (ids.size > 0) return 0;
+    this.idsBySlot.delete(key);
+    return -TREE_BYTES;
+  }
 }
 
 /** A number from `slotOf`, or a text from `keptSlotOf`. */
@@ -192,6 +234,7 @@ export type SlotId = number | string;
 export interface SlotOwner {
   readonly slot: SlotId;
   readonly owner: string | null;
+  /** The fencing token. It is larger than the token of every earlier owner. */
   readonly token: number;
   /** Whether the owner is asked to stop the slot's actors, and then to release the slot. */
   readonly isMoving: boolean;
@@ -226,34 +269,12 @@ export const SLOTS = 256;
  */
 export const MAX_KEPT = 10_000;
 
-export const newType = (): TypeState => {
-  const numbers = Array.from({ length: SLOTS }, (_, i) => i);
-  return {
-    slots: new Map(numbers.map((slot) => [slot, { actors: new Map() }])),
-    owners: new Map(numbers.map((slot) => [slot, null])),
-    tokens: new Map(numbers.map((slot) => [slot, 0])),
-    moving: new Set(),
-    kept: new Map(),
-    neededVersion: 0,
-    newestVersion: 0,
-  };
-};
-
-/**
- * Encodes the owners of the given slots, by default of all. The slot of an actor that is no longer kept has no owner.
- */
-export function encodeSlots(
-  { owners, tokens, moving, kept }: TypeState,
-  slots: Iterable<SlotId> = [...owners.keys(), ...kept.keys()],
-): SlotChange {
+export function encodeSlots(slots: Iterable<SlotOwner>): SlotChange {
   const hosts: string[] = [];
   const values: (SlotId | number)[] = [];
-  for (const slot of slots) {
-    const found = isKeptSlot(slot) ? kept.get(slot) : { owner: owners.get(slot), token: tokens.get(slot) };
-    const owner = found?.owner ?? null;
+  for (const { slot, owner, token, isMoving } of slots) {
     if (owner !== null && !hosts.includes(owner)) hosts.push(owner);
-    const position = owner === null ? -1 : hosts.indexOf(owner);
-    values.push(slot, position, found?.token ?? 0, isKeptSlot(slot) || moving.has(slot) ? 1 : 0);
+    values.push(slot, owner === null ? -1 : hosts.indexOf(owner), token, Number(isMoving));
   }
   return { hosts, slots: values };
 }
@@ -275,16 +296,15 @@ export function toSaved(
   return previous === undefined ? saved : { ...saved, previous };
 }
 
-export function findActor({ types }: State, name: string): SavedActor | undefined {
-  const [type, id] = splitName(name);
-  return types.get(type)?.slots.get(slotOf(id))?.actors.get(id);
-}
+export const findActor = ({ actors }: State, name: string): SavedActor | undefined => actors.get(...splitName(name));
+
+export const isClosing = ({ hosts }: State, host: string): boolean => hosts.get(NO_NAME, host)?.types.length === 0;
 
 /** Whether an id is that of a one-way call, and not of a scheduled one. */
 export const isSentCall = (id: string): boolean => id.includes("/");
 
 export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | undefined =>
-  isSentCall(id) ? sentCalls.get(splitName(id)[0])?.get(id) : undefined;
+  isSentCall(id) ? sentCalls.get(splitName(id)[0], id) : undefined;
 
 /**
  * Returns the slot of an actor, by the FNV-1a hash of its id. This hash is not secure, so a user can choose an id in
@@ -306,14 +326,11 @@ export const keptSlotOf = (id: string): string => `${slotOf(id)}-${sha256(encode
 export const isKeptSlot = (slot: SlotId): slot is string => typeof slot === "string";
 
 /** Returns the slot in which an actor runs now, and its owner. */
-export function findOwner({ types }: State, name: string): SlotOwner {
+export function findOwner({ slots, kept }: State, name: string): SlotOwner {
   const [type, id] = splitName(name);
-  const present = types.get(type);
-  const kept = present?.kept.size ? present.kept.get(keptSlotOf(id)) : undefined;
-  if (kept !== undefined) return { slot: keptSlotOf(id), owner: kept.owner, token: kept.token, isMoving: true };
   const slot = slotOf(id);
-  const isMoving = present?.moving.has(slot) === true;
-  return { slot, owner: present?.owners.get(slot) ?? null, token: present?.tokens.get(slot) ?? 0, isMoving };
+  const keeper = kept.countOf(type) > 0 ? kept.get(type, keptSlotOf(id)) : undefined;
+  return keeper ?? slots.get(type, `${slot}`) ?? { slot, owner: null, token: 0, isMoving: false };
 }
 
 /** Splits `room/lobby` into the type and the id of an actor. */

@@ -5,7 +5,8 @@
  */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
-import type { HostedType, SavedActor, State, TypeState } from "./state.ts";
+import { NO_NAME } from "../../../machine/typed/tables.ts";
+import type { HostedType, SavedActor, State } from "./state.ts";
 
 /**
  * An older host that has closed, or has lost its lease, still counts as existing for `CLOSED_MS` or `LOST_MS`, because
@@ -25,7 +26,7 @@ export function selectByVersion<Hosted extends HostedType>(
 ): Hosted[] {
   const newest = Math.max(...hosts.map(({ version }) => version));
   // If no host can read all saved states, the newest hosts still run the actors that they can read.
-  const needed = Math.min(state.types.get(name)?.neededVersion ?? 0, newest);
+  const needed = Math.min(state.types.get(NO_NAME, name)?.neededVersion ?? 0, newest);
   const oldest = findOldest(state, name, needed);
   const fitting = hosts.filter((host) => host.version >= needed && readerOf(host) <= oldest);
   return fitting.sort((a, b) => b.version - a.version);
@@ -33,13 +34,13 @@ export function selectByVersion<Hosted extends HostedType>(
 
 /** Whether a host will save states that an earlier version, which has run these actors, can't read. */
 export function willConvert(state: State, hosted: HostedType): boolean {
-  const needed = state.types.get(hosted.name)?.neededVersion ?? 0;
+  const needed = state.types.get(NO_NAME, hosted.name)?.neededVersion ?? 0;
   return readerOf(hosted) > (needed === 0 ? findOldest(state, hosted.name, 0) : needed);
 }
 
 /** Returns the oldest version, from `needed` on, that a host has or had a moment ago. */
 function findOldest({ hosts, outdatedHosts }: State, type: string, needed: number): number {
-  const all = [...[...hosts.values()].map(({ types }) => types), ...outdatedHosts.values()].flat();
+  const all = [...hosts.valuesOf(NO_NAME), ...outdatedHosts.valuesOf(NO_NAME)].flatMap(({ types }) => types);
   return Math.min(
     ...all.filter(({ name, version }) => name === type && version >= needed).map(({ version }) => version),
   );
@@ -49,23 +50,24 @@ function findOldest({ hosts, outdatedHosts }: State, type: string, needed: numbe
  * Raises `neededVersion` after a save. Returns true if it has risen, so that some hosts might no longer be able to read
  * all actors.
  */
-export function raiseNeededVersion(type: TypeState, { version, previous }: Pick<SavedActor, "version" | "previous">) {
+export function raiseNeededVersion(
+  { types }: State,
+  name: string,
+  { version, previous }: Pick<SavedActor, "version" | "previous">,
+): boolean {
+  const type = types.get(NO_NAME, name);
   const needed = previous === undefined ? version : version - 1;
-  if (needed <= type.neededVersion) return false;
-  type.neededVersion = needed;
+  if (type === undefined || needed <= type.neededVersion) return false;
+  types.put(NO_NAME, { ...type, neededVersion: needed });
   return true;
 }
 
 /** Remembers the types of a closing or ended host for which a newer version exists. */
 export function rememberOutdated({ hosts, types, outdatedHosts }: State, host: string): void {
   const outdated = hosts
-    .get(host)
-    ?.types.filter(({ name, version }) => version < (types.get(name)?.newestVersion ?? 0));
-  if (outdated !== undefined && outdated.length > 0)
-    outdatedHosts.set(
-      host,
-      outdated.map((type) => ({ ...type })),
-    );
+    .get(NO_NAME, host)
+    ?.types.filter(({ name, version }) => version < (types.get(NO_NAME, name)?.newestVersion ?? 0));
+  if (outdated !== undefined && outdated.length > 0) outdatedHosts.put(NO_NAME, { id: host, types: outdated });
 }
 
 export function forgetOutdatedLater(
@@ -74,6 +76,6 @@ export function forgetOutdatedLater(
   isClosed: boolean,
   context: CommandContext<never>,
 ): void {
-  if (!state.outdatedHosts.has(host)) return;
+  if (state.outdatedHosts.get(NO_NAME, host) === undefined) return;
   context.setTimer(`forget host ${host}`, isClosed ? CLOSED_MS : LOST_MS, "forgetHost", { host }, { monotonic: true });
 }

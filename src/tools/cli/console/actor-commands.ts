@@ -44,7 +44,7 @@ async function readSaved(name: string, limit: number, { client, signal }: Consol
   const ids: string[] = [];
   let more = false;
   for (let first = 0; first < SLOTS && ids.length <= limit; first += SLOTS_AT_ONCE) {
-    const read = (_: unknown, i: number) => client.machine(actors).list({ name, slot: first + i, skip: 0 }, { signal });
+    const read = (_: unknown, i: number) => client.machine(actors).list({ name, slot: first + i }, { signal });
     for (const page of await Promise.all(Array.from({ length: SLOTS_AT_ONCE }, read))) {
       ids.push(...page.ids);
       more ||= page.more;
