@@ -207,9 +207,9 @@ test("only some folders use clocks, timers, random numbers and the process direc
       if (file === "platform/codec/bytes.ts" && word.source.includes("Buffer")) continue;
       // Socket.IO passes binary data as a Buffer.
       if (file === "adapters/socket.io/messages.ts" && word.source.includes("Buffer")) continue;
-      // These handle dates as values, and prevent the use of the current time in state machines.
+      // These handle dates as values.
       const isValue = file === "platform/codec/plain-value.ts" || file === "adapters/express-rate-limit.ts";
-      if ((isValue && word.source.includes("Date")) || file === "machine/typed/determinism.ts") continue;
+      if (isValue && word.source.includes("Date")) continue;
       const found = word.exec(codeOf(file));
       assert.is(found, null, `${file} uses ${found?.[0]}: use the interfaces of runtime/ instead`);
     }

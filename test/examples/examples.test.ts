@@ -45,7 +45,7 @@ const withCluster = (body: (cluster: InProcessCluster) => Promise<void>): Promis
   withNodes(
     3,
     async (cluster) => {
-      const machine = () => new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: true });
+      const machine = () => new Machines(new KeyValueMachine(), BUILT_IN_MACHINES);
       await Promise.all(cluster.ids.map((id) => cluster.start(id, { machine: machine() })));
       await body(cluster);
     },

@@ -30,7 +30,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   constructor(machine: AnyMachine & { readonly commands: C; readonly queries: Q }, version = machine.version) {
     this.#definition = machine;
-    this.#machines = new Machines(new KeyValueMachine(), [machine], { checkDeterminism: true });
+    this.#machines = new Machines(new KeyValueMachine(), [machine]);
     this.activate(version);
   }
 

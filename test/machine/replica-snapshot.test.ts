@@ -22,8 +22,6 @@ import { withGenerators } from "./generator-snapshots.ts";
 
 const test = suite("replica: snapshots");
 
-const OPTIONS = { checkDeterminism: true };
-
 const newReplica = (machine: StateMachine = new KeyValueMachine()): Replica => new Replica(machine, () => {});
 const applyNext = (replica: Replica, bytes: Uint8Array | null): Applied | null =>
   replica.apply(replica.appliedIndex + 1, bytes);
@@ -95,7 +93,7 @@ test("a snapshot contains the state at its index, and a replica that restores it
 
 for (const [where, machine] of [
   ["alone", () => withGenerators(new KeyValueMachine())],
-  ["combined with others", () => new Machines(withGenerators(new KeyValueMachine()), [], OPTIONS)],
+  ["combined with others", () => new Machines(withGenerators(new KeyValueMachine()), [])],
 ] as const) {
   test(`a snapshot that is a generator contains the state at the call (a machine ${where})`, () => {
     const replica = newReplica(machine());
@@ -171,7 +169,7 @@ test("pieces have a bounded size, and only the machine's first piece is created 
 
 for (const [where, wrap] of [
   ["alone", (machine: StateMachine) => machine],
-  ["combined with others", (machine: StateMachine) => new Machines(machine, [], OPTIONS)],
+  ["combined with others", (machine: StateMachine) => new Machines(machine, [])],
 ] as const) {
   test(`closing a snapshot closes the machine's generator, however many pieces were read (a machine ${where})`, () => {
     for (const count of [0, 1, 5]) {
@@ -337,8 +335,8 @@ test("a release without the active protocol version rejects the activation, and 
 test("the snapshot format of a replica depends on that of its machine", () => {
   const machine = new KeyValueMachine();
   const own = newReplica(machine).snapshotFormat;
-  const other = newReplica(new Machines(Object.assign(new KeyValueMachine(), { snapshotFormat: 7 }), [], OPTIONS));
-  assert.is(newReplica(new Machines(machine, [], OPTIONS)).snapshotFormat, own);
+  const other = newReplica(new Machines(Object.assign(new KeyValueMachine(), { snapshotFormat: 7 }), []));
+  assert.is(newReplica(new Machines(machine, [])).snapshotFormat, own);
   assert.is.not(other.snapshotFormat, own);
 });
 

@@ -94,9 +94,7 @@ async function getMemory(): Promise<number> {
 }
 
 function newReplica(): { readonly replica: Replica; getBytes(): number } {
-  const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...BUILT_IN_MACHINES, things], {
-    checkDeterminism: false,
-  });
+  const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...BUILT_IN_MACHINES, things]);
   const replica = new Replica(machines, (_, error) => assert.unreachable(error));
   return { replica, getBytes: () => replica.stateBytes + machines.cacheBytes };
 }

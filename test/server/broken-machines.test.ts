@@ -194,34 +194,4 @@ test(
   }),
 );
 
-const snapshot = {
-  save: ({ euros }: { euros: number }) => Uint8Array.of(euros),
-  load: ([euros = 0]: Uint8Array) => ({ euros }),
-};
-
-test(
-  "a node that can't load a snapshot says why",
-  withHosts(async (hosts) => {
-    const start = starter(hosts, ["a"]);
-    const { client } = await start("a", [{ ...till, snapshot }]);
-    await client.machine(till).add({ euros: 1 }, LONG);
-    for await (const _ of client.cluster.backup());
-    const error = await start("a", [{ ...till, snapshot: { ...snapshot, load: fail } }]).catch((error) => error);
-    assert.is(error.code, "MACHINE_FAILED", String(error));
-  }),
-);
-
-test(
-  "a machine that can't save its state is reported, and keys go on",
-  withHosts(async (hosts) => {
-    const events: NodeEvent[] = [];
-    const broken = { ...till, snapshot: { ...snapshot, save: fail } };
-    const { client } = await starter(hosts, ["a"], events)("a", [broken]);
-    await client.machine(till).add({ euros: 1 }, LONG);
-    assert.is(await codeOf(client.cluster.backup()[Symbol.asyncIterator]().next()), "MACHINE_FAILED");
-    assert.ok(events.some((event) => event.type === "machine-failed" && /"till" can't save/.test(event.error)));
-    await client.put("k", "v");
-  }),
-);
-
 test.run();

@@ -46,7 +46,7 @@ class Fixture {
     const start = (id: string) => {
       const timeMs = (): number => clock.timeMs() + (this.aheadMs.get(id) ?? 0);
       const environment = { ...realEnvironment, clock: { ...clock, timeMs } };
-      const machine = new Machines(new KeyValueMachine(), [alarms], { checkDeterminism: true });
+      const machine = new Machines(new KeyValueMachine(), [alarms]);
       return this.cluster.start(id, { environment, machine });
     };
     await Promise.all(ids.map(start));

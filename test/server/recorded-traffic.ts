@@ -41,7 +41,7 @@ export async function recordTraffic(cluster: string): Promise<readonly Conversat
     await startDirectory({ ...common, environment, url: DIRECTORY, host: "directory", members });
     for (const { id, url } of members) {
       const host = new URL(url).hostname;
-      const machine = new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: false });
+      const machine = new Machines(new KeyValueMachine(), BUILT_IN_MACHINES);
       const own = { environment: createEnvironment(host), host, machine, dataDir: `/${id}` };
       await startNode({ ...common, ...own, id, members, directories: [DIRECTORY], timing, onFatal: () => {} });
     }

@@ -281,7 +281,7 @@ export function toNewJob(
 }
 
 const validateJob = (target: PushTarget, job: NewJob): unknown =>
-  validateArgs({ name: "queues", key: "queue", args: QUEUE_ARGS }, "push", { ...target, ...job });
+  validateArgs({ name: "queues", args: QUEUE_ARGS }, "push", { ...target, ...job });
 
 /**
  * Checks that the cluster can accept a job from the outbox.

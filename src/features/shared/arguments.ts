@@ -6,7 +6,6 @@
 
 import * as v from "valibot";
 import type { StandardSchema } from "../../machine/typed/definition.ts";
-import { OWN_VENDOR } from "../../machine/typed/validate-args.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
 import { isName, MAX_NAME_LENGTH, NAME_RULE } from "./checks.ts";
 
@@ -26,7 +25,7 @@ export const declare = <T>(schema: Schema<T>): DeclaredSchema<T> => ({
   source: schema,
   "~standard": {
     version: 1,
-    vendor: OWN_VENDOR,
+    vendor: "conclave",
     validate: (value) => toResult(v.safeParse(schema, value, FIRST_ISSUE_ONLY)),
   },
 });

@@ -5,15 +5,11 @@
 
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
-import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
 import type { Quota } from "../quota.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import { WITH_DRAFTS } from "./draft.ts";
-import { seededRandom } from "./seeded-random.ts";
-
-const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?", endsWithProcess: "boolean?" };
 
 interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
@@ -42,19 +38,16 @@ export class CommandEffects implements CommandContext {
   usesReserve = false;
   mayOverdraw = false;
   skipsQuota = false;
-  /** The highest number that was used for an id or a token. */
+  /** The highest number that was used for a fencing token. */
   serial: number;
   readonly #definition: AnyMachine;
   readonly #quota: Quota;
   readonly #hasLease: boolean;
-  readonly #isTrusted: boolean;
-  readonly #position: number;
-  #random: (() => number) | null = null;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_ANSWER_BYTES;
   #hasEnded = false;
 
-  constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number, isTrusted: boolean) {
+  constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
     this.#definition = definition;
     this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
@@ -64,23 +57,12 @@ export class CommandEffects implements CommandContext {
     this.index = context.index;
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
-    this.#position = context.position;
-    this.#isTrusted = isTrusted;
     this.serial = serial;
     this.revision = revision;
   }
 
-  get random(): () => number {
-    this.#random ??= seededRandom(this.index, this.#position);
-    return this.#random;
-  }
-
   get historyBytes(): number {
     return this.#quota.room.historyBytes;
-  }
-
-  id(): string {
-    return `${this.index.toString(36)}-${this.fencingToken().toString(36)}`;
   }
 
   fencingToken(): number {
@@ -90,14 +72,11 @@ export class CommandEffects implements CommandContext {
 
   emit(change: unknown, topic = ""): void {
     this.#checkRunning();
-    const { changes, name } = this.#definition;
-    if (changes === undefined) throw new TypeError(`"${name}" emits a change, but its definition has no "changes"`);
     if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
     this.emitted.push({ key: topic, bytes: this.#encode(change) });
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
-    if (options !== undefined) checkOptions("setTimer", options, TIMER_OPTIONS);
     checkTimer(id, delayMs);
     const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     // Moves the id to the end, because timers with the same delay fire in the order in which they were most recently
@@ -152,7 +131,7 @@ export class CommandEffects implements CommandContext {
   /** @throws TooManyBytes */
   #encode(value: unknown): Uint8Array {
     const { contentOf } = WITH_DRAFTS;
-    const bytes = encodeValue(value, { contentOf, maxBytes: this.#bytesLeft, isTrusted: this.#isTrusted });
+    const bytes = encodeValue(value, { contentOf, maxBytes: this.#bytesLeft, isTrusted: true });
     this.#bytesLeft -= bytes.byteLength;
     return bytes;
   }

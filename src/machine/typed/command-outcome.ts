@@ -9,7 +9,6 @@ import type { CommandRun, Outcomes } from "../outcomes.ts";
 import { OverQuota } from "../quota.ts";
 import { hashValue } from "./change-hash.ts";
 import type { CommandEffects } from "./command-effects.ts";
-import { countCryptoCalls } from "./determinism.ts";
 
 const FAILED = hashValue(false);
 
@@ -22,7 +21,6 @@ export class CommandOutcome {
   hash = FAILED;
   /** The hash of all that the command has done so far. */
   #partial = 0;
-  readonly #cryptoCalls = countCryptoCalls();
   /**
    * The hash of the command's first run, if that has used cryptographic random bytes. This second run has to match it.
    */
@@ -52,7 +50,7 @@ export class CommandOutcome {
     }
     // A command is allowed to log a random id, but not store or return it. If it has used random bytes, this run ends
     // as a trial, and a second run shows whether the outcome depends on them.
-    if (!this.#isTrial && countCryptoCalls() === this.#cryptoCalls) return;
+    if (!this.#isTrial) return;
     this.hash = this.#partial;
     throw END_OF_TRIAL;
   }

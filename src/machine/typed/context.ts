@@ -3,10 +3,12 @@
 import type { TimerOptions } from "../machine.ts";
 
 /**
- * The third argument of every command: time, random numbers, ids, changes, timers and leases. It is the same on every
+ * The third argument of every command: time, changes, timers and leases. It is the same on every
  * replica.
  */
-export interface CommandContext<Change = unknown> extends Pick<QueryContext, "caller"> {
+export interface CommandContext<Change = unknown> {
+  /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
+  readonly caller: string | null;
   /** The index of the command's log entry. */
   readonly index: number;
   /**
@@ -20,12 +22,6 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
    */
   readonly elapsedMs: number;
-  /** Returns a random number in [0, 1). Its seed is the command's position in the log. */
-  random(): number;
-  /**
-   * Returns a short text that is unique among all ids of this machine. It can be guessed, so do not use it as a secret.
-   */
-  id(): string;
   /**
    * Returns a number that is larger than every number that it has returned for this machine before, for use as a
    * fencing token.
@@ -48,37 +44,20 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * Lets this command succeed although the quota has no room, if it makes the state grow only a little. Call it in
    * commands that lead to deletions, such as taking a job. The reserve is 4 % of the quota for each machine, and what
    * the machine deletes refills it. Commands of timers always use it, and are delayed while it is used up.
-   *
-   * @example
-   * ```ts
-   * import { defineMachine } from "conclave";
-   *
-   * const orders = defineMachine({
-   *   name: "orders",
-   *   version: 1,
-   *   state: () => new Map<string, { packer?: string }>(),
-   *   commands: {
-   *     pack(state, { order, packer }: { order: string; packer: string }, context) {
-   *       context.useReserve();
-   *       if (state.has(order)) state.set(order, { packer });
-   *     },
-   *   },
-   * });
-   * ```
    */
   useReserve(): void;
-  /** @internal The ids of the revoked secrets, oldest first. */
+  /** The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
-  /** @internal The W3C `traceparent` of the command, if it has one. */
+  /** The W3C `traceparent` of the command, if it has one. */
   readonly traceparent?: string | undefined;
   /**
-   * @internal The maximum memory for a history of recent events in the state, such as finished jobs. It is less than
+   * The maximum memory for a history of recent events in the state, such as finished jobs. It is less than
    * the reserve.
    */
   readonly historyBytes: number;
-  /** @internal With `useReserve`: raises the reserve for this command to half of the quota. */
+  /** With `useReserve`: raises the reserve for this command to half of the quota. */
   overdraw(): void;
-  /** @internal Exempts this command from the quota. The machine itself has to bound the data that such commands add. */
+  /** Exempts this command from the quota. The machine itself has to bound the data that such commands add. */
   skipQuota(): void;
   /**
    * Runs a command of this machine once, when the lease of the running command is released or expires. Replaces an
@@ -93,9 +72,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
 
 /** The third argument of every query. */
 export interface QueryContext {
-  /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
-  readonly caller: string | null;
-  /** @internal The ids of the revoked secrets, oldest first. */
+  /** The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */
   readonly revision: number;

@@ -3,57 +3,36 @@
 import { type ConclaveError, invalidArgument, shorten } from "../../platform/errors.ts";
 import type { AnyMachine, SchemaIssue, StandardSchema } from "./definition.ts";
 
-/**
- * The vendor of the schemas of Conclave's own features. Unlike the messages of other libraries, their messages are the
- * same in all processes.
- */
-export const OWN_VENDOR = "conclave";
-
 const MAX_ISSUES_SHOWN = 5;
 const MAX_TEXT_LENGTH = 200;
 
 /** The parts of a machine, or of a type of actors, that validation needs. */
-type Callee = Pick<AnyMachine, "name" | "args" | "key">;
-
-/** Returns true if the method has a schema of another library, and not one of `OWN_VENDOR`. */
-export function hasForeignSchema(callee: Callee, method: string): boolean {
-  const schema = schemaOf(callee, method);
-  return schema !== undefined && schema["~standard"].vendor !== OWN_VENDOR;
-}
+type Callee = Pick<AnyMachine, "name" | "args">;
 
 /**
  * Validates the arguments of a call with the schema in `args`, if there is one. The text of the error is short.
  *
- * @param isReplicated leaves out the messages of other libraries: they can depend on the locale, the time zone or the
- * runtime
  * @returns the output of the schema
  * @throws ConclaveError `INVALID_ARGUMENT`; any error of the schema
  */
-export function validateArgs(callee: Callee, method: string, args: unknown, isReplicated = false): unknown {
+export function validateArgs(callee: Callee, method: string, args: unknown): unknown {
   const schema = schemaOf(callee, method);
   if (schema === undefined) return args;
-  const key = keyOf(callee, args);
   const result = schema["~standard"].validate(args);
   if (result instanceof Promise) {
     result.catch(() => {}); // An unhandled rejection would end the process.
     // Asynchronous schemas are refused, because a later command could overtake this command while it waits.
     throw invalid(callee, method, 'schemas in "args" must be synchronous');
   }
-  if (result.issues !== undefined) {
-    const hidesMessages = isReplicated && hasForeignSchema(callee, method);
-    const why = result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; ");
-    throw invalid(callee, method, hidesMessages ? "the arguments do not match the schema of the cluster" : why);
-  }
-  // The schema must keep the key, because traces name the call by the key that its client has sent.
-  if (keyOf(callee, result.value) === key) return result.value;
-  throw invalid(callee, method, `the schema must not change or remove the key "${callee.key}"`);
+  if (result.issues === undefined) return result.value;
+  throw invalid(callee, method, result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; "));
 }
 
 const schemaOf = ({ args }: Callee, method: string): StandardSchema | undefined =>
   args !== undefined && Object.hasOwn(args, method) ? args[method] : undefined;
 
 /** Returns the argument that `MachineOptions.key` names; null if it is missing or not a string. */
-export function keyOf({ key }: Callee, args: unknown): string | null {
+export function keyOf({ key }: AnyMachine, args: unknown): string | null {
   const value: unknown = key === undefined ? null : (args as Readonly<Record<string, unknown>> | null)?.[key];
   return typeof value === "string" ? value : null;
 }

@@ -25,7 +25,6 @@ const LONG = { timeoutMs: 10 * GENERATION_MS };
 /** A cluster that takes little CPU time while minutes pass. */
 const MOSTLY_IDLE = {
   nodes: 1,
-  checkDeterminism: false,
   config: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 },
 };
 

@@ -118,7 +118,7 @@ test(
   async () => {
     let runs = 0;
     const config = { heartbeatMs: 2_000, electionTimeoutMinMs: 6_000, electionTimeoutMaxMs: 8_000 };
-    await using cluster = await testCluster({ nodes: 1, checkDeterminism: false, config });
+    await using cluster = await testCluster({ nodes: 1, config });
     const ttlMs = 60_000;
     await cluster.connect({ actors: [list], ttlMs });
     const job = defineActor({

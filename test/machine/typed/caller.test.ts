@@ -28,7 +28,7 @@ const chat = defineMachine({
     ban: (_, { room }: InRoom, context) => context.emit("banned", room),
   },
   queries: {
-    visitors: (rooms, { room }: InRoom, { caller }) => ({ caller, visitors: rooms.get(room) ?? [] }),
+    visitors: (rooms, { room }: InRoom) => rooms.get(room) ?? [],
   },
 });
 
@@ -47,16 +47,16 @@ test("a client waits for changes on a node whose program does not have the machi
     assert.is(await next, "done");
   }));
 
-test("commands and queries get the subject of their caller, on every node, and timers get none", () =>
+test("commands get the subject of their caller, on every node, and timers get none", () =>
   withSecureCluster(2, async ({ start, connect }) => {
     const [{ client }] = await Promise.all([start("n1", { machines: [chat] }), start("n2", { machines: [chat] })]);
     const ann = (await connect({ secret: secretFor({ right: "write", subject: "ann" }) })).machine(chat);
     const device = await connect({ secret: secretFor({ right: "write", id: "device" }) });
     for (const one of [ann, device.machine(chat), client.machine(chat)]) await one.enter(OWN);
     await ann.enterLater(OWN);
-    await eventually("the timer", async () => (await ann.visitors(OWN)).visitors.length === 4);
+    await eventually("the timer", async () => (await ann.visitors(OWN)).length === 4);
     for (const node of ["n1", "n2"]) {
-      assert.equal(await ann.visitors(OWN, { node }), { caller: "ann", visitors: ["ann", null, null, null] });
+      assert.equal(await ann.visitors(OWN, { node }), ["ann", null, null, null]);
     }
   }));
 

@@ -4,11 +4,9 @@
 
 // @deno-in-full
 
-import nodeCrypto from "node:crypto";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { machineOf } from "../../../src/features/machines.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
@@ -24,7 +22,6 @@ import {
   type TypedChangesPage,
 } from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
-import { CONTEXT } from "../apply-context.ts";
 import { withGenerators } from "../generator-snapshots.ts";
 
 const test = suite("typed machine");
@@ -57,14 +54,11 @@ const bank = defineMachine({
     audit(state, _args: undefined, context) {
       state.opened.push(`audited at ${context.loggedAt}`);
     },
-    later: async () => {},
-    draw: (_state, _args: undefined, context) => [context.random(), context.random(), context.id()],
   },
   queries: {
     balance: (state, { name }: { name: string }) => state.accounts.get(name) ?? null,
     opened: (state) => state.opened,
     revision: (_state, _args: undefined, context) => context.revision,
-    write: (state) => state.opened.push("no"),
   },
 });
 
@@ -75,7 +69,7 @@ class Fixture {
   readonly machines: Machines;
 
   constructor(...definitions: readonly AnyMachine[]) {
-    this.machines = new Machines(withGenerators(new KeyValueMachine()), definitions, { checkDeterminism: true });
+    this.machines = new Machines(withGenerators(new KeyValueMachine()), definitions);
   }
 
   activate(name: string, version = 1): void {
@@ -155,45 +149,8 @@ test("a command that throws changes nothing, whether it is a rejection or a bug"
     () => fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 17 }),
     /token: a symbol can't be stored/,
   );
-  assert.throws(() => fixture.do("bank", "later"), /synchronous/);
   assert.equal(piecesOf(fixture.machines), before);
   assert.equal([...fixture.set], timers);
-});
-
-test("asynchronous functions are rejected, and their errors do not end the process", async () => {
-  const fails = async (): Promise<never> => {
-    throw new Error("boom");
-  };
-  const asynchronous = defineMachine({
-    name: "asynchronous",
-    version: 1,
-    state: () => ({}),
-    commands: { fails },
-    queries: { asked: fails },
-  });
-  const fixture = new Fixture(asynchronous);
-  fixture.activate("asynchronous");
-  assert.throws(() => fixture.do("asynchronous", "fails"), /must be synchronous/);
-  assert.throws(() => fixture.ask("asynchronous", "asked"), /must be synchronous/);
-  const other = new Fixture({ ...asynchronous, state: fails });
-  assert.throws(() => other.activate("asynchronous"), /"asynchronous" can't create its state: .* must be synchronous/);
-  await new Promise<void>((resolve) => setImmediate(resolve)); // An unhandled rejection would end the process here.
-});
-
-test("a command can't call crypto.randomInt or end the process, also in production", () => {
-  const commands = { draw: () => nodeCrypto.randomInt(9), exit: () => process.exit(1) };
-  const machines = machineOf({ machines: [defineMachine({ name: "wild", version: 1, state: () => ({}), commands })] });
-  machines.activate?.({ name: "wild", version: 1 }, CONTEXT);
-  for (const name of Object.keys(commands)) {
-    const call = encodeCall({ name: "wild" }, { type: "command", name, args: undefined });
-    assert.throws(() => machines.apply(call, CONTEXT), /\(\) would /);
-  }
-});
-
-test("a query can't change the state", () => {
-  const fixture = bankWithAnn();
-  assert.throws(() => fixture.ask("bank", "write"), /must not change/);
-  assert.equal(fixture.ask("bank", "opened"), { type: "done", value: ["ann"] });
 });
 
 test("calls of unknown names, unknown machines or with invalid bytes are rejected", () => {
@@ -230,19 +187,6 @@ test("a machine can't be called before it is activated", () => {
   ]);
   assert.is(fixture.do("bank", "open", { name: "ann" }).type, "done");
   assert.throws(() => fixture.activate("other"), /this program does not have/);
-});
-
-test("random numbers, ids and tokens depend only on the log", () => {
-  const draw = () => {
-    const fixture = bankWithAnn();
-    return [fixture.do("bank", "draw"), fixture.do("bank", "draw")];
-  };
-  const [first, second] = draw();
-  assert.equal(draw(), [first, second]);
-  assert.not.equal(first, second);
-  const values = first?.type === "done" ? (first.value as readonly unknown[]) : [];
-  assert.is.not(values[0], values[1]);
-  for (const value of values.slice(0, 2)) assert.ok(Number(value) >= 0 && Number(value) < 1);
 });
 
 test("a timer applies its command, and its id is separate from those of other machines", () => {
@@ -460,83 +404,12 @@ test("restoring a snapshot without one of its pieces fails and changes nothing",
   }
 });
 
-/** Its snapshots contain only the words. `load` counts their initials again. */
-const words = defineMachine({
-  name: "words",
-  version: 1,
-  state: () => ({ words: [] as string[], initials: new Map<string, number>() }),
-  commands: {
-    add(state, word: string) {
-      state.words.push(word);
-      state.initials.set(word.slice(0, 1), (state.initials.get(word.slice(0, 1)) ?? 0) + 1);
-    },
-  },
-  queries: { initials: (state) => [...state.initials] },
-  snapshot: {
-    save: (state) => {
-      if (state.words.includes("no")) return "not bytes" as never;
-      return new TextEncoder().encode(state.words.join(" "));
-    },
-    load: (bytes) => {
-      const all = new TextDecoder().decode(bytes).split(" ");
-      if (all.includes("unreadable")) throw new Error("boom");
-      const initials = new Map<string, number>();
-      for (const word of all) initials.set(word.slice(0, 1), (initials.get(word.slice(0, 1)) ?? 0) + 1);
-      return { words: all, initials };
-    },
-  },
-});
-
-const withWords = (...all: readonly string[]): Fixture => {
-  const fixture = new Fixture(words);
-  fixture.activate("words");
-  for (const word of all) fixture.do("words", "add", word);
-  return fixture;
-};
-
-test("a machine can have a custom snapshot format, of any size", async () => {
-  const long = "b".repeat(150_000);
-  const fixture = withWords("ann", "abe", long);
-  const taken = fixture.machines.snapshot();
-  const pieces = piecesOf(fixture.machines);
-  fixture.do("words", "add", "eve");
-  assert.equal([...taken], pieces);
-  const other = withWords("zoe");
-  await other.machines.restore(from(pieces));
-  const initials = [
-    ["a", 2],
-    ["b", 1],
-  ];
-  assert.equal(other.ask("words", "initials"), { type: "done", value: initials });
-  assert.equal(piecesOf(other.machines), pieces);
-  // A missing or repeated piece is an error.
-  for (const [i, piece] of pieces.entries()) {
-    if (piece[0] === ROOT) continue;
-    for (const damaged of [pieces.toSpliced(i, 1), pieces.toSpliced(i, 0, piece)]) {
-      const error = await other.machines.restore(from(damaged)).catch((reason: unknown) => reason);
-      assert.instance(error, Error, `without piece ${i}, or with two of them`);
-    }
-  }
-  assert.equal(piecesOf(other.machines), pieces);
-});
-
-test("errors in a custom snapshot format do not change the state", async () => {
-  const fixture = withWords("ann");
-  const before = piecesOf(fixture.machines);
-  const unreadable = piecesOf(withWords("unreadable").machines);
-  const error = await fixture.machines.restore(from(unreadable)).catch((reason: unknown) => reason);
-  assert.match(String(error), /"words" can't load its state: boom/);
-  assert.equal(piecesOf(fixture.machines), before);
-  assert.throws(() => withWords("no").machines.snapshot(), /"snapshot.save" of "words" has to return a Uint8Array/);
-});
-
 test("a snapshot with a machine that the program does not have is rejected with MACHINE_MISSING", async () => {
   const pieces = piecesOf(bankWithAnn().machines);
   const error = await new Fixture().machines.restore(from(pieces)).catch((reason: unknown) => reason);
   assert.is((error as { code?: string }).code, "MACHINE_MISSING");
 });
 
-const REMOVED = ["audit", "clock", "later", "draw", "opened", "revision", "write"];
 const bank2 = defineMachine({
   name: "bank",
   version: 2,
@@ -557,15 +430,12 @@ const bank2 = defineMachine({
     close: (state, { name }: { name: string }) => state.accounts.delete(name),
   },
   queries: { balance: (state, { name }: { name: string }) => state.accounts.get(name)?.balance ?? null },
-  args: { open: undefined },
-  timerCommands: undefined,
   upgrade: {
     from: bank,
     state: (old: { accounts: Map<string, number> }) => ({
       accounts: new Map([...old.accounts].map(([name, balance]) => [name, { balance }])),
       fees: 0,
     }),
-    removed: REMOVED,
   },
 });
 
@@ -595,19 +465,8 @@ test("a newer program runs the old version until the new one is activated", asyn
 });
 
 for (const [mistake, definition, why] of [
-  ["with an invalid initial state", { ...bank, state: () => null as never }, /"bank" can't create its state: a state/],
   ["that can't create its state", { ...bank, state: () => boom() }, /"bank" can't create its state: boom/],
   ["whose upgrade fails", { ...bank2, upgrade: { from: bank, state: () => boom() } }, /from version 1 to 2: boom/],
-  [
-    "whose upgrade returns an invalid state",
-    { ...bank2, upgrade: { from: bank, state: () => 5 as never } },
-    /to 2: a state is/,
-  ],
-  [
-    "whose upgrade returns an object as a key",
-    { ...bank2, upgrade: { from: bank, state: () => ({ accounts: new Map([[{}, 1]]), fees: 0 }) as never } },
-    /to 2: .*an object as a key/,
-  ],
 ] satisfies [string, AnyMachine, RegExp][]) {
   test(`activating a machine ${mistake} fails and changes nothing, and the check before it detects that`, async () => {
     const fixture = new Fixture(definition);
@@ -641,7 +500,6 @@ test("checking an upgrade does not change the state, even if the upgrade changes
   const changing = defineMachine({
     ...bank2,
     upgrade: {
-      removed: REMOVED,
       from: bank,
       state: (old: ReturnType<typeof bank.state>) => {
         old.accounts.clear();
@@ -678,101 +536,6 @@ test("arguments are validated with their schema, which has to be synchronous", (
   assert.throws(() => validateArgs(auction, "bid", [{ cents: "7" }]), /auction\.bid: args\[0\]\.cents: /);
   const slow = { "~standard": { version: 1 as const, vendor: "test", validate: async () => ({ value: 1 }) } };
   assert.throws(() => validateArgs({ ...bank, args: { open: slow } }, "open", 1), /must be synchronous/);
-});
-
-test("a new version has all commands and queries of the old one, unless they are listed in `removed`", () => {
-  const add = (state: { sum: number }, by: number): number => (state.sum += by);
-  const sum = (state: { sum: number }): number => state.sum;
-  const base = { name: "tally", state: () => ({ sum: 0 }) };
-  const from = defineMachine({ ...base, version: 1, commands: { add }, queries: { sum } });
-  const state = (old: { sum: number }): { sum: number } => old;
-  type Functions = Readonly<Record<string, (state: { sum: number }, args: never) => number>>;
-  const upgraded = (commands: Functions, queries: Functions, removed?: readonly string[]): unknown =>
-    defineMachine({ ...base, version: 2, commands, queries, upgrade: { from, state, ...(removed && { removed }) } });
-  upgraded({ add }, { sum });
-  assert.throws(() => upgraded({ plus: add }, { sum }), /no command "add" in version 2, but programs with version 1/);
-  assert.throws(() => upgraded({ add }, { total: sum }), /no query "sum"/);
-  assert.throws(() => upgraded({ add, sum }, {}), /no query "sum"/, "a command does not replace a query");
-  upgraded({ plus: add }, { total: sum }, ["add", "sum"]);
-});
-
-test("the compiler rejects a new version if the old one does not accept its arguments", () => {
-  const from = defineMachine({
-    name: "till",
-    version: 1,
-    state: () => ({ euros: 0 }),
-    commands: { add: (state, { euros }: { euros: number }) => (state.euros += euros) },
-  });
-  const state = ({ euros }: { euros: number }): { cents: number } => ({ cents: euros * 100 });
-  const base = { name: "till", version: 2, state: () => ({ cents: 0 }) };
-  defineMachine({
-    ...base,
-    commands: { add: (now, { euros }: { euros: number; note?: string }) => (now.cents += euros * 100) },
-    upgrade: { from, state },
-  });
-  defineMachine({
-    ...base,
-    commands: { add: (now, { cents }: { cents: number }) => (now.cents += cents) },
-    // @ts-expect-error: version 1 takes euros
-    upgrade: { from, state },
-  });
-  defineMachine({
-    ...base,
-    commands: { add: (now, { euros }: { euros: number }) => ({ cents: now.cents + euros }) },
-    // @ts-expect-error: version 1 returns a number
-    upgrade: { from, state },
-  });
-});
-
-test("a new version loses a schema or another option only on purpose, and gets the type of the old state", () => {
-  const from = defineMachine({
-    name: "till",
-    version: 1,
-    state: () => ({ cents: 0 }),
-    commands: { add: (state, cents: number) => (state.cents += cents) },
-    args: { add: v.number() },
-    changes: defineChanges<number>(),
-    timerCommands: ["add"],
-  });
-  const next = defineMachine({
-    ...from,
-    version: 2,
-    state: () => ({ cents: 0, refunds: 0 }),
-    upgrade: { from, state: (old) => ({ ...old, refunds: 0 }) },
-    downgrade: ({ cents }) => ({ cents }),
-  });
-  // @ts-expect-error: version 1 has no euros
-  defineMachine({ ...from, version: 2, upgrade: { from, state: (old: { euros: number }) => ({ cents: old.euros }) } });
-  for (const option of ["args", "changes", "timerCommands"] as const) {
-    const { [option]: _, ...rest } = next;
-    assert.throws(() => defineMachine(rest as never), new RegExp(`has lost .* on purpose with \`${option}: `));
-    defineMachine({ ...rest, [option]: option === "args" ? { add: undefined } : undefined } as never);
-  }
-  const third = { ...next, version: 3, upgrade: { from: next, state: next.state } };
-  assert.throws(() => defineMachine(third), /has the "downgrade" of version 2 in version 3/);
-});
-
-test("invalid definitions are rejected", () => {
-  const base = { name: "m", version: 1, state: () => ({}), commands: {} };
-  assert.throws(() => defineMachine({ ...base, name: "no:colon" }), /needs a name/);
-  assert.throws(() => defineMachine({ ...base, version: 0 }), /needs a whole number/);
-  assert.throws(() => defineMachine({ ...base, commands: { changes: () => 1 } }), /"changes"/);
-  assert.throws(
-    () => defineMachine({ ...base, commands: { a: () => 1 }, queries: { a: () => 1 } }),
-    /a command and a query/,
-  );
-  // @ts-expect-error: there is no such command
-  assert.throws(() => defineMachine({ ...base, commands: { a: () => 1 }, args: { b: v.number() } }), /"b"/);
-  assert.throws(() => defineMachine({ ...base, timerCommands: ["b"] }), /"b"/);
-  assert.throws(
-    () => defineMachine({ ...base, upgrade: { from: bank, state: () => ({}) } }),
-    /older version of itself/,
-  );
-  assert.throws(() => new Fixture(bank, bank), /the same name/);
-});
-
-test("a machine can't have the name of the key-value store", () => {
-  assert.throws(() => defineMachine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test.run();

@@ -36,8 +36,7 @@ const counterOf = (id: string) =>
   });
 const counter = counterOf("client");
 
-const machinesOf = (id: string): Machines =>
-  new Machines(new KeyValueMachine(), [counterOf(id)], { checkDeterminism: true });
+const machinesOf = (id: string): Machines => new Machines(new KeyValueMachine(), [counterOf(id)]);
 
 class ComparingCluster {
   readonly cluster: InProcessCluster;
@@ -343,7 +342,7 @@ test.virtual.slow(
         });
         const version = (definition: AnyMachine): NodeChanges => ({
           members: initial,
-          machine: new Machines(new KeyValueMachine(), [definition], { checkDeterminism: true }),
+          machine: new Machines(new KeyValueMachine(), [definition]),
         });
         for (const { id } of initial) await cluster.start(id, version(first));
         const client = await cluster.client();

@@ -208,25 +208,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "random-numbers-differ",
-    rule: "The random numbers of a command depend only on its position in the log.",
-    profile: "faulty",
-    features: ["machines"],
-    caughtBy: ["state-machine-safety"],
-    edits: [
-      {
-        file: "machine/typed/seeded-random.ts",
-        find: "let state = mixBits(",
-        replace: "let state = ++draws + mixBits(",
-      },
-      {
-        file: "machine/typed/seeded-random.ts",
-        find: "const WEYL",
-        replace: "let draws = 0;\nconst WEYL",
-      },
-    ],
-  },
-  {
     name: "activated-too-early",
     rule: "A leader activates a version of a state machine only if all connected members support it.",
     profile: "partitioned",

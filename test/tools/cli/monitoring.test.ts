@@ -31,7 +31,7 @@ test("the alert rules and the dashboard use only metrics that a node has", () =>
     1,
     async (cluster) => {
       await cluster.start("n1", {
-        machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: true }),
+        machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES),
       });
       const text = await (await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/metrics`)).text();
       const known = new Set([...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name));

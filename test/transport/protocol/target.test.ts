@@ -191,7 +191,7 @@ const rooms = defineMachine({
 });
 
 function filledRooms(): Machines {
-  const machines = new Machines(new KeyValueMachine(), [rooms], { checkDeterminism: false });
+  const machines = new Machines(new KeyValueMachine(), [rooms]);
   machines.activate({ name: "rooms", version: 1 });
   for (const room of KEYS) {
     machines.apply(encodeCall(rooms, { type: "command", name: "write", args: { room, note: "full" } }), CONTEXT);

@@ -18,6 +18,7 @@ import {
   MAX_TRANSACTION_LENGTH,
 } from "../../../../src/features/key-value/payloads.ts";
 import { RATE_LIMITS } from "../../../../src/features/key-value/spaces.ts";
+import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import { FIELDS } from "../../../../src/features/rate-limit/machine.ts";
 import { type DeclaredSchema, fields } from "../../../../src/features/shared/arguments.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
@@ -32,7 +33,7 @@ import { readTarget, type Target, writeTarget } from "../../../../src/transport/
 import { MAX_MEMBER_BYTES, TOPIC_RIGHTS, type TopicRequest } from "../../../../src/transport/protocol/topics.ts";
 import type { Prng } from "../../engine/prng.ts";
 import { COUNTS, extremesOf } from "./extremes.ts";
-import { ADVERSARY, INTRUDER, idOf, MACHINES, PUBLIC, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
+import { ADVERSARY, INTRUDER, idOf, PUBLIC, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
 
 /** Facts that help the adversary to aim its messages. It is given more than its token would allow it to read. */
 export interface Knowledge {
@@ -90,7 +91,7 @@ const STORE_COMMANDS = keysOf<Command["op"]>({
 });
 
 const callsOf = (kind: "commands" | "queries") =>
-  MACHINES.flatMap((one) =>
+  BUILT_IN_MACHINES.flatMap((one) =>
     "create" in one ? [] : Object.keys(one[kind] ?? {}).map((name): [AnyMachine, string] => [one, name]),
   );
 const CALLS = { command: callsOf("commands"), query: callsOf("queries") };
@@ -132,7 +133,6 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
   },
   schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
-  vault: { value: VALUE },
 };
 
 /**
@@ -181,7 +181,7 @@ const withTarget = (target: Target, args: unknown): Uint8Array =>
 /** Returns each query of each machine, and the request for its changes, for a name that the token allows. */
 export const createAllQueries = (): Uint8Array[] => [
   ...CALLS.query.map(([machine, name]) => encodeCall(machine, { type: "query", name, args: argsOf(machine, name) })),
-  ...MACHINES.map((one) => encodeCall(one, { type: "changes", topic: ADVERSARY, fromRevision: 0, limit: 1 })),
+  ...BUILT_IN_MACHINES.map((one) => encodeCall(one, { type: "changes", topic: ADVERSARY, fromRevision: 0, limit: 1 })),
   ...SPACES.map((space) => encodeQuery({ op: "get", key: ADVERSARY }, space)),
 ];
 
@@ -277,7 +277,7 @@ function mutateCall(prng: Prng, call: Uint8Array): Uint8Array {
   const target = readTarget(reader);
   const change = prng.pick([
     { type: prng.pick(["bytes", "command", "query", "changes", "interface"] as const) },
-    { machine: prng.pick(["", "keys", "__proto__", ...MACHINES.map(({ name }) => name)]) },
+    { machine: prng.pick(["", "keys", "__proto__", ...BUILT_IN_MACHINES.map(({ name }) => name)]) },
     { name: prng.pick(["", "changes", "constructor", "list", "put"]) },
     { keys: prng.pick([[], [ADVERSARY, ...target.keys], [...target.keys, ADVERSARY]]) },
   ]);

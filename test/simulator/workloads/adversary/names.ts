@@ -2,7 +2,6 @@
 
 import { type ActorContext, defineActor } from "../../../../src/features/actors/definition.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
-import { defineChanges, defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { invalidArgument } from "../../../../src/platform/errors.ts";
 import type { Allow } from "../../../../src/platform/security/rights.ts";
 import type { ReportViolation } from "../../invariants.ts";
@@ -25,30 +24,7 @@ export const isOwn = (name: string): boolean => /^user\/1(\/|$)/.test(name);
 
 export const isSecret = (value: unknown): boolean => typeof value === "string" && value.includes(SECRET);
 
-interface Named {
-  readonly name: string;
-}
-
-/** A user-defined machine, which no token can use. */
-export const vault = defineMachine({
-  name: "vault",
-  version: 1,
-  state: () => ({ values: new Map<string, string>() }),
-  key: "name",
-  changes: defineChanges<string>({ maxCount: 20 }),
-  commands: {
-    put({ values }, { name, value }: Named & { readonly value: string }, context) {
-      values.set(name, value);
-      context.emit(value, name);
-    },
-  },
-  queries: {
-    all: ({ values }, _: Named) => [...values],
-  },
-});
-
-export const MACHINES = [...BUILT_IN_MACHINES, vault];
-export const SPACES = ["", ...MACHINES.flatMap((one) => ("create" in one ? one.name : []))];
+export const SPACES = ["", ...BUILT_IN_MACHINES.flatMap((one) => ("create" in one ? one.name : []))];
 
 export function allowFor(subject: string): Allow {
   const own = [subject, `${subject}/`];

@@ -7,7 +7,7 @@ import type { Client } from "../../../../src/client.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter } from "../features/feature.ts";
-import { ADVERSARY, idOf, isSecret, PUBLIC, SECRET, SPACES, type User, vault } from "./names.ts";
+import { ADVERSARY, idOf, isSecret, PUBLIC, SECRET, SPACES, type User } from "./names.ts";
 
 export interface Victim {
   /** Its client is the program, which makes all writes. */
@@ -47,7 +47,6 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
   ({ worker: { client, prng } }) =>
     Promise.all([
       client.space(prng.pick(SPACES.slice(1))).put(`${ADVERSARY}/\0${SECRET}`, SECRET),
-      client.machine(vault).put({ name: ADVERSARY, value: SECRET }),
       client.queue(ADVERSARY).push(SECRET, { id: "a" }),
     ]),
   ({ worker: { client }, name }) =>

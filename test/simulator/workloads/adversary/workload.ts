@@ -27,18 +27,7 @@ import {
   NODE_TYPES,
   TOPIC_TYPES,
 } from "./attacks.ts";
-import {
-  ADVERSARY,
-  allowFor,
-  createUser,
-  INTRUDER,
-  idOf,
-  PUBLIC,
-  USER_TYPE,
-  type User,
-  VICTIMS,
-  vault,
-} from "./names.ts";
+import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
 import { READER, STRANGERS, tokenRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 import { createWriterWorkload } from "./writer-workload.ts";
@@ -63,7 +52,6 @@ export const createAdversaryWorkload: CreateFeatureWorkload = (context) =>
   context.prng.chance(WRITER_CHANCE) ? createWriterWorkload(context) : new AdversaryWorkload(context);
 
 class AdversaryWorkload implements FeatureWorkload {
-  readonly machines = [vault];
   readonly needsSecrets = true;
   readonly limits = LIMITS;
   readonly #context: FeatureContext;

@@ -10,7 +10,7 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "../features/feature.ts";
 import { Adversary } from "./adversary.ts";
 import { createAllCommands, createCommand, createNodeMessage, type Knowledge } from "./attacks.ts";
-import { INTRUDER, vault } from "./names.ts";
+import { INTRUDER } from "./names.ts";
 import { writerRole } from "./roles.ts";
 
 const WRITER = "writer";
@@ -56,7 +56,6 @@ export const createWriterWorkload: CreateFeatureWorkload = ({ report, timeline }
   };
 
   return {
-    machines: [vault],
     needsSecrets: true,
     work: async (worker) => {
       const { prng } = worker;

@@ -38,17 +38,7 @@ const cell = {
   commands: { set: (state: { value: number }, value: number) => void Object.assign(state, { value }) },
   queries: { get: ({ value }: { value: number }) => value },
 };
-const CELLS = [
-  defineMachine({ ...cell, name: "cell" }),
-  defineMachine({
-    ...cell,
-    name: "custom-cell",
-    snapshot: {
-      save: ({ value }) => new TextEncoder().encode(`${value}`),
-      load: (bytes) => ({ value: Number(new TextDecoder().decode(bytes)) }),
-    },
-  }),
-];
+const CELLS = [defineMachine({ ...cell, name: "cell" }), defineMachine({ ...cell, name: "other-cell" })];
 /** Registers 0 and 1 are the machines in `CELLS`. Register 2 is `KEY` in the key-value store. */
 const REGISTERS = [0, 1, 2];
 

@@ -1,7 +1,7 @@
 /**
  * A bank: a state machine in which bugs are easy to detect. Money is moved, but never created or lost. The emitted
- * changes are numbered. The results contain everything that must be equal on all replicas, such as ids and random
- * numbers.
+ * changes are numbered. The results contain everything that must be equal on all replicas, such as fencing tokens
+ * and times.
  */
 
 import {
@@ -49,7 +49,6 @@ export interface Receipt {
   readonly id: string;
   readonly timeMs: number;
   readonly elapsedMs: number;
-  readonly drawn: number;
 }
 
 export interface Books {
@@ -97,10 +96,9 @@ const deposit = ({ accounts }: BankState, account: string, amount: number): void
 const createReceipt = (number: number, context: Context): Receipt => ({
   number,
   token: context.fencingToken(),
-  id: context.id(),
+  id: `pledge-${number}`,
   timeMs: context.loggedAt,
   elapsedMs: context.elapsedMs,
-  drawn: context.random(),
 });
 
 const commands = {

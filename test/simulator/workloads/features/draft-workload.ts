@@ -4,7 +4,6 @@
  */
 
 import { defineMachine, Rejection, type StandardSchema } from "../../../../src/machine/typed/definition.ts";
-import { decodeValue, encodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
@@ -88,15 +87,6 @@ const STEPS: readonly ((state: State, key: number) => unknown)[] = [
   },
 ];
 
-/** Makes a deep copy of plain values, because the state that `save` receives is a read-only view. */
-function copy(value: unknown): unknown {
-  if (value instanceof Map) return new Map([...value].map(([key, one]) => [key, copy(one)]));
-  if (value instanceof Set) return new Set(value);
-  if (Array.isArray(value)) return value.map(copy);
-  if (typeof value !== "object" || value === null) return value;
-  return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, copy(one)]));
-}
-
 /** Formats a value so that the order of the members of Maps and Sets shows. */
 const format = (value: unknown): string =>
   JSON.stringify(value ?? null, (_, one: unknown) =>
@@ -138,14 +128,7 @@ const definition = {
   queries: { state: (state: State) => state },
 };
 
-const DRAFT_MACHINES = [
-  defineMachine({ ...definition, name: "drafts" }),
-  defineMachine({
-    ...definition,
-    name: "custom-drafts",
-    snapshot: { save: (state) => encodeValue(copy(state)), load: (bytes) => decodeValue(bytes) as State },
-  }),
-] as const;
+const DRAFT_MACHINES = [defineMachine({ ...definition, name: "drafts" })] as const;
 
 export const createDraftWorkload: CreateFeatureWorkload = ({ log, report }) => {
   for (const { name } of DRAFT_MACHINES) {

@@ -2,7 +2,6 @@
 
 import { type Client, defineActor } from "../../../../src/client.ts";
 import { join } from "../../../../src/join/index.ts";
-import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { type ErrorCode, hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
@@ -27,7 +26,6 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.publish(KEY, { list: [new Error(KEY)] })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: -1 })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
-  ["INVALID_ARGUMENT", () => defineMachine({ name: "", version: 1, state: () => ({}), commands: {} })],
   ["INVALID_ARGUMENT", () => defineActor({ name: "", state: () => ({}), methods: {} })],
   ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push(KEY)],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE, NODE], allowedOrigins: ["http://a"] })],

@@ -23,8 +23,7 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
 /**
  * Returns all state machines of a node.
  *
- * @param others additional user-defined machines, or another definition of the bank. If there are any, commands are
- * checked for determinism.
+ * @param others additional user-defined machines, or another definition of the bank.
  * @param checkOutcomes false if faults change the state, and only the comparison of states should detect that
  */
 export const createProgram = (
@@ -33,7 +32,6 @@ export const createProgram = (
   checkOutcomes = true,
 ): StateMachine =>
   new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others], {
-    checkDeterminism: others.length > 0,
     checkOutcomes,
     trusted: FEATURES,
   });
@@ -45,5 +43,5 @@ export const createProgram = (
 export function createOldProgram(keyValueStore: StateMachine, others: readonly AnyMachine[]): StateMachine {
   const complete = [...FEATURES, ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
-  return new Machines(keyValueStore, machines, { checkDeterminism: false, checkOutcomes: true, trusted: FEATURES });
+  return new Machines(keyValueStore, machines, { checkOutcomes: true, trusted: FEATURES });
 }
