@@ -3,10 +3,13 @@
  * together. A client counts as long as its lease lives.
  */
 
+import { sizeOfText } from "../../machine/size.ts";
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
+import { NO_NAME, type Table, Tables } from "../../machine/typed/tables.ts";
+import { emptyTree } from "../../platform/runtime/tree.ts";
 import { args, COUNT, integer, NAME } from "../shared/arguments.ts";
 import { invalid, joinNames } from "../shared/checks.ts";
-import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
+import { maxRecentCount } from "../shared/recent-results.ts";
 
 /** Notifies a client, on its own topic, that the barrier has opened. */
 export interface BarrierChange {
@@ -14,21 +17,49 @@ export interface BarrierChange {
   readonly token: number;
 }
 
-interface Barrier {
-  /** The number of clients that it waits for. */
+interface WaitingRow {
+  /** See `Party.owner`. */
+  readonly id: string;
+  /** The number of clients that the barrier waits for. It is the same for all clients of a barrier. */
   readonly parties: number;
-  /** The ids of the waiting clients, see `Party.owner`. */
-  readonly waiting: Set<string>;
 }
 
-interface State {
-  /** Barriers with at least one waiting client. */
-  readonly barriers: Map<string, Barrier>;
-  /**
-   * The clients that have recently passed or left, by barrier and owner. The value is the round's token, or `LEFT`. A
-   * client that has missed its notification finds the answer here.
-   */
-  readonly departed: RecentTokens;
+interface DepartureRow {
+  /** The names of the barrier and the owner. */
+  readonly id: string;
+  /** The round's token, or `LEFT`. */
+  readonly token: number;
+  /** The number of all earlier departures. */
+  readonly number: number;
+}
+
+/** The memory of a `DepartureRow` with its entries in the table and the index, without its id. */
+const DEPARTURE_BYTES = 128;
+
+class State extends Tables {
+  /** The waiting clients, by the name of their barrier. A barrier exists while a client waits at it. */
+  readonly waiting = this.addTable<WaitingRow>();
+  /** The clients that have recently passed or left. A client that has missed its notification finds the answer here. */
+  readonly departed: Table<DepartureRow> = this.addTable({
+    sizeOf: ({ id }) => DEPARTURE_BYTES + sizeOfText(id),
+    isExempt: true,
+    onChange: (_, before, after) => {
+      if (before !== undefined) this.departedIds.delete(before.number);
+      if (after !== undefined) this.departedIds.set(after.number, after.id);
+    },
+  });
+  /** An index: the ids in `departed` by their `number`. */
+  readonly departedIds = emptyTree<number, string>();
+
+  /** The number of clients that have ever passed or left a barrier. */
+  get departures(): number {
+    return (this.departedIds.maxKey() ?? -1) + 1;
+  }
+
+  /** The number of those clients that `departed` no longer lists. */
+  get forgotten(): number {
+    return this.departures - this.departedIds.size;
+  }
 }
 
 type Context = CommandContext<BarrierChange>;
@@ -57,9 +88,9 @@ const LEFT = 0;
 export const barriers = defineMachine({
   name: "barriers",
   version: 1,
-  state: (): State => ({ barriers: new Map(), departed: newRecentTokens() }),
+  state: () => new State(),
+  hasTables: true,
   key: "name",
-  shareOf: ({ barriers }, name) => ({ name, parts: [barriers.get(name)] }),
   timerCommands: ["leave"],
   changes: defineChanges<BarrierChange>({ maxCount: 65_536 }),
   args: {
@@ -69,17 +100,17 @@ export const barriers = defineMachine({
   },
   commands: {
     /** Adds a client to the barrier. Returns a null `token` if the client has to wait for more parties. */
-    enter(state, { name, owner, parties }: Party & Pick<Barrier, "parties">, context) {
+    enter(state, { name, owner, parties }: Party & Pick<WaitingRow, "parties">, context) {
       context.useReserve();
-      const barrier = state.barriers.get(name) ?? newBarrier(state, name, parties);
-      if (barrier.parties !== parties) {
+      const [first] = state.waiting.valuesOf(name);
+      if (first !== undefined && first.parties !== parties) {
         throw invalid(
-          `Other clients wait at barrier "${name}" for ${barrier.parties} parties, not for ${parties}. All must pass the same number.`,
+          `Other clients wait at barrier "${name}" for ${first.parties} parties, not for ${parties}. All must pass the same number.`,
         );
       }
-      barrier.waiting.add(owner);
+      state.waiting.put(name, { id: owner, parties });
       context.attach(joinNames(name, owner), "leave", { name, owner });
-      const token = barrier.waiting.size < parties ? null : open(state, name, barrier, context);
+      const token = state.waiting.countOf(name) < parties ? null : open(state, name, context);
       return { token, revision: context.revision };
     },
 
@@ -89,52 +120,46 @@ export const barriers = defineMachine({
      */
     withdraw(state, { name, owner, departures }: KnownParty, context): number | null {
       context.useReserve();
-      leave(state, { name, owner }, context);
-      const token = state.departed.tokens.get(joinNames(name, owner));
-      if (token === undefined && departures < state.departed.first) {
+      depart(state, { name, owner }, LEFT, context);
+      const token = state.departed.get(NO_NAME, joinNames(name, owner))?.token;
+      if (token === undefined && departures < state.forgotten) {
         throw new Rejection("LOST", undefined, `The cluster no longer knows whether this client has passed "${name}".`);
       }
       return token === undefined || token === LEFT ? null : token;
     },
 
     /** Runs when the lease of a waiting client has ended. */
-    leave: (state, party: Party, context) => leave(state, party, context),
+    leave: (state, party: Party, context) => depart(state, party, LEFT, context),
   },
   queries: {
     /**
      * Returns the number of clients that wait at this barrier, and the total that have ever passed or left any barrier.
      */
     inspect: (state, { name }: Pick<Party, "name">) => ({
-      waiting: state.barriers.get(name)?.waiting.size ?? 0,
-      departures: state.departed.first + state.departed.order.size,
+      waiting: state.waiting.countOf(name),
+      departures: state.departures,
     }),
   },
 });
 
-function newBarrier(state: State, name: string, parties: number): Barrier {
-  const barrier = { parties, waiting: new Set<string>() };
-  state.barriers.set(name, barrier);
-  return barrier;
-}
-
 /** Lets all waiting clients pass, and returns their token. Clients that arrive later start a new round. */
-function open(state: State, name: string, { waiting }: Barrier, context: Context): number {
+function open(state: State, name: string, context: Context): number {
   const token = context.fencingToken();
-  for (const owner of waiting) {
-    const key = joinNames(name, owner);
-    rememberToken(state.departed, key, token, MAX_DEPARTED, context);
-    context.detach(key);
-    context.emit({ type: "opened", token }, key);
+  for (const { id: owner } of state.waiting.valuesOf(name)) {
+    depart(state, { name, owner }, token, context);
+    context.emit({ type: "opened", token }, joinNames(name, owner));
   }
-  state.barriers.delete(name);
   return token;
 }
 
-function leave(state: State, { name, owner }: Party, context: Context): void {
-  const barrier = state.barriers.get(name);
-  if (barrier?.waiting.delete(owner) !== true) return;
-  const key = joinNames(name, owner);
-  rememberToken(state.departed, key, LEFT, MAX_DEPARTED, context);
-  context.detach(key);
-  if (barrier.waiting.size === 0) state.barriers.delete(name);
+/** Removes a client if it waits, and remembers its token. Beyond `MAX_DEPARTED` clients, the oldest are forgotten. */
+function depart(state: State, { name, owner }: Party, token: number, context: Context): void {
+  const { waiting, departed, departedIds } = state;
+  if (!waiting.delete(name, owner)) return;
+  const id = joinNames(name, owner);
+  context.detach(id);
+  departed.put(NO_NAME, { id, token, number: departed.get(NO_NAME, id)?.number ?? state.departures });
+  for (const maxCount = maxRecentCount(MAX_DEPARTED, id, context); departedIds.size > maxCount; ) {
+    departed.delete(NO_NAME, departedIds.get(state.forgotten) as string);
+  }
 }

@@ -6,7 +6,7 @@
 
 import { sizeOf } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import type { Table, Tables } from "../../machine/typed/tables.ts";
+import { NO_NAME, type Table, type Tables } from "../../machine/typed/tables.ts";
 import { emptyTree } from "../../platform/runtime/tree.ts";
 import { maxRecentCount } from "../shared/recent-results.ts";
 
@@ -54,15 +54,15 @@ export class LastRuns {
    * this time are due.
    */
   get forgottenMs(): number {
-    return this.#forgotten.get("", "")?.doneMs ?? -1;
+    return this.#forgotten.get(NO_NAME, "")?.doneMs ?? -1;
   }
 
   find(name: string): LastRun | undefined {
-    return this.#runs.get("", name);
+    return this.#runs.get(NO_NAME, name);
   }
 
   *names(): Generator<string> {
-    for (const { id } of this.#runs.valuesOf("")) yield id;
+    for (const { id } of this.#runs.valuesOf(NO_NAME)) yield id;
   }
 
   /** Returns the time up to which the runs of a job are done. */
@@ -71,13 +71,13 @@ export class LastRuns {
   }
 
   record(name: string, { doneMs, owner }: LastRun, context: CommandContext<never>): void {
-    this.#runs.put("", { id: name, doneMs, owner, serial: context.fencingToken() });
+    this.#runs.put(NO_NAME, { id: name, doneMs, owner, serial: context.fencingToken() });
     for (const maxCount = maxRecentCount(MAX_JOBS, name, context); this.#bySerial.size > maxCount; ) {
       const oldest = this.#bySerial.get(this.#bySerial.minKey() as number) as RunRow;
-      this.#runs.delete("", oldest.id);
+      this.#runs.delete(NO_NAME, oldest.id);
       // Caps the time at the present, because a record with a future time would otherwise block all new jobs.
       const forgottenMs = Math.max(this.forgottenMs, Math.min(oldest.doneMs, context.loggedAt));
-      this.#forgotten.put("", { id: "", doneMs: forgottenMs });
+      this.#forgotten.put(NO_NAME, { id: "", doneMs: forgottenMs });
     }
   }
 }

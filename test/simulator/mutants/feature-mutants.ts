@@ -40,8 +40,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/barrier/machine.ts",
-        find: "barrier.waiting.size < parties ?",
-        replace: "barrier.waiting.size < parties - 1 ?",
+        find: "state.waiting.countOf(name) < parties ?",
+        replace: "state.waiting.countOf(name) < parties - 1 ?",
       },
     ],
   },
