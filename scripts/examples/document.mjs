@@ -63,6 +63,7 @@ const running = own.map(async ({ id, url }) => {
   const server = createServer();
   const node = await join({ id, config, secret, dataDir, actors: [document], server });
   server.on("request", (request, response) => {
+    if (node.handleRequest(request, response)) return;
     if (request.url === "/token") return response.end(node.client.accessToken(grant));
     const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
     response.setHeader("content-type", type).end(content);

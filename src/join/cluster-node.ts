@@ -2,6 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Client, NodeStatus } from "../client.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 
@@ -29,6 +30,12 @@ export interface ClusterNode {
    * `follower` without a log.
    */
   status(): NodeStatus;
+  /**
+   * Answers a request of the server in the option `server`, if the request is for a page of this node, such as
+   * `/conclave/metrics`. Returns false for all other requests, which the program has to answer. Call it before anything
+   * reads the body. Without the option `server`, it always returns false.
+   */
+  handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
   /** Transfers leadership to another node if this one is the leader, and stops. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;

@@ -151,6 +151,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     },
     stopped,
     status,
+    handleRequest: node.handleRequest ?? (() => false),
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
   };

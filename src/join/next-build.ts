@@ -33,5 +33,6 @@ export function joinNothing(): ClusterNode {
   const stopped = new Promise<null>((resolve) => (stop = () => resolve(null)));
   const close = (): Promise<void> => client.close().then(stop);
   const status = () => FOLLOWER_STATUS;
-  return { id: NODE_ID, client, isLeader: false, stopped, status, close, [Symbol.asyncDispose]: close };
+  const handleRequest = () => false;
+  return { id: NODE_ID, client, isLeader: false, stopped, status, handleRequest, close, [Symbol.asyncDispose]: close };
 }

@@ -5,6 +5,7 @@ import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Environment, Network } from "../platform/runtime/environment.ts";
 import type { Loopback } from "../platform/runtime/loopback.ts";
+import type { SharedNetwork } from "../platform/runtime/shared-server.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
 
@@ -55,6 +56,8 @@ export interface EmbeddedNode {
   readonly url: string;
   /** The network for the program's client. It reaches this node without a socket. */
   readonly network: Network;
+  /** Only a node on the server of the program has this function. */
+  readonly handleRequest?: SharedNetwork["handleRequest"] | undefined;
   status(): NodeStatus;
   /** Resolves when the program can start to use the node. See `StartedNode.settle`. */
   settle(): Promise<void>;

@@ -7,7 +7,6 @@ import { connect as connectTcp } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { WebSocketServer } from "ws";
 import {
   bootstrap,
   type ClusterNode,
@@ -279,7 +278,6 @@ test.real("a program can close its server before the node that shares it", () =>
   withCluster(1, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer();
-    new WebSocketServer({ server });
     await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
     const url = `ws://127.0.0.1:${port}/conclave`;
     const node = await start("n1", { peers: { n1: url }, server });
@@ -292,43 +290,39 @@ test.real("a program can close its server before the node that shares it", () =>
   }),
 );
 
-test.real(
-  "when the leader's program closes its server, requests in progress succeed, and another node leads at once",
-  () =>
-    withCluster(3, async ({ start, peers, leader }) => {
-      const servers = new Map<string, Server>();
-      const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
-      const startOn = async (id: string): Promise<void> => {
-        const server = createServer(async ({ url }, response) => {
-          if (url !== "/") return void response.end(); // Another node connects before this one has started.
-          await finished.promise;
-          response.end(String(await nodes.get(id)?.client.counter("visits").add()));
-        });
-        servers.set(id, server);
-        await new Promise<void>((resolve) =>
-          server.listen(Number(new URL(peers[id] ?? "").port), "127.0.0.1", resolve),
-        );
-        nodes.set(id, await start(id, { peers: urls, server }));
-      };
-      const nodes = new Map<string, ClusterNode>();
-      const finished = Promise.withResolvers<void>();
-      await Promise.all(Object.keys(peers).map(startOn));
-      const first = await leader();
-      const other = [...nodes.values()].find((node) => node !== first);
-      await other?.client.put("a", "1");
-      const response = fetch(peers[first.id]?.replace("ws", "http") ?? "");
-      const server = servers.get(first.id);
-      await once(server ?? createServer(), "request");
-      server?.close();
-      while (first.isLeader) await new Promise<void>((resolve) => setImmediate(resolve));
-      await other?.client.put("a", "2");
-      finished.resolve();
-      assert.is(await (await response).text(), "1");
-      for (const [id, node] of nodes) {
-        await node.close();
-        servers.get(id)?.close().closeAllConnections();
-      }
-    }),
+test.real("when the leader's program closes its server, requests in progress succeed, and another node leads", () =>
+  withCluster(3, async ({ start, peers, leader }) => {
+    const servers = new Map<string, Server>();
+    const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
+    const startOn = async (id: string): Promise<void> => {
+      const server = createServer(async ({ url }, response) => {
+        if (url !== "/") return void response.end(); // Another node connects before this one has started.
+        await finished.promise;
+        response.end(String(await nodes.get(id)?.client.counter("visits").add()));
+      });
+      servers.set(id, server);
+      await new Promise<void>((resolve) => server.listen(Number(new URL(peers[id] ?? "").port), "127.0.0.1", resolve));
+      nodes.set(id, await start(id, { peers: urls, server }));
+    };
+    const nodes = new Map<string, ClusterNode>();
+    const finished = Promise.withResolvers<void>();
+    await Promise.all(Object.keys(peers).map(startOn));
+    const first = await leader();
+    const other = [...nodes.values()].find((node) => node !== first);
+    await other?.client.put("a", "1");
+    const response = fetch(peers[first.id]?.replace("ws", "http") ?? "");
+    const server = servers.get(first.id);
+    await once(server ?? createServer(), "request");
+    server?.close();
+    while (first.isLeader) await new Promise<void>((resolve) => setImmediate(resolve));
+    await other?.client.put("a", "2");
+    finished.resolve();
+    assert.is(await (await response).text(), "1");
+    for (const [id, node] of nodes) {
+      await node.close();
+      servers.get(id)?.close().closeAllConnections();
+    }
+  }),
 );
 
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>

@@ -1,4 +1,4 @@
-/** After `close`, the globals and the listeners of the process are as they were before `join`. */
+/** Conclave replaces no global, and changes nothing of the program's server but its listeners. */
 
 // @own-process: it compares the globals.
 
@@ -6,12 +6,13 @@ import nodeCrypto from "node:crypto";
 import { EventEmitter, once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import http from "node:http";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
-import type { Client } from "../../src/index.ts";
+import type { Client, ClusterNode } from "../../src/index.ts";
 import { afterTest, suite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
@@ -20,6 +21,8 @@ const test = suite("the process of the program");
 /** The runtime changes these by itself. The listeners are compared through their public methods. */
 const OF_RUNTIME =
   /nodeCrypto\.[A-Z]|^globalThis\.(process\.(_|std|moduleLoadList)|(console|performance)\.Symbol|PerformanceObserver\.supported)/;
+/** A running node adds listeners to `process`, and global symbols under which copies of the package find each other. */
+const OF_RUNNING_NODE = /^listeners of |\.listeners\.unload\.|^globalThis\.Symbol\(conclave\./;
 /** Reaches the properties of `Array.prototype.push`. */
 const DEPTH = 4;
 
@@ -93,7 +96,7 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
   }
 }
 
-test("no global and no listener has changed after each kind of join has used every feature", async () => {
+test("no global changes while each kind of join uses every feature, and no listener remains afterwards", async () => {
   const folder = mkdtempSync(path.join(tmpdir(), "conclave-process-"));
   afterTest(() => rmSync(folder, { recursive: true, force: true }));
   const [port, sharedPort, replicaPort] = await choosePorts(3);
@@ -125,15 +128,58 @@ test("no global and no listener has changed after each kind of join has used eve
     { id: "a", peers: { a: `ws://127.0.0.1:${sharedPort}/conclave` }, secret, server },
     { discover: `127.0.0.1:${replicaPort}`, claim: () => true, secret },
   ] as const;
-  const use = async (shape: (typeof shapes)[number]): Promise<void> => {
+  const use = async (shape: (typeof shapes)[number]): Promise<ClusterNode> => {
     const dataDir = mkdtempSync(path.join(folder, "node-"));
-    await using node = await join({ ...shape, dataDir, actors: [actor] });
+    const node = await join({ ...shape, dataDir, actors: [actor] });
+    afterTest(() => void node.close());
     await useFeatures(node.client, dataDir);
     await saveBackup(node.client, path.join(dataDir, "backup"));
     await node.client.actor(actor, "1").add();
+    return node;
   };
-  await Promise.all(shapes.map(use));
+  const nodes = await Promise.all(shapes.map(use));
+  const changes = listChanges(before).filter((name) => !OF_RUNNING_NODE.test(name));
+  await Promise.all(nodes.map((node) => node.close()));
+  assert.equal(changes, []);
   assert.equal(listChanges(before), []);
+});
+
+/** Returns the prototype of an object, and its own methods. The runtime changes the other properties by itself. */
+const describeMethods = (object: object): unknown[] => [
+  Object.getPrototypeOf(object),
+  ...Reflect.ownKeys(object)
+    .map((key) => Object.getOwnPropertyDescriptor(object, key)?.value)
+    .filter((value) => typeof value === "function"),
+];
+
+function assertSame(actual: readonly unknown[], expected: readonly unknown[], when: string): void {
+  assert.ok(actual.length === expected.length && actual.every((value, i) => value === expected[i]), when);
+}
+
+test("a node only adds listeners to the program's server, and removes them when it closes", async () => {
+  const dataDir = mkdtempSync(path.join(tmpdir(), "conclave-process-"));
+  afterTest(() => rmSync(dataDir, { recursive: true, force: true }));
+  const { connect, createSecret, join } = await import("../../src/index.ts");
+  const server: http.Server = http.createServer((request, response) => node.handleRequest(request, response));
+  afterTest(() => server.close());
+  await once(server.on("upgrade", () => {}).listen(0, "127.0.0.1"), "listening");
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}/conclave`;
+  const describe = (): unknown[] => [...describeMethods(server), ...Reflect.ownKeys(server)];
+  const listListeners = (): unknown[] => server.eventNames().flatMap((event) => server.rawListeners(event));
+  const [before, listeners] = [describe(), listListeners()];
+
+  const secret = createSecret();
+  await using node = await join({ id: "a", peers: { a: `ws://${address}` }, dataDir, secret, server });
+  await using client = await connect({ nodes: [`ws://${address}`], secret });
+  await client.put("key", "1");
+  assert.is((await fetch(`http://${address}/livez`)).status, 200);
+  assertSame(describe(), before, "the server is unchanged while the node runs");
+  const kept = listListeners().filter((listener) => listeners.includes(listener));
+  assertSame(kept, listeners, "the listeners of the program are not wrapped");
+
+  await client.close();
+  await node.close();
+  assertSame([...describe(), ...listListeners()], [...before, ...listeners], "the server is unchanged afterwards");
 });
 
 test.run();

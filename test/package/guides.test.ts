@@ -6,6 +6,7 @@
 // @node-only @long
 
 import { spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
@@ -38,6 +39,24 @@ const countVisits = async (url: string): Promise<void> => {
     assert.is(await response.json(), count);
   }
 };
+
+/** Checks that a program passes requests and WebSockets to its node. */
+async function reachSharedNode(url: string): Promise<void> {
+  assert.match(await (await fetch(`${url}/conclave/metrics`)).text(), "conclave_");
+  const socket = new WebSocket(`${url.replace("http", "ws")}/conclave`);
+  await once(socket, "open");
+  socket.close();
+}
+
+const useSharedServer = (url: string): Promise<void> => countVisits(url).then(() => reachSharedNode(url));
+
+async function useChatBesideNode(url: string): Promise<void> {
+  const socket = new WebSocket(`${url.replace("http", "ws")}/chat`);
+  const [{ data }] = await once(socket, "message");
+  socket.close();
+  assert.is(data, "hello");
+  await reachSharedNode(url);
+}
 
 /** Sends a message to a room until it arrives: messages are lost until the server has subscribed. */
 async function receiveOwnMessage(_url: string, { output }: Running): Promise<void> {
@@ -123,8 +142,9 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     },
   ],
   "src/guides/how-to/use-a-web-framework.md": [
-    { begin: 'import express from "express"', after: UNTIL_LISTENING, check: countVisits },
-    { begin: 'import Fastify from "fastify"', check: countVisits },
+    { begin: 'import express from "express"', after: UNTIL_LISTENING, check: useSharedServer },
+    { begin: 'import Fastify from "fastify"', check: useSharedServer },
+    { begin: 'import { createServer } from "node:http"', after: UNTIL_LISTENING, check: useChatBesideNode },
   ],
   "src/guides/how-to/run-on-one-host.md": [
     { begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' },

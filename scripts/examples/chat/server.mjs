@@ -23,6 +23,7 @@ const server = createServer();
 const node = await join({ id: "a", config, secret, dataDir, actors: [room, user], server });
 
 server.on("request", async (request, response) => {
+  if (node.handleRequest(request, response)) return;
   const [status, body, headers] = await answer(request, node.client, origin).catch((error) => {
     console.error(error);
     return [500, "The server has failed."];

@@ -41,7 +41,7 @@ export type ProgramFunctions = SocketFunctions & {
    */
   lock(folder: string): Promise<LockFile>;
   fail(error: SentError): void;
-  warn(text: string, options: object): void;
+  warn(text: string, detail: string): void;
   trace(context: TraceContexts["conclave.apply"], error: SentError | undefined): void;
 };
 

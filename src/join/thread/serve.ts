@@ -1,6 +1,5 @@
 /** The code of a node's worker thread. It starts the same node as the program's thread would. See `start.ts`. */
 
-import process from "node:process";
 import { parentPort, workerData } from "node:worker_threads";
 import type { NodeStatus } from "../../client.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
@@ -12,6 +11,7 @@ import { Bridge, encodeError } from "../../platform/runtime/thread/bridge.ts";
 import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
 import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
+import { warningOutput } from "../../platform/runtime/warning.ts";
 import { VERSION } from "../../server/version.ts";
 import { environmentOf } from "../environment.ts";
 import type { EmbeddedNode, Shape } from "../node-interface.ts";
@@ -82,8 +82,7 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
 function adoptProcess(data: ThreadData, askProgram: Bridge<ProgramFunctions>["ask"]): void {
   thisProcess.isWorker = data.thisProcess.isWorker;
   for (const port of data.ownPorts) ownPorts.set(port, true);
-  process.emitWarning = (warning: string | Error, details?: unknown): void =>
-    void askProgram("warn", String(warning), typeof details === "string" ? { type: details } : Object(details));
+  warningOutput.emit = (text, detail) => void askProgram("warn", text, detail);
   let startedMs = 0;
   tracing.apply.subscribe("start", () => {
     startedMs = standardClock.nowMs();

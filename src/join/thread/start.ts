@@ -1,6 +1,5 @@
 /** Starts a node in a worker thread, and represents it on the program's thread. `serve.ts` is the other side. */
 
-import process from "node:process";
 import { fileURLToPath } from "node:url";
 import type { Worker } from "node:worker_threads";
 import type { NodeStatus } from "../../client.ts";
@@ -15,6 +14,7 @@ import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
 import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
 import { checkThread, startThread } from "../../platform/runtime/thread/start.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
+import { warningOutput } from "../../platform/runtime/warning.ts";
 import { listSecurityFiles } from "../../platform/security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
 import { harmless } from "../../transport/mailbox/index.ts";
@@ -195,7 +195,7 @@ function getCallbacks(given: EmbeddedNodeOptions): Pick<ProgramFunctions, "call"
   return {
     call: (name, args) => (options[name] as (...args: unknown[]) => unknown)(...args),
     fail: (error) => given.onFatal(decodeError(error) as ConclaveError),
-    warn: (text, details) => process.emitWarning(text, details),
+    warn: warningOutput.emit,
     trace: (context, error) =>
       tracing.apply.traceSync(context, () => {
         if (error !== undefined) throw decodeError(error);

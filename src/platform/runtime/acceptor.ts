@@ -2,6 +2,7 @@
 
 import type { IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
 import { createSecureContext, type SecureContext, TLSSocket } from "node:tls";
 import { type WebSocket, WebSocketServer } from "#ws";
 import { admit, type Channel } from "../security/admission.ts";
@@ -21,13 +22,14 @@ import {
   upgraded,
   upgradeOf,
 } from "./requests.ts";
-import type { UpgradeListener } from "./router.ts";
 import { Strangers } from "./strangers.ts";
 import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
 import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
 /** The default of `ListenOptions.upgradeTimeoutMs`. */
 const UPGRADE_TIMEOUT_MS = 10_000;
+
+export type UpgradeListener = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
 export class Acceptor {
   readonly strangers: Strangers;

@@ -1,24 +1,19 @@
 /** `Network` over the package `ws`, for Node, Deno and Bun. */
 
 import cluster from "node:cluster";
-import type { Server } from "node:http";
 import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
 import { ConclaveError } from "../errors.ts";
 import { mayHaveSecret, REDACTED } from "../security/redact.ts";
 import { Acceptor } from "./acceptor.ts";
 import { connect } from "./connect.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network } from "./environment.ts";
-import { findExposure, usesTls } from "./exposure.ts";
+import { findExposure } from "./exposure.ts";
 import { GlobalMap } from "./global-map.ts";
 import { ownFields } from "./own-fields.ts";
 import { guardPages } from "./pages.ts";
 import { createHttpServer } from "./requests.ts";
-import { Router, shareServer } from "./router.ts";
+import { Router } from "./router.ts";
 import { withTls } from "./tls-front.ts";
-import { warn } from "./warning.ts";
-
-/** RFC 6455, section 7.4.1. */
-const GOING_AWAY = 1001;
 
 /** Listens on a port of its own. Accepts WebSockets at every path, because a proxy might change the path. */
 async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
@@ -32,13 +27,10 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
   const isShared = thisProcess.isWorker && "Bun" in globalThis && options.port !== 0;
   if (isShared) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
   const sockets = new Acceptor(options, accept);
-  const router = new Router();
-  const pages = guardPages(options, sockets.strangers);
-  router.add({ webSockets: { "/": sockets.onUpgrade, "/*": sockets.onUpgrade }, pages });
+  const router = new Router("/", guardPages(options, sockets.strangers));
   const http = createHttpServer((request, response) => void router.answer(request, response));
   http.on("upgrade", (request, stream, head) => {
-    const accept = router.webSocketAt(request);
-    if (accept !== null) accept(request, stream, head);
+    if (request.url?.startsWith("/")) sockets.onUpgrade(request, stream, head);
     else stream.destroy(); // Otherwise nothing would handle its errors.
   });
   const serve = encryption?.certificate ? withTls(http, encryption) : (plain: Socket) => http.emit("connection", plain);
@@ -78,72 +70,14 @@ export const ownPorts = new GlobalMap<number, true>("ports");
  */
 export const thisProcess = { isWorker: cluster.isWorker };
 
-const addressOf = (server: NetServer): Partial<AddressInfo> => {
+export const addressOf = (server: NetServer): Partial<AddressInfo> => {
   const address = server.address();
   return typeof address === "object" && address !== null ? address : {};
 };
 
-/**
- * The network of a node that shares the HTTP server of a program. The node accepts WebSockets at `path`, and has its
- * pages below it. All other requests remain the program's, and the program closes the server.
- *
- * @param onClose called when the program closes the server. The connections stay open until its promise has resolved
- */
-export function networkOn(http: Server, path: string, onClose = async (): Promise<void> => {}): Network {
-  return {
-    connect,
-    listen: async (given, accept) => {
-      const options = ownFields(given);
-      if (cluster.isWorker) throw new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
-      if (options.security?.encryption?.requestsCertificates) throw new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
-      const findProblem = (): ConclaveError | null => {
-        const address = http.address();
-        const host = typeof address === "string" ? address : (address?.address ?? options.host);
-        return findExposure(host, usesTls(http), options.security);
-      };
-      const exposure = findProblem();
-      if (exposure !== null) throw exposure;
-      // The program might listen later, or again at another address.
-      const warnIfExposed = (): void => {
-        const problem = findProblem();
-        if (problem !== null)
-          warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${problem.message}`);
-      };
-      let hasClosed = false;
-      const sockets = new Acceptor(options, accept, () => hasClosed && !http.listening);
-      // A node at the path "/" has no pages, because they would hide the pages of the program.
-      const pages = path === "/" ? [] : Object.entries(guardPages(options, sockets.strangers));
-      const routes = {
-        webSockets: { [path]: sockets.onUpgrade },
-        pages: Object.fromEntries(pages.map(([at, page]) => [path + at, page])),
-      };
-      const removeRoutes = shareServer(http, routes, () => {
-        hasClosed = true;
-        void onClose().then(() => sockets.closeSockets(GOING_AWAY, "the server is closing"));
-      });
-      http.on("listening", warnIfExposed);
-      return {
-        port: addressOf(http).port ?? options.port,
-        close: () => {
-          http.off("listening", warnIfExposed);
-          removeRoutes();
-          return sockets.close();
-        },
-      };
-    },
-  };
-}
-
-const NEEDS_OWN_PORT =
-  "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
-
 const NEEDS_TLS =
   "This node has an address with wss://, and no secret for TLS. Set CONCLAVE_SECRET to the output of " +
   '"npx --no-install conclave secret", or pass the HTTPS server of your program to `join` as `server`.';
-
-const SERVER_IS_SHARED =
-  "All workers of a cluster (node:cluster, pm2 in cluster mode) share the port of this server, so connections to this " +
-  "node would reach any of them. Leave out `server`, and give the node a URL with a port of its own.";
 
 const PORTS_ARE_SHARED =
   "On Bun, all workers of a cluster (node:cluster, pm2 in cluster mode) share their ports, so connections would reach " +

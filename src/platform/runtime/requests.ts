@@ -45,13 +45,16 @@ export function admitRequest(request: IncomingMessage): boolean {
 /** The result of its callback with which the HTTP parser skips the rest of its input. */
 const STOP_PARSING = 2;
 
+/** The connections of the servers that `createHttpServer` has returned. All other connections belong to the program. */
+const ownConnections = new WeakSet<Duplex>();
+
 /**
- * Destroys the connection, and stops its parser if the runtime has one. The parser would otherwise turn the 64 KiB that
- * it has read into 2,000 requests, and keep them for this turn of the event loop. No documented API prevents that.
+ * Destroys the connection. On Conclave's own servers, it also stops the parser, which would otherwise turn the 64 KiB
+ * that it has read into 2,000 requests, and keep them for this turn of the event loop. No documented API prevents that.
  */
 export function breakConnection(request: IncomingMessage): void {
   const { socket } = request;
-  const parser: unknown = Object.getOwnPropertyDescriptor(socket, "parser")?.value;
+  const parser: unknown = ownConnections.has(socket) && Object.getOwnPropertyDescriptor(socket, "parser")?.value;
   if (typeof parser === "object" && parser !== null) {
     // Node and Deno reuse parsers, and reset only `onIncoming`. Bun lacks it, and sets all callbacks for each connection.
     const callback = "Bun" in globalThis ? Reflect.get(parser.constructor, "kOnHeadersComplete") : "onIncoming";
@@ -65,7 +68,10 @@ export function breakConnection(request: IncomingMessage): void {
 export function createHttpServer(onRequest: RequestListener): Server {
   const server = createServer({ requireHostHeader: false, insecureHTTPParser: false }, onRequest);
   server.maxHeadersCount = MAX_HEADERS + 1;
-  return server.on("checkExpectation", breakConnection).on("connection", limitRequestBytes);
+  return server.on("checkExpectation", breakConnection).on("connection", (connection) => {
+    ownConnections.add(connection);
+    limitRequestBytes(connection);
+  });
 }
 
 /**

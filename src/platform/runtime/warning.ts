@@ -17,9 +17,13 @@ const LAST_OF_PERIOD = "More warnings of this kind are left out for up to a minu
  * Emits a process warning. Within a minute, each kind has at most ten warnings, and no text is repeated. So a client
  * that can cause one kind of failure neither floods the log, nor hides other kinds.
  */
-export const warn: Warn = limitWarnings(standardClock, (text, detail) =>
-  globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail }),
-);
+export const warn: Warn = limitWarnings(standardClock, (text, detail) => warningOutput.emit(text, detail));
+
+/** The thread of a node sends its warnings to the program instead, because each thread has its own `process`. */
+export const warningOutput = {
+  emit: (text: string, detail: string): void =>
+    globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail }),
+};
 
 /** Returns a function that limits, shortens and escapes warnings, and passes them to `emit`. */
 export function limitWarnings(clock: Pick<Clock, "nowMs">, emit: (text: string, detail: string) => void): Warn {

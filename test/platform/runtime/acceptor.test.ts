@@ -1,12 +1,14 @@
 /** Input that would take far more memory than it has bytes, on a port of its own and on the server of a program. */
 
 import { once } from "node:events";
-import { createServer, IncomingMessage } from "node:http";
+import { createServer } from "node:http";
 import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtime/environment.ts";
-import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network.ts";
+import { admitRequest, createHttpServer } from "../../../src/platform/runtime/requests.ts";
+import { networkOn } from "../../../src/platform/runtime/shared-server.ts";
 import { Strangers } from "../../../src/platform/runtime/strangers.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import {
@@ -30,7 +32,9 @@ const security = createSecurity({ secret: SECRET });
 async function share(path: string, server = createServer()) {
   afterTest(() => void server.close());
   await once(server.listen(0, "127.0.0.1"), "listening");
-  return networkOn(server, path);
+  const shared = networkOn(server, path);
+  server.on("request", shared.handleRequest);
+  return shared;
 }
 
 /** Returns frames with a mask of zeros. @param first the flag for the last fragment (0x80), and the opcode */
@@ -161,19 +165,17 @@ test("invalid input that follows a request for TLS at once only closes its conne
   for (let i = 0; i < 20; i++) await send(listener.port, request + "x".repeat(100_000));
 });
 
-test("a server does not parse the requests that follow a pipelined request for a node", async () => {
+test("a server of Conclave does not parse the requests that follow a pipelined request", async () => {
   let count = 0;
-  class Counted extends IncomingMessage {
-    readonly number = count++;
-  }
-  const server = createServer({ IncomingMessage: Counted as typeof IncomingMessage });
-  const listener = await (await share("/page", server)).listen(LISTEN, () => {});
+  const server = createHttpServer((request) => {
+    count++;
+    admitRequest(request);
+  });
   // As on the port of a node. On Bun, only such connections have a parser that can be stopped.
   const front = net.createServer((socket) => server.emit("connection", socket));
   afterTest(() => void front.close());
   await once(front.listen(0, "127.0.0.1"), "listening");
   await send((front.address() as net.AddressInfo).port, get("").repeat(1_000));
-  await listener.close();
   assert.ok(count > 0 && count < 5, `${count} requests`);
 });
 

@@ -12,8 +12,9 @@ import * as assert from "uvu/assert";
 import { environmentOf } from "../../../src/join/environment.ts";
 import { configOfSettings } from "../../../src/join/options.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/browser-environment.ts";
-import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { networkOn } from "../../../src/platform/runtime/shared-server.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
 import { readSecretVariables } from "../../../src/platform/security/secret-variables.ts";
@@ -62,7 +63,9 @@ for (const fields of [{ isTrusted: true }, { security: { allowsNoSecret: true, i
 
 test("an inherited address does not turn a Unix socket into loopback", async () => {
   const server = createServer();
-  const listener = await networkOn(server, "/node").listen({ ...LISTEN, pages: { "/page": page } }, () => {});
+  const shared = networkOn(server, "/node");
+  server.on("request", shared.handleRequest);
+  const listener = await shared.listen({ ...LISTEN, pages: { "/page": page } }, () => {});
   afterTest(() => void listener.close().then(() => server.close()));
   const socketPath = path.join(process.platform === "win32" ? "\\\\.\\pipe" : os.tmpdir(), `conclave-${process.pid}`);
   await once(server.listen(socketPath), "listening");

@@ -155,7 +155,8 @@ async function withServer(
   const [port = 0] = await freePorts(1);
   const server = createServer();
   const peers = { a: `ws://127.0.0.1:${port}/conclave` };
-  await using _node = await join({ id: "a", peers, dataDir: mkdtempSync(`${folder}/data-`), server, ...options });
+  await using node = await join({ id: "a", peers, dataDir: mkdtempSync(`${folder}/data-`), server, ...options });
+  server.on("request", (request, response) => node.handleRequest(request, response) || response.writeHead(204).end());
   const warnings = new Events<string>();
   const onWarning = ({ message }: Error): void => warnings.add(message);
   process.on("warning", onWarning);
@@ -238,7 +239,6 @@ test("the name in a request matters only without a secret, and not for the route
     [{ secret: SECRET }, [101, 401, 200]],
   ] as const) {
     await withServer(options, async (server, port) => {
-      server.on("request", (_, response) => response.writeHead(204).end());
       await once(server.listen(port, "127.0.0.1"), "listening");
       const address = { host: "127.0.0.1", port };
       assert.equal(await statusesAt(address, [], "evil.test"), statuses);

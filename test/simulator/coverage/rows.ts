@@ -16,6 +16,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/runtime/pages",
     "platform/runtime/real-environment",
     "platform/runtime/router",
+    "platform/runtime/shared-server",
     "platform/runtime/strangers",
     "platform/runtime/acceptor",
     "platform/runtime/input-limits",

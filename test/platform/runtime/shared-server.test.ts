@@ -1,16 +1,18 @@
 /** Nodes that share the HTTP server of a program with its own WebSockets and requests. */
 
 import { once } from "node:events";
-import { createServer, type Server } from "node:http";
+import { createServer, type Server, ServerResponse } from "node:http";
 import * as https from "node:https";
 import * as net from "node:net";
 import * as tls from "node:tls";
+import { Server as SocketIo } from "socket.io";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import type { Listener, ListenOptions } from "../../../src/platform/runtime/environment.ts";
 import { Loopback } from "../../../src/platform/runtime/loopback.ts";
-import { network, networkOn } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network.ts";
+import { networkOn, type SharedNetwork } from "../../../src/platform/runtime/shared-server.ts";
 import { createServerCertificate } from "../../../src/platform/security/certificate.ts";
 import { createSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import {
@@ -21,12 +23,13 @@ import {
   Events,
   handlersFor,
   LISTEN,
+  message,
   type SocketEvent,
   uncaught,
 } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 
-const test = suite("runtime: router");
+const test = suite("runtime: shared server");
 const servers: Server[] = [];
 test.after(() => {
   for (const server of servers) {
@@ -47,17 +50,19 @@ async function listening(server: Server): Promise<number> {
 interface Node {
   readonly listener: Listener;
   readonly accepted: Events<End>;
+  readonly handleRequest: SharedNetwork["handleRequest"];
 }
 
 /** Attaches a node to the server of a program. */
 async function attach(server: Server, path = "/conclave", pages: ListenOptions["pages"] = {}): Promise<Node> {
   const accepted = new Events<End>();
-  const listener = await networkOn(server, path).listen({ ...LISTEN, pages }, (socket) => {
+  const { listen, handleRequest } = networkOn(server, path);
+  const listener = await listen({ ...LISTEN, pages }, (socket) => {
     const events = new Events<SocketEvent>();
     socket.handle(handlersFor(events));
     accepted.add({ socket, events });
   });
-  return { listener, accepted };
+  return { listener, accepted, handleRequest };
 }
 
 const isOpen = ({ type }: SocketEvent): boolean => type === "open";
@@ -69,54 +74,97 @@ async function open(url: string): Promise<End> {
 }
 
 /** Sends a request as text. Returns everything that is received until the connection closes. */
-async function answerTo(port: number, request: readonly string[], body = ""): Promise<string> {
+async function answerTo(port: number, request: readonly string[]): Promise<string> {
   const socket = net.connect(port, "127.0.0.1");
-  socket.write(`${[...request, "Host: localhost"].join("\r\n")}\r\n\r\n${body}`);
+  socket.write(`${[...request, "Host: localhost"].join("\r\n")}\r\n\r\n`);
   let answer = "";
   for await (const bytes of socket) answer += String(bytes);
   return answer;
 }
 
-const UPGRADE_TO_HTTP_2 = ["Connection: close, Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"];
+const UPGRADE = [
+  "Connection: Upgrade",
+  "Upgrade: websocket",
+  "Sec-WebSocket-Version: 13",
+  "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
+];
+
+/** Lets the program answer each request that the node does not take. */
+const passRequests = (server: Server, { handleRequest }: Node): Server =>
+  server.on("request", (request, response) => handleRequest(request, response) || response.end("program"));
 
 test("a node without a path of its own leaves the home page to the program", async () => {
-  const server = createServer((_request, response) => response.end("home page"));
+  const server = createServer();
   const port = await listening(server);
-  await attach(server, "/");
-  assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "home page");
+  passRequests(server, await attach(server, "/"));
+  assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "program");
 });
 
-for (const path of [undefined, "/chat"]) {
-  for (const isFirst of [true, false]) {
-    const which = `a WebSocketServer ${path === undefined ? "without a path" : "with a path"}`;
-    test(`${which} and a node work on one server, attached ${isFirst ? "before" : "after"} the node`, async () => {
-      const server = createServer();
-      const port = await listening(server);
-      const addChat = (): WebSocketServer => new WebSocketServer({ server, ...(path === undefined ? {} : { path }) });
-      let ends: End[] = [];
-      const errors = await uncaught(async () => {
-        const early = isFirst ? addChat() : null;
-        const node = await attach(server);
-        const chat = early ?? addChat();
-        const chats = new Events<string>();
-        chat.on("connection", (_socket, { url }) => chats.add(url ?? ""));
-        ends = [await open(`ws://127.0.0.1:${port}/conclave`), await open(`ws://127.0.0.1:${port}/chat`)];
-        await node.accepted.first(1);
-        assert.equal(await chats.first(1), ["/chat"]);
-        for (const socket of chat.clients) socket.terminate();
-        chat.close();
-        await node.listener.close();
+for (const isFirst of [true, false]) {
+  const order = `${isFirst ? "before" : "after"} the node`;
+
+  test(`a node works beside a WebSocketServer whose listener was added ${order}`, async () => {
+    const server = createServer();
+    const port = await listening(server);
+    const chat = new WebSocketServer({ noServer: true });
+    const addChat = (): Server =>
+      server.on("upgrade", (request, socket, head) => {
+        if (request.url === "/chat") chat.handleUpgrade(request, socket, head, () => {});
       });
-      assert.equal(errors, []);
-      for (const end of ends) await closed(end);
-    });
-  }
+    if (isFirst) addChat();
+    const node = await attach(server);
+    if (!isFirst) addChat();
+    const ends = [await open(`ws://127.0.0.1:${port}/conclave`), await open(`ws://127.0.0.1:${port}/chat`)];
+    assert.equal([node.accepted.all.length, chat.clients.size], [1, 1]);
+    for (const socket of chat.clients) socket.terminate();
+    await node.listener.close();
+    for (const end of ends) await closed(end);
+  });
+
+  test(`a node warns of a listener that was added ${order}, and answers at the node's path`, async () => {
+    const server = createServer();
+    const port = await listening(server);
+    const addGreedy = (): Server => server.on("upgrade", (_request, socket) => socket.write("program"));
+    const warnings = new Events<string>();
+    const onWarning = ({ message }: Error): void => warnings.add(message);
+    process.on("warning", onWarning);
+    afterTest(() => void process.off("warning", onWarning));
+    if (isFirst) addGreedy();
+    const node = await attach(server, `/${isFirst}`);
+    if (!isFirst) addGreedy();
+    await answerTo(port, [`GET /${isFirst} HTTP/1.1`, ...UPGRADE]);
+    await warnings.when("the warning", (text) => text.includes("noServer"));
+    assert.equal(node.accepted.all, []);
+  });
 }
+
+test("Socket.IO does not close the connection of a node as an unanswered upgrade", async () => {
+  const server = createServer();
+  const port = await listening(server);
+  const node = await attach(server);
+  new SocketIo(server, { serveClient: false, destroyUpgradeTimeout: 20 });
+  const end = await open(`ws://127.0.0.1:${port}/conclave`);
+  // Socket.IO closes this later connection after it has checked the connection of the node.
+  await answerTo(port, ["GET /other HTTP/1.1", ...UPGRADE]);
+  (await node.accepted.when("the connection")).socket.send(Uint8Array.of(1));
+  assert.equal(await message(end), Uint8Array.of(1));
+  await node.listener.close();
+});
+
+test("a request for a WebSocket that a framework also passes to handleRequest gets one answer", async () => {
+  const server = createServer();
+  const port = await listening(server);
+  const node = await attach(server);
+  const results: boolean[] = [];
+  server.on("upgrade", (request) => results.push(node.handleRequest(request, new ServerResponse(request))));
+  await open(`ws://127.0.0.1:${port}/conclave`);
+  assert.equal(results, [true]);
+  await node.listener.close();
+});
 
 test("a node accepts connections from a second server that forwards its upgrade requests", async () => {
   // Fastify does so for the second address of "localhost".
   const [server, second] = [createServer(), createServer()];
-  new WebSocketServer({ server });
   second.on("upgrade", server.emit.bind(server, "upgrade"));
   const port = await listening(second);
   const errors = await uncaught(async () => {
@@ -129,19 +177,15 @@ test("a node accepts connections from a second server that forwards its upgrade 
   assert.equal(errors, []);
 });
 
-test("a listener that the program removes is no longer called", async () => {
-  const server = createServer((_request, response) => response.end("hello"));
+test("nodes reject an upgrade at another path if the program has no listener for upgrades", async () => {
+  const server = createServer();
   const port = await listening(server);
-  const calls: string[] = [];
-  const listener = (): void => void calls.push("called");
-  server.on("upgrade", listener);
-  const node = await attach(server);
-  assert.equal(server.listeners("upgrade").includes(listener), true);
-  server.off("upgrade", listener);
-  assert.match(await answerTo(port, ["GET /other HTTP/1.1", ...UPGRADE_TO_HTTP_2]), /^HTTP\/1\.1 200 [\s\S]*hello/);
-  assert.equal(calls, []);
-  await node.listener.close();
-  assert.is(server.listenerCount("upgrade"), 0);
+  await Promise.all([attach(server, "/a"), attach(server, "/b")]);
+  const errors = await uncaught(async () => {
+    assert.match(await answerTo(port, ["GET /other HTTP/1.1", ...UPGRADE]), /^HTTP\/1\.1 400 [\s\S]*no upgrade$/);
+    for (const path of ["/a", "/b"]) (await open(`ws://127.0.0.1:${port}${path}`)).socket.terminate();
+  });
+  assert.equal(errors, []);
 });
 
 const H2C = "Connection: Upgrade\r\nUpgrade: h2c\r\n";
@@ -162,16 +206,12 @@ const FOREIGN_REQUESTS = [
   "not HTTP\r\n\r\n",
 ];
 
-const PROGRAMS: Readonly<Record<string, (server: Server, log: unknown[]) => void>> = {
-  "no upgrade listener": () => {},
-  "a listener for one upgrade": (server) => server.once("upgrade", (_request, socket) => socket.end("once").resume()),
-  "several listeners": (server, log) => {
-    server.on("upgrade", (_request, socket) => socket.end(`${server.listenerCount("upgrade")} listeners`).resume());
-    server.on("connect", (_request, socket) => socket.end("tunnel").resume());
-    server.prependListener("upgrade", ({ url }) => log.push(`upgrade ${url}`));
-    server.prependOnceListener("request", () => log.push("before the first request"));
-  },
-};
+function addListeners(server: Server, log: unknown[]): void {
+  server.on("upgrade", (_request, socket) => socket.end("upgraded").resume());
+  server.on("connect", (_request, socket) => socket.end("tunnel").resume());
+  server.prependListener("upgrade", ({ url }) => log.push(`upgrade ${url}`));
+  server.prependOnceListener("request", () => log.push("before the first request"));
+}
 
 /** Sends each request, and after the first answer another one on its connection. Returns what both sides have seen. */
 async function recordTraffic(isSecure: boolean, prepare: (server: Server, log: unknown[]) => Promise<void>) {
@@ -198,48 +238,16 @@ async function recordTraffic(isSecure: boolean, prepare: (server: Server, log: u
   return log;
 }
 
-for (const [name, addListeners] of Object.entries(PROGRAMS)) {
-  for (const isSecure of [false, true]) {
-    test(`an ${isSecure ? "HTTPS" : "HTTP"} server with ${name} handles its requests as without a node`, async () => {
-      const expected = await recordTraffic(isSecure, async (server, log) => addListeners(server, log));
-      const actual = await recordTraffic(isSecure, async (server, log) => {
-        await attach(server, "/");
-        addListeners(server, log);
-        if (!isSecure) (await open(`ws://127.0.0.1:${(server.address() as net.AddressInfo).port}`)).socket.terminate();
-        log.length = 0;
-      });
-      assert.equal(actual, expected);
+for (const isSecure of [false, true]) {
+  test(`an ${isSecure ? "HTTPS" : "HTTP"} server with listeners handles its requests as without a node`, async () => {
+    const expected = await recordTraffic(isSecure, async (server, log) => addListeners(server, log));
+    const actual = await recordTraffic(isSecure, async (server, log) => {
+      await attach(server);
+      addListeners(server, log);
     });
-  }
+    assert.equal(actual, expected);
+  });
 }
-
-test("a server has its own properties and listeners again when its last node has closed", async () => {
-  const server = createServer(() => {}).once("upgrade", () => {});
-  await listening(server);
-  const describe = (): unknown[] => [
-    ...Reflect.ownKeys(server).flatMap((key) => [key, Reflect.get(server, key)]),
-    ...server
-      .eventNames()
-      .map(String)
-      .sort()
-      .flatMap((event) => server.rawListeners(event)),
-  ];
-  const before = describe();
-  for (const { listener } of [await attach(server, "/a"), await attach(server, "/b")]) await listener.close();
-  assert.is(describe().length, before.length);
-  for (const [i, value] of describe().entries()) assert.is(value, before[i]);
-});
-
-test("a wrapper that the program puts around a method of its server outlasts the node", async () => {
-  const server = createServer((_request, response) => response.end("program"));
-  const port = await listening(server);
-  const node = await attach(server);
-  const emit = server.emit.bind(server);
-  server.emit = emit;
-  await node.listener.close();
-  assert.is(server.emit, emit);
-  assert.match(await answerTo(port, ["GET /conclave HTTP/1.1", "Connection: close"]), /program/);
-});
 
 test("a server can close while its node has connections, and answers the requests in flight", async () => {
   const requests = new Events<() => void>();
@@ -264,10 +272,7 @@ test("a connection that was accepted before the server closed no longer reaches 
   const socket = net.connect(port, "127.0.0.1");
   await once(server, "connection");
   const isClosed = new Promise<void>((resolve) => server.close(() => resolve()));
-  const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
-  socket.write(
-    `GET /conclave HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n\r\n`,
-  );
+  socket.write(["GET /conclave HTTP/1.1", "Host: localhost", ...UPGRADE, "", ""].join("\r\n"));
   let answer = "";
   for await (const bytes of socket) answer += String(bytes);
   assert.match(answer, /^(HTTP\/1\.1 503 |$)/, "Bun breaks the connection");
@@ -276,22 +281,27 @@ test("a connection that was accepted before the server closed no longer reaches 
   await node.listener.close();
 });
 
-test("the node answers requests for its pages, and the program all others, whatever listeners it adds", async () => {
-  const server = createServer((_request, response) => response.end("program"));
+test("the node answers requests for its pages, and the program all others", async () => {
+  const server = createServer();
   const port = await listening(server);
   const node = await attach(server, "/conclave", { "/health": { right: "none", answer: () => ({ body: "ok" }) } });
+  passRequests(server, node);
   const get = async (path: string): Promise<string> => (await fetch(`http://127.0.0.1:${port}${path}`)).text();
   const answers = async (): Promise<readonly string[]> => Promise.all(["/conclave/health", "/health", "/"].map(get));
   assert.equal(await answers(), ["ok", "program", "program"]);
-  // As socket.io does it: replaces all listeners by one that calls them.
-  const replaced = server.listeners("request");
-  server.removeAllListeners("request");
-  server.on("request", (...args) => {
-    for (const listener of replaced) listener.apply(server, args);
-  });
-  assert.equal(await answers(), ["ok", "program", "program"]);
   await node.listener.close();
   assert.equal(await answers(), ["program", "program", "program"]);
+});
+
+test("a request for a page that the program also answers causes no error", async () => {
+  const server = createServer();
+  const port = await listening(server);
+  const node = await attach(server, "/conclave", { "/health": { right: "none", answer: () => ({ body: "ok" }) } });
+  server.on("request", node.handleRequest).on("request", (_request, response) => response.end("program"));
+  const errors = await uncaught(async () => {
+    assert.is(await (await fetch(`http://127.0.0.1:${port}/conclave/health`)).text(), "program");
+  });
+  assert.equal(errors, []);
 });
 
 test("two nodes on one server need different paths", async () => {
