@@ -411,7 +411,7 @@ export class RequestQueue<R extends Request> {
   expiryError(timeoutMs: number): ConclaveError {
     const { to } = this.#options;
     const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(
-      (error) => !isNodeFault(error) || !isRetryable(error) || error.code === "DIVERGED",
+      (error) => !isNodeFault(error) || !isRetryable(error),
     );
     if (rejection !== undefined) return this.#context.leaderTracker.explainRejection(rejection);
     return typeof to === "object" && "url" in to

@@ -45,7 +45,7 @@ export type RaftInput =
   | { readonly type: "link-up"; readonly peer: NodeId }
   /** The link to a server is lost. The links of a crashed process are lost at once, which allows an early election. */
   | { readonly type: "link-lost"; readonly peer: NodeId }
-  /** Replaces `Raft.ineligible`. A leader or candidate that is among these servers becomes a follower. */
+  /** Replaces `Raft.ineligible`. */
   | { readonly type: "ineligible"; readonly ids: readonly NodeId[] }
   /** Transfers leadership to `to`, or if null to the voter with the most complete log (thesis, section 3.10). */
   | { readonly type: "transfer"; readonly to: NodeId | null };
@@ -137,9 +137,8 @@ export type PreVoteReason = "election-timeout" | "leader-link-lost" | "split-vot
  * - `quorum-lost`: it has not heard from a majority within an election timeout (check-quorum).
  * - `transferred`: it has transferred its leadership.
  * - `removed`: it is no longer a voter.
- * - `ineligible`: its state machine is not fit to lead, see `Raft.ineligible`.
  */
-export type StepDownReason = "higher-term" | "quorum-lost" | "transferred" | "removed" | "ineligible";
+export type StepDownReason = "higher-term" | "quorum-lost" | "transferred" | "removed";
 
 /**
  * Why a transfer of leadership fails:

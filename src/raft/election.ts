@@ -16,8 +16,8 @@ import { rejectPendingReads } from "./read-index.ts";
 import {
   becomeFollower,
   type Candidate,
-  canCampaign,
   canVote,
+  countsAsVoter,
   createProgress,
   type Follower,
   getBackOffFactor,
@@ -32,7 +32,7 @@ import {
   randomElectionTimeoutMs,
   randomRetryTimeoutMs,
 } from "./state.ts";
-import { checkTransfer, nextPriorityCheckMs, transferAtOnce } from "./transfer.ts";
+import { checkTransfer, nextPriorityCheckMs } from "./transfer.ts";
 import { EntryKind, logIndex, NO_INDEX, type NodeId, type Term, term } from "./types.ts";
 
 /** Starts a pre-vote, because the election deadline has passed. Waits instead if a vote is still being written. */
@@ -73,7 +73,7 @@ export function handleVotePersisted(raft: Raft, writeMs: number): void {
 function startPreVote(raft: Raft, effects: Effects, reason: PreVoteReason): void {
   const { id } = raft.config;
   raft.stalls = 0;
-  if (!canCampaign(raft)) {
+  if (!countsAsVoter(raft)) {
     becomeFollower(raft);
     return;
   }
@@ -120,7 +120,7 @@ function startElection(raft: Raft, effects: Effects, isTransfer: boolean): void 
  * Starts an election at the leader's request (thesis, section 3.10). It needs no pre-vote, because the leader agrees.
  */
 export function handleTimeoutNow(raft: Raft, effects: Effects, from: NodeId, message: TimeoutNow): void {
-  if (message.term === raft.term && getLeader(raft) === from && canCampaign(raft)) startElection(raft, effects, true);
+  if (message.term === raft.term && getLeader(raft) === from && countsAsVoter(raft)) startElection(raft, effects, true);
 }
 
 /** Does nothing if this server is not a candidate, or is not connected to `to`. */
@@ -308,23 +308,10 @@ export function stepDown(raft: Raft, effects: Effects, reason: StepDownReason): 
   becomeFollower(raft);
 }
 
-/**
- * Replaces the set of servers that must not lead (`Raft.ineligible`). If this server is in the set, it stops leading or
- * campaigning. If it has left the set, and has no leader, it starts an election early.
- */
+/** Replaces `Raft.ineligible`. A transfer of leadership to one of these servers fails. */
 export function handleIneligible(raft: Raft, effects: Effects, ids: ReadonlySet<NodeId>): void {
-  const { role, config } = raft;
-  const wasIneligible = raft.ineligible.has(config.id);
-  const isIneligible = ids.has(config.id);
   raft.ineligible = ids;
-  if (role.name === "follower") {
-    if (wasIneligible && !isIneligible && role.leader === null) hastenElection(raft, role);
-  } else if (role.name !== "leader") {
-    if (isIneligible) becomeFollower(raft);
-  } else if (isIneligible) {
-    transferAtOnce(raft, effects, role);
-    stepDown(raft, effects, "ineligible");
-  } else checkTransfer(raft, effects, role);
+  if (raft.role.name === "leader") checkTransfer(raft, effects, raft.role);
 }
 
 /**

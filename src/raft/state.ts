@@ -141,10 +141,7 @@ export interface Raft {
   isAdmitted: boolean;
   /** The servers to which a link (a connection) is open. */
   readonly linked: Set<NodeId>;
-  /**
-   * Servers whose state machine is not fit to lead. Transfers and promotions skip them. If this server is among them,
-   * it does not campaign, but it still votes and stores entries.
-   */
+  /** Other servers whose state machine is not ready to lead. Transfers and promotions skip them. */
   ineligible: ReadonlySet<NodeId>;
   /** The time of the current step. */
   nowMs: number;
@@ -272,7 +269,7 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
 export function awaitFirstLeader(raft: Raft, loneDelayMs = 0): void {
   const { index, configuration } = getConfigurationEntry(raft);
   const isOnlyVoter = getVoters(configuration).every((voter) => voter === raft.config.id);
-  const isAlone = canCampaign(raft) && isOnlyVoter && index <= raft.commitIndex;
+  const isAlone = countsAsVoter(raft) && isOnlyVoter && index <= raft.commitIndex;
   becomeFollower(raft, null, raft.nowMs + (isAlone ? loneDelayMs : randomRetryTimeoutMs(raft)));
 }
 
@@ -348,9 +345,6 @@ export function canKeepUp(raft: Raft, leader: Leader, id: NodeId): boolean {
  */
 export const canVote = (raft: Raft): boolean =>
   raft.isAdmitted || findMember(getConfiguration(raft), raft.config.id)?.incarnation === raft.config.incarnation;
-
-/** Returns whether this server may start an election. */
-export const canCampaign = (raft: Raft): boolean => countsAsVoter(raft) && !raft.ineligible.has(raft.config.id);
 
 /**
  * Returns whether this server is a voter in the last committed configuration or in a later one. If the entry that

@@ -83,10 +83,7 @@ export class Applier {
   /** The next entries, from the disk or from memory; null if they have to be read from the disk. */
   #getNext(): readonly Entry[] | null {
     const next = logIndex(this.appliedIndex + 1);
-    const entries = this.#entriesRead.filter(({ index }) => index >= next);
-    // Drops the entries from the disk unless they start right after `appliedIndex`. There can be a gap if an older
-    // snapshot has replaced the state.
-    this.#entriesRead = entries[0]?.index === next ? entries : [];
+    this.#entriesRead = this.#entriesRead.filter(({ index }) => index >= next);
     if (this.#entriesRead.length > 0) return this.#entriesRead;
     return this.#context.raft.log.slice(next, MAX_SLICE_BYTES, this.#commitIndex);
   }

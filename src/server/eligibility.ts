@@ -1,6 +1,6 @@
 /**
- * Exchanges the `ReplicaState` (such as serving or diverged) between the nodes, and tells the Raft core which nodes
- * must not lead.
+ * Exchanges the `ReplicaState` (such as replaying or serving) between the nodes, and tells the Raft core which nodes
+ * are not ready to take over leadership.
  */
 
 import type { Peer } from "../transport/mailbox/index.ts";
@@ -14,18 +14,14 @@ export function announceState(context: NodeContext, to: readonly Peer[] = contex
   submitIneligible(context);
 }
 
-export function handlePeerState(context: NodeContext, peer: Peer, state: ReplicaState["name"]): void {
+export function handlePeerState(context: NodeContext, peer: Peer, state: ReplicaState): void {
   // Answers a peer's first report with this node's state. The peer may have dropped the earlier message, if it still
   // had a link to the previous process of this node.
   if (context.peers.setState(peer, state)) announceState(context, [peer]);
   else submitIneligible(context);
 }
 
-function submitIneligible({ raft, peers, state, submit }: NodeContext): void {
+function submitIneligible({ peers, submit }: NodeContext): void {
   const isReady = (id: string): boolean => ALLOWED[peers.stateOf(id) ?? "serving"].includes("ready");
-  const others = peers.all.map(({ hello }) => hello.name).filter((id) => !isReady(id));
-  submit({
-    type: "ineligible",
-    ids: ALLOWED[state.replica].includes("campaign") ? others : [raft.config.id, ...others],
-  });
+  submit({ type: "ineligible", ids: peers.all.map(({ hello }) => hello.name).filter((id) => !isReady(id)) });
 }

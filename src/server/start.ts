@@ -33,7 +33,7 @@ export interface StartedNode extends RunningNode {
  *
  * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
  * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
- * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be restored
+ * `DIVERGED`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be restored
  */
 export async function startNode(given: NodeOptions): Promise<StartedNode> {
   const onEvent = harmless(given.onEvent);

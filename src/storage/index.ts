@@ -9,7 +9,7 @@
  * | `snapshot-0000000000000042.snap` | the state of the state machine at entry 42 | `snapshot-format.ts` |
  * | `snapshot-0000000000000042-TAG.part` | a snapshot that is being received | `snapshot-format.ts` |
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
- * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42 | `snapshot-store.ts` |
+ * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42, so the node does not start | `snapshot-store.ts` |
  * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
  *
@@ -57,6 +57,6 @@ export {
 } from "./snapshot-file.ts";
 export type { SnapshotHeader, SnapshotInfo } from "./snapshot-format.ts";
 export type { IncomingSnapshot, SnapshotReceiver } from "./snapshot-receiver.ts";
-export { type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
+export { divergedError, type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
 export { RESERVE_BYTES, Wal, type WalOptions } from "./wal.ts";
 export type { Batch, EntryId, LogHandler, StoredState, WalEntry } from "./wal-format.ts";

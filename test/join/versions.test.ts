@@ -220,13 +220,4 @@ test("during a rolling deployment programs of both versions work, and the deploy
   await client.machine(notes1).note({ text: "an old client" });
 });
 
-test("a loop of restarts rolls a cluster back after the machine is pinned", async () => {
-  await using cluster = await testCluster({ machines: [defineMachine({ ...notes2, downgrade: (state) => state })] });
-  await cluster.client.machine(notes2).clear();
-  await cluster.client.machine(notes2).note({ text: "kept" });
-  await cluster.client.cluster.pinMachine("notes", 1);
-  for (const id of cluster.ids) await cluster.restart(id, { machines: [notes1] });
-  assert.is(await cluster.client.machine(notes1).last(), "kept");
-});
-
 test.run();

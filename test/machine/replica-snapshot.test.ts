@@ -289,20 +289,13 @@ test("an entry that starts a comparison of states changes only the applied index
   assert.is(stateOf(replica), stateOf(other));
 });
 
-test("a wrong state can be replaced with an older snapshot, and entries are applied again from there", async () => {
-  const [wrong, right] = [newReplica(), newReplica()];
-  const [session] = [openSession(wrong), openSession(right)];
-  increment(wrong, session, 1, 7);
-  increment(right, session, 1, 2);
-  const { index, pieces } = right.snapshot();
+test("a snapshot that is older than the state is rejected", async () => {
+  const replica = newReplica();
+  const session = openSession(replica);
+  const { index, pieces } = replica.snapshot();
   const read = [...pieces];
-  for (const first of [3, 4]) increment(right, session, first, 1);
-  for (const first of [8, 9]) increment(wrong, session, first, 1);
-  assert.match(await failureOf(wrong.restore(index, fromDisk(read))), /snapshot 2 is older than the applied index 4/);
-  await wrong.replace(index, fromDisk(read));
-  assert.is(wrong.appliedIndex, index);
-  for (const first of [3, 4]) increment(wrong, session, first, 1);
-  assert.is(stateOf(wrong), stateOf(right));
+  increment(replica, session, 1, 2);
+  assert.match(await failureOf(replica.restore(index, fromDisk(read))), /snapshot 1 is older than the applied index 2/);
 });
 
 test("a release without the active protocol version rejects the activation, and snapshots after it", async () => {

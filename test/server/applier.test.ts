@@ -1,16 +1,13 @@
 /** Committed entries are applied in order and in slices, from memory or from the disk. */
 
 import * as assert from "uvu/assert";
-import { Replica } from "../../src/machine/index.ts";
-import { ByteWriter } from "../../src/platform/codec/bytes.ts";
 import { type Entry, EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { Applier } from "../../src/server/applier.ts";
 import { encodeBatch, encodePayload } from "../../src/transport/protocol/entry.ts";
 import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { ManualClock, turns } from "../support/network.ts";
-import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
-import { createContext, ECHO } from "./context.ts";
+import { createContext } from "./context.ts";
 
 const KiB = 1024;
 
@@ -137,25 +134,6 @@ test("entries that are not in memory are read from the disk, with one read at a 
   await node.reads[1]?.resolve([4, 5, 6]);
   node.run();
   assert.equal(node.applied, upTo(9), "the rest is in memory");
-});
-
-test("entries that were read are dropped if an older state has replaced the present one", async () => {
-  const node = setUp(8, 10);
-  node.log.evict(logIndex(10), 0);
-  node.applier.commit(logIndex(10));
-  node.run();
-  await node.reads[0]?.resolve([1, 2, 3, 4]);
-  node.run();
-  assert.equal(node.getRanges(), ["1-10", "5-10"]);
-  const pieces = [...new Replica(ECHO, () => {}).snapshot().pieces];
-  pieces.push(...pieces.splice(-1).map(() => new ByteWriter(17).u8(4).u53(0).u53(2).finish()));
-  await node.context.replica.replace(2, fromDisk(pieces));
-  await node.reads.at(-1)?.resolve([5, 6, 7, 8]);
-  node.run();
-  assert.equal([node.applied.slice(4), node.getRanges().slice(2)], [[], ["3-10"]]);
-  await node.reads.at(-1)?.resolve([3, 4]);
-  node.run();
-  assert.equal(node.applied.slice(4), [3, 4]);
 });
 
 test.run();

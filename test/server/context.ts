@@ -17,7 +17,6 @@ import {
   term,
 } from "../../src/raft/index.ts";
 import type { NodeContext } from "../../src/server/context.ts";
-import { OutcomeRecords } from "../../src/server/divergence/outcome-records.ts";
 import type { NodeEvent } from "../../src/server/events.ts";
 import { Peers } from "../../src/server/membership/peers.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";
@@ -82,7 +81,8 @@ export function createContext(options: ContextOptions = {}): TestContext {
     markAdmitted: () => Promise.resolve(),
     markRemoved: () => Promise.resolve(),
   };
-  const state = new NodeState({ name: "serving" }, "member", () => {});
+  const state = new NodeState("member", () => {});
+  state.stepReplica("caught-up");
   const context: TestContext = {
     clock,
     random: standardRandom,
@@ -98,7 +98,6 @@ export function createContext(options: ContextOptions = {}): TestContext {
     ifLocked: (run: () => void) => run(),
     raft,
     replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
-    records: new OutcomeRecords(),
     // Not copied, because tests pass objects with getters.
     wal: (options.wal ?? {}) as Wal,
     store: (options.store ?? {}) as SnapshotStore,
@@ -114,6 +113,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       tellOnce: () => {},
       getConnectFailure: () => null,
       stopForGood: (failure) => void context.failures.push(failure),
+      stopAsDiverged: () => state.stepReplica("stop"),
     },
     peers: new Peers(raft, identity.incarnationOf),
     state,

@@ -14,7 +14,6 @@ import {
   realEnvironment,
   type StateMachine,
 } from "../../src/index.ts";
-import type { ReplayOptions } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import type { Raft } from "../../src/raft/index.ts";
@@ -31,7 +30,7 @@ import { choosePorts, virtualHost } from "../support/virtual-time.ts";
 export const CLUSTER = "test";
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
 
-export interface NodeChanges extends ReplayOptions {
+export interface NodeChanges {
   readonly environment?: Environment;
   readonly machine?: StateMachine;
   readonly limits?: Partial<Limits>;
@@ -111,8 +110,6 @@ export class InProcessCluster {
       url: changes.url,
       joinUrls: changes.joinUrls,
       forceNewCluster: changes.forceNewCluster,
-      acceptReplay: changes.acceptReplay,
-      skipCommands: changes.skipCommands,
       host: "127.0.0.1",
       port: Number(new URL(changes.url ?? this.urlOf(id)).port),
       allowedOrigins: [],

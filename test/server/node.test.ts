@@ -63,7 +63,6 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     rejectSecrets: () => {},
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
     replica: new Replica(new KeyValueMachine(), () => {}),
-    records: recovery.records,
     wal,
     store: await SnapshotStore.open(disk, "/n1", { salt: 1 }),
     identity: createContext().identity,

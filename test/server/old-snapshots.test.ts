@@ -36,10 +36,7 @@ test("old snapshots are removed even if a slow follower still needs the log befo
     wal: { bytes: 0, bytesAfter: () => 0, compact: () => Promise.resolve() },
     store: { latest: null, keepOnly: async (indexes) => void kept.push(indexes) },
   });
-  const snapshots = new Snapshots(context, new Applier(context), {
-    onDiverged: async () => {},
-    onRestored: async () => {},
-  });
+  const snapshots = new Snapshots(context, new Applier(context), () => {});
   for (const index of [5, 9]) {
     context.raft.snapshot = { ...context.raft.snapshot, index: logIndex(index), term: term(1) };
     snapshots.run();

@@ -8,44 +8,23 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("node: states of a replica");
 
-type Name = ReplicaState["name"];
+const STATES = ["replaying", "serving", "restoring", "stopping", "stopped"] as const;
 
-const NAMES = ["replaying", "serving", "restoring", "diverged", "adopting", "stopping", "stopped"] as const;
-
-/** The next state for each state in `NAMES`; "" if it stays. */
+/** The next state for each state in `STATES`. */
 // biome-ignore format: a table
-const EXPECTED: Readonly<Record<ReplicaEvent["type"], readonly (Name | "")[]>> = {
-  "caught-up":        ["serving",   "",          "",          "",          "",          "",         ""],
-  "restore-started":  ["restoring", "restoring", "",          "",          "",          "",         ""],
-  restored:           ["",          "",          "replaying", "",          "",          "",         ""],
-  differs:            ["diverged",  "diverged",  "diverged",  "",          "",          "diverged", ""],
-  "adoption-started": ["",          "",          "",          "adopting",  "",          "",         ""],
-  "adoption-failed":  ["",          "",          "",          "",          "diverged",  "",         ""],
-  repaired:           ["",          "",          "",          "replaying", "replaying", "",         ""],
-  close:              ["stopping",  "stopping",  "",          "",          "",          "",         ""],
-  stop:               ["stopped",   "stopped",   "stopped",   "stopped",   "stopped",   "stopped",  ""],
+const EXPECTED: Readonly<Record<ReplicaEvent, readonly ReplicaState[]>> = {
+  "caught-up":       ["serving",   "serving",   "restoring", "stopping", "stopped"],
+  "restore-started": ["restoring", "restoring", "restoring", "stopping", "stopped"],
+  restored:          ["replaying", "serving",   "replaying", "stopping", "stopped"],
+  close:             ["stopping",  "stopping",  "restoring", "stopping", "stopped"],
+  stop:              ["stopped",   "stopped",   "stopped",   "stopped",  "stopped"],
 };
 
 test("every event leads from every state to the expected one", () => {
-  for (const [type, expected] of Object.entries(EXPECTED)) {
-    const actual = NAMES.map((name) => {
-      const state = { name, index: 7 };
-      const next = nextReplicaState(state, { type, index: 7 } as ReplicaEvent);
-      return next === state ? "" : next.name;
-    });
-    assert.equal(actual, expected, type);
+  for (const [event, expected] of Object.entries(EXPECTED)) {
+    const actual = STATES.map((state) => nextReplicaState(state, event as ReplicaEvent));
+    assert.equal(actual, expected, event);
   }
-});
-
-test("a diverged replica keeps the highest index, so that only a snapshot from there on repairs it", () => {
-  const after = (index: number) => nextReplicaState({ name: "diverged", index: 7 }, { type: "differs", index });
-  assert.equal(
-    [after(3), after(9)],
-    [
-      { name: "diverged", index: 7 },
-      { name: "diverged", index: 9 },
-    ],
-  );
 });
 
 test("the table in the guide is the one that the node asserts", () => {

@@ -45,9 +45,8 @@ export const NO_COVERAGE = {
   comparisons: 0,
   /** Replicas whose state was found to differ from that of a majority. */
   divergences: 0,
-  repairs: 0,
-  /** Times that a node applied an operator's decision to adopt the state of one node. */
-  adoptions: 0,
+  /** Diverged nodes that refused to start again, and then got an empty disk. */
+  replacements: 0,
   /** Times that faults were postponed, because an election or a call was late. */
   livenessWaits: 0,
   /** Runs that ended early, because the faults had left no majority that could continue. */
@@ -65,8 +64,6 @@ const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof
   "leadership-transfer-started": "leadershipTransfers",
   "states-agree": "comparisons",
   diverged: "divergences",
-  "state-adopted": "adoptions",
-  repaired: "repairs",
   "snapshot-taken": "snapshotsTaken",
   "snapshot-installed": "snapshotsInstalled",
   "snapshot-damaged": "snapshotsCorrupted",

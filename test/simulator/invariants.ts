@@ -40,7 +40,7 @@ export const INVARIANTS = {
     "All replicas apply the same command at an index, with the same result and the same state (Figure 3).",
   "applied-in-order": "A replica applies every committed entry once, in the order of the log.",
   "divergence-detection":
-    "Nodes detect and repair a replica whose state differs from that of a majority, and report no other.",
+    "A node whose state differs from that of a majority stops, and starts again only with an empty disk. No other node does.",
 
   // Snapshots
   "snapshot-exact":
@@ -130,17 +130,11 @@ export const INVARIANTS = {
   "drafts-exact": "A command does to the state what it would do to plain objects, arrays, Maps and Sets.",
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
-  "outcomes-kept":
-    "The outcome of a command is recorded before the client gets it, and ready nodes keep that outcome until an operator adopts a state. If a replay gives another outcome, the node neither answers from that state nor saves it. A node reports a command without a record before it runs the command again.",
-  "ready-states-equal": "Ready nodes have equal states, also if they run different code, and after an adoption.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
   "activation-supported": "A leader activates a version of a state machine only if every connected member supports it.",
-  "rollback-by-command":
-    "Only an operator's command rolls a state machine back or removes it. A pinned machine is not upgraded.",
-  "rollback-prepared":
-    "If pinning a state machine has reported no member as unprepared, the older program starts on every member.",
+  "activation-forward": "An activation never takes a state machine back to an older version.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 

@@ -108,7 +108,7 @@ export class ClusterRecovery {
 
   /**
    * Waits until every node has compared its state with the other nodes at an index beyond the current end of the log,
-   * and repaired it if necessary.
+   * and the nodes with a wrong state have been replaced.
    */
   async #statesConfirmed(): Promise<void> {
     const { scheduler, cluster, hasViolation } = this.#options;

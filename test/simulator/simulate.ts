@@ -2,7 +2,7 @@
 
 import { loadCroner } from "../../src/features/schedule/cron.ts";
 import { invalidArgument } from "../../src/platform/errors.ts";
-import { EntryKind, getLeader } from "../../src/raft/index.ts";
+import { getLeader } from "../../src/raft/index.ts";
 import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
 import { Timeline } from "./checkers/timeline.ts";
@@ -98,7 +98,6 @@ class Simulation {
         const process = this.#cluster.getProcess(leader);
         if (process !== null) timeline.entryCreated(raft, process, entry);
         this.#cluster.eventChecker.checkActivation(leader, entry);
-        if (entry.kind === EntryKind.command) this.#cluster.outcomeChecker.handlePayload(entry.payload);
       },
     });
     // An upgrade restarts the leader, which must not happen in the calm profile.
@@ -109,9 +108,6 @@ class Simulation {
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
       fastestClock,
       timeline,
-      isRecorded: (index) => this.#cluster.outcomeChecker.isRecorded(index),
-      rollBack: (forMs, isPrepared) =>
-        this.#cluster.upgrade.rollBackMembers(this.#raftChecker.configuration?.members ?? [], forMs, isPrepared),
       isUpgrade,
       profile,
       features: options.features ?? null,
@@ -130,6 +126,7 @@ class Simulation {
       raftChecker: this.#raftChecker,
       createMachine: () => workload.machine(),
       createOldMachine: isUpgrade ? createOldMachine : null,
+      count,
       getQuota: (id) => workload.quotaOf?.(id),
       onClientStart: (client) => this.#workers.nodeStarted(client),
       onClientStop: (client) => this.#workers.nodeStopped(client),
@@ -188,7 +185,7 @@ class Simulation {
     await this.#log.runUntil(() => this.#scheduler.events - this.#idle.events >= events && !this.#liveness.isWaiting);
     this.#liveness.stop();
     if (this.#log.violation === null) await this.#recovery.run();
-    // In the diverging profile, clients might have read a wrong state before it was repaired.
+    // In the diverging profile, clients might have read a wrong state before its node stopped.
     if (this.#log.violation === null && this.#profile !== "diverging") this.#checkWorkload();
     return this.#log.getResult(this.#workload.features ?? [], this.#faultSchedule.kinds);
   }
@@ -215,7 +212,7 @@ class Simulation {
     this.#options.onTrace?.({ atMs: this.#scheduler.nowMs, process, type: "event", kind });
     if (process === "") return;
     this.#raftChecker.check(process);
-    this.#cluster.checkReadiness(process);
+    this.#cluster.checkNode(process);
     if (this.#isCalm) this.#checkStableLeader();
   }
 

@@ -107,13 +107,6 @@ export interface WorkloadContext {
   /** The rate of the fastest clock that a node can have; 1 is accurate. */
   readonly fastestClock: number;
   readonly timeline: Pick<Timeline, "find" | "renewedAt" | "onPayload">;
-  /** Whether the log has a committed `record-outcomes` or `adopt-state` entry that covers this index. */
-  isRecorded(index: number): boolean;
-  /**
-   * Runs `oldMachine` on all members for `forMs`, if `isUpgrade`. While `isPrepared` returns true, the old
-   * version has to start on every member.
-   */
-  rollBack(forMs: number, isPrepared: () => boolean): void;
   /** True if this run has a rolling upgrade: the nodes start with `oldMachine`, if the workload has one. */
   readonly isUpgrade: boolean;
   readonly profile: FixedProfile;

@@ -252,74 +252,16 @@ test("an error of the disk is reported as DISK_FAILED, not as damage", async () 
   }
 });
 
-test("a node stays diverged after a crash until a right one exists and the older ones are deleted", async () => {
+test("snapshots that are marked as diverged can't be opened, also after a crash with a full disk", async () => {
   const { disk, store } = await storeWith(4, 5);
-  assert.is(store.divergedAt, null);
+  disk.freeBytes = 0;
   await store.markDiverged(7);
-  for (const one of [store, await openStore(disk.crash()), await openStore(disk.kill())]) {
-    assert.equal([one.divergedAt, indexesOf(one)], [7, [4, 5]]);
-  }
-  await write(store, 9);
-  const left: MemoryDisk[] = [];
-  disk.onOperation = () => void left.push(...disk.everyCrash(), disk.kill());
-  assert.equal(await store.clearDiverged(9), [4, 5]);
-  assert.equal([store.divergedAt, indexesOf(store)], [null, [9]]);
-  left.push(disk.crash());
-  const found = new Set<boolean>();
-  for (const crashed of left) {
-    const opened = await openStore(crashed);
-    const isCleared = opened.divergedAt === null;
-    found.add(isCleared);
-    if (isCleared) assert.equal(indexesOf(opened), [9], "the wrong snapshots are deleted first");
-    assert.is(
-      (await openStore(crashed.crash())).divergedAt,
-      opened.divergedAt,
-      "a snapshot that was found survives another crash",
-    );
-  }
-  assert.is(found.size, 2);
+  for (const left of [disk.crash(), disk.kill()]) assert.is(await codeOf(openStore(left)), "DIVERGED");
 });
-
-test("clearDiverged keeps a newer snapshot, and one of the same entry", async () => {
-  const { disk, store } = await storeWith(5);
-  await store.markDiverged(7);
-  await store.write(headerOf(5), piecesOf(6));
-  await write(store, 8);
-  assert.equal(await store.clearDiverged(5), []);
-  assert.equal(indexesOf(await openStore(disk.crash())), [5, 8]);
-});
-
-for (const [operation, code, expected] of [
-  ["create", "ENOSPC", "DISK_FULL"],
-  ["create", "EIO", "DISK_FAILED"],
-  ["syncFolder", "EIO", "DISK_FAILED"],
-] as const) {
-  test(`markDiverged can be called again after ${code} in ${operation}`, async () => {
-    const { disk, store } = await storeWith(5);
-    disk.failNext(operation, code);
-    assert.is(await codeOf(store.markDiverged(7)), expected);
-    assert.is(store.divergedAt, null);
-    await store.markDiverged(7);
-    assert.is((await openStore(disk.crash())).divergedAt, 7);
-  });
-}
-
-for (const operation of ["list", "remove", "syncFolder"] as const satisfies readonly DiskOperation[]) {
-  test(`clearDiverged can be called again after an error in ${operation}`, async () => {
-    const { disk, store } = await storeWith(5, 9);
-    await store.markDiverged(7);
-    disk.failNext(operation, "EIO");
-    assert.is(await codeOf(store.clearDiverged(9)), "DISK_FAILED");
-    assert.is((await openStore(disk.crash())).divergedAt, 7);
-    await store.clearDiverged(9);
-    const opened = await openStore(disk.crash());
-    assert.equal([opened.divergedAt, indexesOf(opened)], [null, [9]]);
-  });
-}
 
 test("snapshots can be deleted by several calls at the same time", async () => {
   const { disk, store } = await storeWith(1, 2, 3);
-  await Promise.all([store.keepOnly(new Set([3])), store.clearDiverged(3), store.remove(1)]);
+  await Promise.all([store.keepOnly(new Set([3])), store.remove(2), store.remove(1)]);
   assert.equal(disk.crash().paths(), [snapshotPath(3)]);
 });
 

@@ -53,15 +53,10 @@ export interface Draft<S> {
    *
    * @param beforeChange is called for each Map and Set that is about to change in place
    * @param beforeCommit receives the growth of the state's size, see `size.ts`. It can throw to drop the changes
-   * @param onChecked is called before `beforeCommit`, while the draft can still be read
    * @returns the new root of the state
    * @throws TypeError if the draft contains a value that can't be stored
    */
-  commit(
-    beforeChange?: (collection: Collection) => void,
-    beforeCommit?: (growth: number) => void,
-    onChecked?: () => void,
-  ): S;
+  commit(beforeChange?: (collection: Collection) => void, beforeCommit?: (growth: number) => void): S;
   /** Closes the draft. From now on, reading and changing it throws. */
   close(): void;
 }
@@ -73,11 +68,10 @@ export function openDraft<S>(root: S, options: DraftOptions): Draft<S> {
   if (node === null) throw new TypeError("a state is an object, an array, a Map or a Set");
   return {
     root: node.draft as S,
-    commit: (beforeChange, beforeCommit, onChecked) => {
+    commit: (beforeChange, beforeCommit) => {
       transaction.checkWrite();
       const commit = new Commit(transaction);
       const newRoot = commit.finalize(node, null);
-      onChecked?.();
       transaction.end();
       beforeCommit?.(commit.growth);
       commit.applyChanges(beforeChange);

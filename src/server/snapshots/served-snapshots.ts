@@ -1,7 +1,4 @@
-/**
- * Snapshots that are kept for other processes while they read them: for clients that make a backup, and for nodes that
- * repair their state.
- */
+/** Snapshots that are kept for clients while they read them as a backup. */
 
 import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
 import { encodeBackupHeader, type SnapshotInfo, type SnapshotStore } from "../../storage/index.ts";
@@ -9,10 +6,7 @@ import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 
-/**
- * The maximum number of snapshots that are kept for clients at a time. Nodes have a separate limit of the same size, so
- * that backups can't prevent the repair of a node.
- */
+/** The maximum number of snapshots that are kept for clients at a time. */
 const MAX_BACKUPS = 2;
 const RETRY_MS = 1_000;
 /** How long a snapshot is kept for a process that is connected, and has read a part of it. */
@@ -26,7 +20,6 @@ const MAX_SILENT_MS = 30_000;
 interface ServedSnapshot {
   /** The id of the process, by which it is recognized if it reconnects. */
   readonly process: string | null;
-  readonly isNode: boolean;
   /** The connection of the most recent request; null if it is lost. */
   peer: Peer | null;
   /** Null until the snapshot is written. */
@@ -68,20 +61,17 @@ export class ServedSnapshots {
   begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
     const { store, replica, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
-    const isNode = peer?.hello.url != null;
-    // Drops earlier requests of this process: a client's requests whose connection was lost, because the client now
-    // starts again, and all requests of a node, because a node needs only one snapshot at a time.
+    // Drops the requests of this client whose connection was lost, because the client now starts again.
     for (const backup of this.#backups) {
-      if (backup.process === process && (isNode || backup.peer === null)) this.#backups.delete(backup);
+      if (backup.process === process && backup.peer === null) this.#backups.delete(backup);
     }
     this.removeExpired();
-    if ([...this.#backups].filter((backup) => backup.isNode === isNode).length >= MAX_BACKUPS) {
+    if (this.#backups.size >= MAX_BACKUPS) {
       answer.fail(busy(`${MAX_BACKUPS} backups are in progress, which is the maximum.`, RETRY_MS));
       return;
     }
     const backup: ServedSnapshot = {
       process,
-      isNode,
       peer,
       index: null,
       isReading: false,
@@ -124,12 +114,6 @@ export class ServedSnapshots {
       });
   }
 
-  /** Postpones the removal of a snapshot that another node reads with `Snapshots.read`. */
-  extend(index: number, peer: Peer): void {
-    const backup = this.#find(index, peer);
-    if (backup !== undefined) backup.expiresAt = this.#after(MAX_IDLE_MS);
-  }
-
   release(index: number, peer: Peer): void {
     const backup = this.#find(index, peer);
     if (backup !== undefined) this.#backups.delete(backup);
@@ -138,9 +122,6 @@ export class ServedSnapshots {
   handleLinkLost(peer: Peer): void {
     for (const backup of this.#backups) {
       if (backup.peer !== peer) continue;
-      // Frees the place of a node at once, because it starts its repair again instead of resuming, and other nodes
-      // might be waiting.
-      if (backup.isNode) this.#backups.delete(backup);
       backup.peer = null;
       backup.expiresAt = this.#after(MAX_SILENT_MS);
     }

@@ -115,7 +115,7 @@ function inspectionText(folder: string, inspection: Inspection): string {
       table([["term", "entries"], ...terms.map(({ term, first, last }) => [`${term}`, rangeText([first, last])])]),
     tornBytes > 0 && `The last write is incomplete. The next start removes its ${grouped(tornBytes)} bytes.`,
     divergedAt !== null &&
-      colours.red(`STATE DIVERGED at index ${divergedAt}. When it runs, the node fetches the majority's state.`),
+      colours.red(`STATE DIVERGED at index ${divergedAt}. The node starts only with an empty data directory.`),
     damage === null ? NO_DAMAGE : colours.red(`DAMAGED: ${damage.file} at byte ${damage.offset}: ${damage.why}`),
   ];
   return parts.filter((part) => part !== false).join("\n\n");

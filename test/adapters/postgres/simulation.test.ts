@@ -366,29 +366,7 @@ test("a replica with a new machine, but without an active one, starts only if an
   assert.is(await (await waiting.joined).client.machine(seats).add(), 1);
 });
 
-test("a replica that has lacked a machine runs the node after that machine was removed", async (host) => {
-  const { start } = createCluster(host);
-  const [first] = await start({ machines: [stock] });
-  await first.client.machine(stock).add();
-  const [without] = await start();
-  await first.close();
-  await sleep(5_000);
-  const [second] = await start({ machines: [stock] });
-  await without.client.cluster.removeMachine("stock");
-  await second.close();
-  assert.equal([await add(without), without.isLeader], [1, true]);
-});
-
-test("a replica with a new machine gets the node from one that still has a removed machine", async (host) => {
-  const { start } = createCluster(host);
-  const [older] = await start({ machines: [stock] });
-  await older.client.machine(stock).add();
-  await older.client.cluster.removeMachine("stock");
-  const [newer] = await start({ machines: [seats] });
-  assert.is(await newer.client.machine(seats).add(), 1);
-});
-
-test("a replica with an older version of a machine starts only after a pin, and takes over after a crash", async (host) => {
+test("a replica with an older version of a machine does not start", async (host) => {
   const { start } = createCluster(host);
   const first = defineMachine({
     name: "sum",
@@ -397,14 +375,10 @@ test("a replica with an older version of a machine starts only after a pin, and 
     commands: { add: (state) => ++state.n },
   });
   const keep = (state: { n: number }) => state;
-  const second = defineMachine({ ...first, version: 2, upgrade: { from: first, state: keep }, downgrade: keep });
-  const [newer, process] = await start({ machines: [second] });
+  const second = defineMachine({ ...first, version: 2, upgrade: { from: first, state: keep } });
+  const [newer] = await start({ machines: [second] });
   await newer.client.machine(first).add();
-  assert.match(await start({ machines: [first] }).then(String, messageOf), "conclave client pin-machine sum 1");
-  await newer.client.cluster.pinMachine("sum", 1);
-  const [older] = await start({ machines: [first] });
-  process.kill();
-  assert.is(await older.client.machine(first).add(undefined, { timeoutMs: 60_000 }), 2);
+  assert.match(await start({ machines: [first] }).then(String, messageOf), "this program has version 1");
 });
 
 test("a call that times out names the database, also if the node has rejected it as busy", async (host) => {

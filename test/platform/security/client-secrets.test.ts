@@ -138,7 +138,6 @@ test("a process with a read secret can't change anything with commands that it s
       { type: "keep-session", session: 1, secret: "" },
       { type: "renew-lease", id: "a" },
       { type: "compare" },
-      { type: "adopt-state" },
       { type: "take-snapshot" },
       { type: "read-snapshot", index: 1, offset: 0 },
       { type: "release-snapshot", index: 1 },

@@ -47,7 +47,6 @@ export class Host {
   #starts = 0;
   #version = 1;
   #bonus = 0;
-  #acceptReplay: number | undefined;
   #joinsThrough: readonly string[] = [];
 
   constructor(name: string, world: Surroundings) {
@@ -74,7 +73,6 @@ export class Host {
   configure(fields: Fields): void {
     this.#version = fields.number("version") ?? this.#version;
     this.#bonus = fields.number("bonus") ?? this.#bonus;
-    this.#acceptReplay = fields.number("acceptReplay") ?? this.#acceptReplay;
     this.#joinsThrough = fields.list("join") ?? this.#joinsThrough;
     const subnet = fields.number("subnet");
     if (subnet !== undefined) this.address = `10.0.${subnet}.${this.name.slice(1)}`;
@@ -90,7 +88,6 @@ export class Host {
     const options = {
       ...(this.isReplica ? { discover: DISCOVER } : { id: this.id, url: this.url, peers: this.#world.peers, joinUrls }),
       dataDir: DATA_DIR,
-      acceptReplay: this.#acceptReplay,
       machines: getMachines(this.#version, () => this.#bonus),
       environment: this.#createEnvironment(process),
       onEvent: (event: ProcessEvent) => this.#process === process && this.events.push(event),

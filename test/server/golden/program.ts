@@ -17,7 +17,7 @@ export const defineTill = (getBonus: () => number) =>
     queries: { total: ({ euros }) => euros },
   });
 
-/** Version 0 lacks the machine. Version 2 counts cents, and converts its state in both directions. */
+/** Version 2 counts cents. */
 export function getMachines(version: number, getBonus: () => number): AnyMachine[] {
   const first = defineTill(getBonus);
   const second = defineMachine({
@@ -32,9 +32,8 @@ export function getMachines(version: number, getBonus: () => number): AnyMachine
     },
     queries: { total: ({ cents }) => cents / 100 },
     upgrade: { from: first, state: ({ euros }: { euros: number }) => ({ cents: 100 * euros }) },
-    downgrade: ({ cents }) => ({ euros: cents / 100 }),
   });
-  const machines = [[], [first], [second]][version];
+  const machines = [[first], [second]][version - 1];
   if (machines === undefined) throw new Error(`the program has no version ${version}`);
   return machines;
 }

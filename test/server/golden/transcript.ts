@@ -11,8 +11,6 @@ const IS_SHOWN: { readonly [Type in ProcessEvent["type"]]?: boolean } = {
   "quorum-lost": false,
   "no-leader": false,
   "leadership-transfer-failed": false,
-  "repair-delayed": false,
-  repaired: true,
 };
 
 const isShown = (event: ProcessEvent): boolean =>
@@ -24,7 +22,7 @@ const nameOf = (event: ProcessEvent): string => (event.type === "failed" ? `fail
 export const withoutSuffixes = (text: string): string => text.replace(/\b(r\d)-[a-z0-9]{8}\b/g, "$1");
 
 const withoutNumbers = (text: string): string =>
-  text.replace(/\b(index|entry|term|acceptReplay:) \d+/g, "$1 N").replace(/\b[\d.]+ (ms|entries)\b/g, "N $1");
+  text.replace(/\b(index|entry|term) \d+/g, "$1 N").replace(/\b[\d.]+ (ms|entries)\b/g, "N $1");
 
 export class Transcript {
   /** The error of the last call that has failed. */

@@ -336,13 +336,11 @@ test("no new cluster is created from the data of a running node", () =>
     assert.not(isForced((await readIdentity(realEnvironment.disk, path.join(cluster.folder, "n1")))?.clusterId ?? ""));
   }));
 
-test("a new cluster is created even from a state that has diverged, which is reported and no longer marked on the disk", async () => {
+test("no new cluster is created from a state that has diverged", async () => {
   const disk = await createDisk({ hasSnapshot: true });
   const { clusterSalt: salt } = await openIdentity(disk);
   await (await SnapshotStore.open(disk, FOLDER, { salt })).markDiverged(4);
-  const { divergedAt } = await forceOn(disk);
-  assert.is(divergedAt, 4);
-  assert.is((await SnapshotStore.open(disk, FOLDER, { salt })).divergedAt, null);
+  assert.is(await codeOf(forceOn(disk)), "DIVERGED");
 });
 
 test.run();

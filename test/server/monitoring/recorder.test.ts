@@ -18,7 +18,7 @@ const STATE: RecordedState = {
   commitIndex: 0,
   appliedIndex: 0,
   isDiskFull: false,
-  isDiverged: false,
+  isDisputed: false,
 };
 
 const read = (recorder: Recorder, after = 0): TimedRecord[] => JSON.parse(recorder.read(after).json);

@@ -271,7 +271,7 @@ test("a read that a majority has confirmed does not expire, unlike stale reads b
 test("a node that has stopped leaves no timer, and sets no new one", () => {
   const node = setUp();
   readStale(node, 1);
-  node.context.state.stepReplica({ type: "stop" });
+  node.context.state.stepReplica("stop");
   node.context.timers.setTimer(1, () => {});
   assert.is(node.clock.timers, 0);
 });

@@ -11,6 +11,7 @@ import {
 } from "../../../src/raft/index.ts";
 import { SnapshotFetcher } from "../../../src/server/snapshots/snapshot-fetcher.ts";
 import { SnapshotStore } from "../../../src/storage/index.ts";
+import { turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer } from "../context.ts";
 
@@ -41,12 +42,13 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
   });
   context.peers.add(peer);
   context.peers.update();
-  const fetcher = new SnapshotFetcher(
-    context,
-    () => true,
-    async () => {},
-  );
-  const fetch = (): Promise<boolean> => new Promise((resolve) => fetcher.fetch(source, resolve));
+  const fetcher = new SnapshotFetcher(context);
+  /** Returns whether the snapshot is complete. The disk and n2 answer without timers, so one turn is enough. */
+  const fetch = async (): Promise<boolean> => {
+    fetcher.fetch(source);
+    await turns();
+    return context.store.latest !== null;
+  };
   return { context, disk, fetch, requests };
 }
 
@@ -65,7 +67,7 @@ test("a snapshot that does not fit on the disk leaves space for votes, and is fe
 
 test("a node that stops closes the file of a snapshot, and keeps the received part", async () => {
   const { context, disk, fetch } = await createFetcher((offset) => {
-    if (offset > 0) context.state.stepReplica({ type: "stop" });
+    if (offset > 0) context.state.stepReplica("stop");
   });
   const operations: DiskOperation[] = [];
   disk.delay = (operation) => {

@@ -170,7 +170,7 @@ test("a node that stops does not finish its snapshot", async () => {
   const started = codeOf(one.writer.next());
   one.writer.run();
   await turns();
-  one.node.stepReplica({ type: "stop" });
+  one.node.stepReplica("stop");
   one.isDiskBlocked = false;
   assert.is(await started, "CLOSED");
   assert.equal([one.written, one.events], [[], []]);
@@ -207,27 +207,18 @@ test("no snapshot is written, even on request, while the members are not known",
   assert.equal(one.written, [81]);
 });
 
-test("no snapshot is written of a wrong state, and one in progress fails if the state turns out to be wrong", async () => {
+test("a snapshot in progress fails if the node stops, for example because its state has turned out to be wrong", async () => {
   const one = setUp();
-  one.node.stepReplica({ type: "differs", index: 1 });
-  await one.append(200);
-  assert.equal([one.written, one.events], [[], []]);
-  one.node.stepReplica({ type: "repaired" });
   one.isDiskBlocked = true;
   const started = codeOf(one.writer.next());
   await one.append(1);
   const waiting = codeOf(one.writer.next());
-  one.node.stepReplica({ type: "differs", index: 201 });
-  one.writer.run();
-  assert.is(await waiting, "DIVERGED");
+  one.node.stepReplica("stop");
+  one.writer.stop();
+  assert.is(await waiting, "CLOSED");
   one.isDiskBlocked = false;
-  assert.is(await started, "DIVERGED");
-  await one.writer.idle();
+  assert.is(await started, "CLOSED");
   assert.equal(one.written, []);
-  assert.is(one.events.at(-1)?.type, "snapshot-failed");
-  one.node.stepReplica({ type: "repaired" });
-  await one.append(100);
-  assert.ok(one.written.length > 0);
 });
 
 test.run();

@@ -17,7 +17,7 @@ export const state = (atMs: number, fields: Partial<RecordedState> = {}): TimedR
   commitIndex: 10,
   appliedIndex: 10,
   isDiskFull: false,
-  isDiverged: false,
+  isDisputed: false,
   atMs: START_MS + atMs,
   ...fields,
 });

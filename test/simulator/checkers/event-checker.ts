@@ -53,13 +53,11 @@ export class EventChecker {
   }
 
   #checkDivergence(id: string, event: NodeEvent): void {
-    const { hosts, raftChecker, report } = this.#options;
+    const { raftChecker, report } = this.#options;
     const { replicas, configuration } = raftChecker;
     if (event.type === "diverged") {
-      // After a restart, a node reports its earlier divergence again. That report names no other nodes.
-      const isRepeated = event.others.length === 0;
       const memberCount = configuration?.members.length ?? 0;
-      if (!isRepeated && !replicas.isDiverged(id) && !replicas.canMajorityBeWrong(memberCount)) {
+      if (!replicas.isDiverged(id) && !replicas.canMajorityBeWrong(memberCount)) {
         const others = event.others.join(" and ");
         report(
           "divergence-detection",
@@ -69,13 +67,6 @@ export class EventChecker {
     }
     if (event.type === "states-differ" && !replicas.wasAnyDiverged) {
       report("divergence-detection", `${id} reports that states differ at entry ${event.index}, but all are equal`);
-    }
-    if (event.type === "state-replaced") {
-      const disk = hosts.get(id)?.disk;
-      const isMarked = disk?.paths().some((path) => path.includes("/diverged-") && disk.durableBytesOf(path));
-      if (isMarked !== true) {
-        report("divergence-detection", `${id} repairs its state, but would continue with the wrong one after a crash`);
-      }
     }
     if (event.type === "comparison-failed") {
       report("divergence-detection", `${id} cannot compare states: ${event.reason}`);

@@ -66,12 +66,6 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       throw error;
     }
   };
-  const switchMachine = (entry: object, { index }: ApplyContext, run: () => boolean | undefined): boolean => {
-    beforeCommand(index);
-    const hasEffect = run() === true;
-    observer.applied(index, new ByteWriter().text(JSON.stringify(entry)).finish(), Uint8Array.of(Number(hasEffect)));
-    return hasEffect;
-  };
   return overrideMachine(machine, {
     trim: (room, getContext) => {
       const context = getContext("");
@@ -100,8 +94,13 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       machine.fire?.(id, data, context, kind);
       observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
     },
-    activate: (entry, context) => switchMachine(entry, context, () => machine.activate?.(entry, context)),
-    pin: (entry, context) => switchMachine(entry, context, () => machine.pin?.(entry, context)),
+    activate: (activation, context) => {
+      beforeCommand(context.index);
+      const hasEffect = machine.activate?.(activation, context) === true;
+      const command = new ByteWriter().text(JSON.stringify(activation)).finish();
+      observer.applied(context.index, command, Uint8Array.of(Number(hasEffect)));
+      return hasEffect;
+    },
     snapshot: () => {
       observer.checkState(digestOf(machine));
       return split(machine.snapshot());
@@ -126,8 +125,6 @@ const MAX_PART_BYTES = 512;
 /** The first byte of each part of a snapshot. It tells whether the part ends one of the machine's pieces. */
 const LAST_PART = 1;
 const OTHER_PART = 0;
-/** The first byte of a part that belongs to `HistoryChecker`, and not to the machine. */
-export const HISTORY_PART = 2;
 
 const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
   new ByteWriter(1 + bytes.byteLength).u8(kind).raw(bytes).finish();
@@ -149,7 +146,7 @@ const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
 export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const pending: Uint8Array[] = [];
   for await (const part of parts) {
-    if (part[0] !== HISTORY_PART) pending.push(part.slice());
+    pending.push(part.slice());
     if (part[0] === LAST_PART) yield concatParts(pending.splice(0));
   }
 }

@@ -72,11 +72,6 @@ export interface RaftCheckerOptions {
 export class RaftChecker {
   readonly replicas: ReplicaChecker;
   readonly disks = new ServerDisks();
-  /**
-   * True if nodes run different code for one version of a machine. Their snapshots are then allowed to differ in the
-   * hashes of outcomes.
-   */
-  hasEditedCode = false;
   readonly #options: RaftCheckerOptions;
   readonly #memberships: MembershipChecker;
   readonly #servers = new Map<string, Server>();
@@ -162,7 +157,7 @@ export class RaftChecker {
       report("snapshot-exact", `${id} has a snapshot of entry ${index} ${terms}`);
     }
     this.#memberships.checkSnapshot(id, snapshot);
-    if (this.replicas.wasAnyDiverged || this.hasEditedCode) return;
+    if (this.replicas.wasAnyDiverged) return;
     const expected = this.#snapshots.get(index);
     if (expected === undefined) this.#snapshots.set(index, { id, digest });
     else if (expected.digest !== digest) {

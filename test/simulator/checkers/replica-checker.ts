@@ -33,7 +33,7 @@ export class ReplicaChecker {
   readonly #states = new Map<number, { readonly id: string; readonly digest: number }>();
   /** The replicas whose state has diverged. Their states are not compared with those of other replicas. */
   readonly #diverged = new Set<string>();
-  /** All replicas that have diverged after the most recent call of `diverged`, even if they were repaired. */
+  /** All replicas that have diverged after the most recent call of `diverged`, even if they are correct again. */
   readonly #everDiverged = new Set<string>();
 
   constructor(report: ReportViolation) {
@@ -75,19 +75,15 @@ export class ReplicaChecker {
     this.#progress.delete(id);
   }
 
-  /**
-   * @param isRepair true if the snapshot replaces a diverged state. The snapshot is then allowed to be older than that
-   * state.
-   */
-  restored(id: string, index: number, digest: number, isRepair: boolean): void {
+  restored(id: string, index: number, digest: number): void {
     const before = this.#progress.get(id);
-    if (before !== undefined && index < before.index && !isRepair) {
+    if (before !== undefined && index < before.index) {
       this.#report("applied-in-order", `${id} was at entry ${before.index} and restores a snapshot of entry ${index}`);
     }
     this.started(id, index);
     const last = this.#lastEntryWithCommands(index);
     if (!this.wasAnyDiverged) this.#compare(id, last, digest);
-    // The snapshot might itself be wrong: the replica's own from before a repair, or one from a diverged replica.
+    // The snapshot might itself be wrong: a diverged replica can write and send one until it is detected.
     else if (this.#states.get(last)?.digest === digest) this.#diverged.delete(id);
     else {
       this.#diverged.add(id);

@@ -96,8 +96,6 @@ export class Timeline {
     if (times === null) return;
     const decoded = decodePayload(payload);
     this.onPayload(decoded);
-    // Replicas ignore the times in these entries.
-    if (decoded.type === "record-outcomes" || decoded.type === "adopt-state") return;
     const atMs = process.virtualTimeOf(times.clockMs);
     if (atMs > Math.max(this.#nowMs(), process.pausedUntilMs)) {
       this.#report("elapsed-time-rate", `entry ${index} does not have the monotonic time of ${process.name}`);

@@ -1,6 +1,6 @@
 /** Determines whether the cluster has to work now: whether a majority is running, and its nodes reach each other. */
 
-import { countsAsVoter, findMember, getConfiguration, type Member, type Raft } from "../../../src/raft/index.ts";
+import { findMember, getConfiguration, type Member } from "../../../src/raft/index.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ExpectedEndState } from "./expected-end-state.ts";
@@ -33,31 +33,7 @@ export class Availability {
    * and also while the state of a replica has diverged.
    */
   findMajority(): readonly string[] | null {
-    return this.#raftChecker.replicas.isAnyDiverged || this.findStateToAdopt() !== null ? null : this.#findConnected();
-  }
-
-  /** The running nodes that know that they have diverged. */
-  get diverged(): readonly string[] {
-    return [...this.#hosts.values()].flatMap(({ id, node }) => (node?.status().state === "diverged" ? id : []));
-  }
-
-  /**
-   * Returns the voter whose state an operator has to adopt, or null. That is needed if a majority is connected, but
-   * only diverged voters have the most up-to-date log of that majority.
-   */
-  findStateToAdopt(): string | null {
-    const { diverged } = this;
-    const connected = diverged.length === 0 ? [] : (this.#findConnected() ?? []);
-    const rank = ({ config }: Raft): number => Number(diverged.includes(config.id));
-    const [best] = connected
-      .flatMap((id) => this.#hosts.get(id)?.raft ?? [])
-      .filter(countsAsVoter)
-      .sort((a, b) => b.log.lastTerm - a.log.lastTerm || b.log.lastIndex - a.log.lastIndex || rank(a) - rank(b));
-    return best !== undefined && rank(best) === 1 ? best.config.id : null;
-  }
-
-  #findConnected(): readonly string[] | null {
-    if (!this.#endState.canContinueWithout(null)) return null;
+    if (this.#raftChecker.replicas.isAnyDiverged || !this.#endState.canContinueWithout(null)) return null;
     const { network, timing, clockRates } = this.#context;
     // With such slow round trips, each new leader steps down before its first heartbeat is answered (paper, 5.6).
     if (network.maxRoundTripMs * clockRates.max >= timing.electionTimeoutMinMs) return null;

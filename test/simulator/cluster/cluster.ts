@@ -10,10 +10,9 @@ import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
-import { HistoryChecker } from "../checkers/history-checker.ts";
-import { OutcomeChecker } from "../checkers/outcome-checker.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import { ReadinessChecker } from "../checkers/readiness-checker.ts";
+import type { Count } from "../coverage.ts";
 import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Process } from "../engine/process.ts";
@@ -23,7 +22,14 @@ import { BootstrapScenario } from "./bootstrap-scenario.ts";
 import { SimulatedDirectory } from "./directory.ts";
 import { ExpectedEndState } from "./expected-end-state.ts";
 import { ExternalClients, type SimulatedClient } from "./external-clients.ts";
-import { checkReceivedSnapshot, createHost, type Host, readIdentity, wouldReadCorruptByte } from "./host.ts";
+import {
+  checkReceivedSnapshot,
+  createHost,
+  type Host,
+  isMarkedAsDiverged,
+  readIdentity,
+  wouldReadCorruptByte,
+} from "./host.ts";
 import { type CriticalMoment, NodeStarter, type NodeStarterOptions } from "./node-start.ts";
 import { Operator } from "./operator.ts";
 import { RollingUpgrade, type RollingUpgradeOptions } from "./rolling-upgrade.ts";
@@ -38,6 +44,7 @@ export interface SimulatedClusterOptions
     Pick<NodeStarterOptions, "raftChecker" | "getQuota" | "onClientStart" | "onNodeStart"> {
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
+  readonly count: Count;
   onEvent(process: string, event: ClusterEvent): void;
   /** Called when the process of a node has exited. */
   onNodeDown(id: string, hasFailedToStart?: boolean): void;
@@ -67,8 +74,6 @@ export class SimulatedCluster {
   readonly upgrade: RollingUpgrade;
   readonly disks = new DiskFaults((id) => this.#getHost(id));
   readonly eventChecker: EventChecker;
-  readonly outcomeChecker: OutcomeChecker;
-  readonly historyChecker: HistoryChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly wrongDisks: WrongDisks;
   readonly #context: ClusterContext;
@@ -101,14 +106,9 @@ export class SimulatedCluster {
       getLeader: () => this.leader,
     });
     this.readinessChecker = new ReadinessChecker(this.#hosts, raftChecker, report);
-    this.outcomeChecker = new OutcomeChecker(raftChecker, report);
-    this.historyChecker = new HistoryChecker(raftChecker, report);
     this.#starter = new NodeStarter(context, {
       ...options,
       eventChecker: this.eventChecker,
-      outcomeChecker: this.outcomeChecker,
-      historyChecker: this.historyChecker,
-      onDiverged: () => this.operator.watchDivergence(),
       readinessChecker: this.readinessChecker,
       getJoinUrls: (id) => this.endState.nodes.filter((other) => other !== id).map((other) => this.getUrl(other)),
       onLeader: (id) => this.#bootstrap?.checkLeader(id),
@@ -249,7 +249,9 @@ export class SimulatedCluster {
 
   #startFailed(host: Host, error: unknown): void {
     const { id, dataState } = host;
-    if (dataState === "corrupt" && hasCode(error, "DATA_CORRUPT")) {
+    const isDiverged = dataState === "diverged" && hasCode(error, "DIVERGED");
+    if (isDiverged) this.#options.count("replacements");
+    if (isDiverged || (dataState === "corrupt" && hasCode(error, "DATA_CORRUPT"))) {
       // As an operator would do: the node starts again with an empty disk.
       this.crash(id, {});
       this.loseDisk(id);
@@ -269,10 +271,14 @@ export class SimulatedCluster {
     checkReceivedSnapshot(host);
     const hasDetectedCorruption = host.dataState === "latent-corruption" && hasCode(error, "DATA_CORRUPT");
     const isRemoved = hasCode(error, "REMOVED");
-    const isExpected = this.outcomeChecker.handleStop(id, error) || isDiskError(host, error);
+    const isDiverged = host.dataState === "diverged" && hasCode(error, "DIVERGED");
+    const isExpected = isDiverged || isDiskError(host, error);
     if (isOutdated(host, error)) this.upgrade.handleOutdated(id);
     else if (!isExpected && !hasDetectedCorruption && !isRemoved && !this.#isMisplaced(id, error)) {
       this.#context.report("no-unexpected-error", `${id} stopped: ${String(error)}`);
+    }
+    if (isDiverged && !host.hasDiskError && !isMarkedAsDiverged(host.disk)) {
+      this.#context.report("divergence-detection", `${id} has stopped with DIVERGED before it has marked its disk`);
     }
     this.kill(id);
     if (isRemoved) host.dataState = "removed";
@@ -357,6 +363,7 @@ export class SimulatedCluster {
   /** @param disk the disk as the next process finds it */
   #replaceDisk(host: Host, disk: MemoryDisk): void {
     host.disk = disk;
+    host.hasDiskError = false;
     checkReceivedSnapshot(host);
     if (host.dataState !== "latent-corruption") return;
     host.dataState = wouldReadCorruptByte(host) ? "corrupt" : "intact";
@@ -420,22 +427,24 @@ export class SimulatedCluster {
 
   /**
    * Makes the state machine of a node apply a command twice. Returns false, and does nothing, unless all states are
-   * correct.
+   * correct, and the cluster can continue after the node has lost its data.
    */
   applyTwice(id: string): boolean {
     const { replicas } = this.#options.raftChecker;
     if (replicas.isAnyDiverged || [...this.#hosts.values()].some(({ appliesTwice }) => appliesTwice)) return false;
     // A node that is still comparing its state would report the result for the state before this fault.
-    if (this.#getHost(id).node?.status().state !== "sound") return false;
+    if (this.#getHost(id).node?.status().state !== "sound" || !this.canLoseData(id)) return false;
     this.#getHost(id).appliesTwice = true;
     return true;
   }
 
   /** Called after each event of a process. */
-  checkReadiness(id: string): void {
+  checkNode(id: string): void {
     this.readinessChecker.check(id);
-    const node = this.historyChecker.isActive ? this.#hosts.get(id)?.node : null;
-    if (node != null && this.readinessChecker.isReady(id)) this.historyChecker.check(id, node.status().appliedIndex);
+    const host = this.#hosts.get(id);
+    if (host?.dataState === "diverged" && host.raft !== null && host.node?.status().failure === null) {
+      this.#context.report("divergence-detection", `${id} keeps running although it knows that it has diverged`);
+    }
   }
 
   /** Asks the leader, if there is one, to compare the states of all nodes. */
@@ -450,7 +459,7 @@ export class SimulatedCluster {
     return configuration !== null && !isQuorum(configuration, ({ id }) => !replicas.isDiverged(id));
   }
 
-  /** True if every node reports the state `sound`: none has diverged, and none waits for a comparison. */
+  /** True if every node reports the state `sound`: none has stopped with `DIVERGED`, and none has found a difference. */
   get areStatesConfirmed(): boolean {
     return this.endState.nodes.every((id) => this.#getHost(id).node?.status().state === "sound");
   }

@@ -90,7 +90,7 @@ export class ExpectedEndState {
    */
   canContinueWithout(id: string | null): boolean {
     const remaining = [...this.#hosts.values()].filter(
-      (host) => host.id !== id && !["corrupt", "lost"].includes(this.#updateDataState(host)),
+      (host) => host.id !== id && !["corrupt", "diverged", "lost"].includes(this.#updateDataState(host)),
     );
     const reliable = remaining.filter(({ dataState }) => dataState !== "latent-corruption");
     const { disks, configuration } = this.#raftChecker;

@@ -15,10 +15,12 @@ import type { SimulatedClient } from "./external-clients.ts";
  * - `latent-corruption`: a bit has flipped while the node was running. The node is allowed to continue until it reads
  *   the file.
  * - `corrupt`: the node must not start.
+ * - `diverged`: the node has reported that its state differs from that of a majority. It has to stop, and to mark its
+ *   disk, so that it does not start again.
  * - `lost`: the disk was replaced by an empty one, and the node has to be admitted again.
  * - `removed`: the node was removed from the cluster, and knows it.
  */
-type DataState = "intact" | "latent-corruption" | "corrupt" | "lost" | "removed";
+type DataState = "intact" | "latent-corruption" | "corrupt" | "diverged" | "lost" | "removed";
 
 export interface Host {
   /** The name of its node. */
@@ -54,10 +56,12 @@ export interface Host {
   readonly slowdowns: Set<{ readonly minSyncMs: number; readonly maxSyncMs: number }>;
   /** The active faults that fill the disk. */
   readonly fillers: Set<object>;
+  /** True if a fault has made an operation on the disk fail, or will do so, since the process has started. */
+  hasDiskError: boolean;
   /** The longest time that the state machine needs for a command. */
   maxApplyMs: number;
-  /** The snapshots that the node has reported as received, and its state machine has not restored yet. */
-  readonly pendingRestores: { readonly index: number; readonly isRepair: boolean }[];
+  /** The indexes of the snapshots that the node has reported as received, and has not restored yet. */
+  readonly pendingRestores: number[];
   /** The digests of the states that the node restored while it started, before `raft` was set. */
   readonly initialStates: number[];
   /** True while the fault `double-apply` is due. Commands are applied twice until this has changed the state. */
@@ -88,6 +92,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   hasLostRegisteredDisk: false,
   slowdowns: new Set(),
   fillers: new Set(),
+  hasDiskError: false,
   maxApplyMs: 0,
   pendingRestores: [],
   initialStates: [],
@@ -122,6 +127,10 @@ export function readIdentity(disk: MemoryDisk, id: string): StoredIdentity | nul
     return null;
   }
 }
+
+/** Returns true if the disk records durably that the state of its node has diverged. */
+export const isMarkedAsDiverged = (disk: MemoryDisk): boolean =>
+  disk.paths().some((path) => path.includes("/diverged-") && disk.durableBytesOf(path) !== null);
 
 /** Returns all log segments except the last. In the last segment, a corrupt frame can look like a torn write. */
 export const getClosedSegments = (disk: MemoryDisk): string[] =>

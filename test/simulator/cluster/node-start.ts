@@ -7,14 +7,12 @@ import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
-import type { HistoryChecker } from "../checkers/history-checker.ts";
 import { observeReplica } from "../checkers/observed-machine.ts";
-import { EDITED_MACHINE, type OutcomeChecker } from "../checkers/outcome-checker.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
 import type { SimulatedClient } from "./external-clients.ts";
-import { getSyncMs, type Host } from "./host.ts";
+import { getSyncMs, type Host, isMarkedAsDiverged } from "./host.ts";
 import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
@@ -29,15 +27,12 @@ export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-w
 export interface NodeStarterOptions {
   readonly raftChecker: RaftChecker;
   readonly eventChecker: EventChecker;
-  readonly outcomeChecker: OutcomeChecker;
-  readonly historyChecker: HistoryChecker;
   readonly readinessChecker: ReadinessChecker;
   getQuota(id: string): number | undefined;
   /** Returns the URLs through which a new node joins. */
   getJoinUrls(id: string): readonly string[];
   onEvent(id: string, event: NodeEvent): void;
   onLeader(id: string): void;
-  onDiverged(): void;
   onMoment(moment: CriticalMoment, id: string): void;
   /** Called with the client that `join` has returned. */
   onClientStart(client: SimulatedClient): void;
@@ -107,12 +102,7 @@ export class NodeStarter {
       if (recorder !== undefined) onNodeStart?.(recorder, raft);
     };
     const hooks = { limits, recorder, onStart, quotaBytes: this.#options.getQuota(host.id) };
-    const { outcomeChecker, historyChecker } = this.#options;
-    const acceptReplay = outcomeChecker.getAcceptedIndex(host.id);
-    if (acceptReplay !== undefined && this.#options.raftChecker.configuration?.members.length === 1)
-      historyChecker.chosen.add(host.id);
-    const observed = this.#observeMachine(host, process, outcomeChecker.observe(host.id, machine));
-    joinWithHooks({ ...options, acceptReplay }, { ...hooks, machine: historyChecker.observe(host.id, observed) }).then(
+    joinWithHooks(options, { ...hooks, machine: this.#observeMachine(host, process, machine) }).then(
       async (node) => {
         if (!process.isAlive) return;
         host.node = node;
@@ -190,9 +180,14 @@ export class NodeStarter {
     if (host.dataState === "corrupt") {
       this.#context.report("corruption-detected", `${id} has started although ${corruptByte?.path} is corrupt`);
     }
+    if (isMarkedAsDiverged(host.disk)) {
+      this.#context.report("divergence-detection", `${id} has started although its disk is marked as diverged`);
+    }
+    // The previous process has ended before its mark was durable. The next comparison has to find the difference again.
+    if (host.dataState === "diverged") host.dataState = "intact";
     raftChecker.serverStarted(id, raft, durableLog);
     for (const digest of initialStates.splice(0)) {
-      raftChecker.replicas.restored(id, raft.snapshot.index, digest, false);
+      raftChecker.replicas.restored(id, raft.snapshot.index, digest);
     }
   }
 
@@ -208,7 +203,7 @@ export class NodeStarter {
     const next = pendingRestores.shift();
     if (next === undefined)
       this.#context.report("applied-in-order", `${id} restores a snapshot that it did not report`);
-    else this.#options.raftChecker.replicas.restored(id, next.index, digest, next.isRepair);
+    else this.#options.raftChecker.replicas.restored(id, next, digest);
   }
 
   #handleEvent(host: Host, event: NodeEvent): void {
@@ -216,21 +211,16 @@ export class NodeStarter {
     const { report } = this.#context;
     const { onEvent, raftChecker } = this.#options;
     onEvent(id, event);
-    if (event.type === "snapshot-installed" || event.type === "state-replaced") {
-      host.pendingRestores.push({ index: event.index, isRepair: event.type === "state-replaced" });
-    }
+    if (event.type === "snapshot-installed") host.pendingRestores.push(event.index);
     this.#options.eventChecker.check(id, event);
-    this.#options.outcomeChecker.check(id, event);
-    if (["diverged", "outcomes-differ", "state-adopted"].includes(event.type)) this.#options.onDiverged();
+    if (event.type === "diverged") host.dataState = "diverged";
     if (event.type === "leader-elected") {
       raftChecker.checkEvent(id, event);
       this.#options.onLeader(id);
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
-    // If the error has stopped the node, `onFailed` decides whether the error was expected. A node with changed code
-    // can fail in its replay, before `join` has returned.
-    const mayStopEarly = event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`);
-    if (event.type === "handler-failed" && !(host.node === null ? mayStopEarly : host.node.status().failure)) {
+    // If the error has stopped the node, `onFailed` decides whether the error was expected.
+    if (event.type === "handler-failed" && !host.node?.status().failure) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
     }
     if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);

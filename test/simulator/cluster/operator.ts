@@ -9,19 +9,13 @@ import {
   type NodeMessage,
   nodeProtocol,
 } from "../../../src/transport/protocol/node.ts";
-import type { HistoryChecker } from "../checkers/history-checker.ts";
-import type { OutcomeChecker } from "../checkers/outcome-checker.ts";
 import type { Prng } from "../engine/prng.ts";
-import type { Availability } from "./availability.ts";
 import type { ExpectedEndState } from "./expected-end-state.ts";
 import { createActorSystem, startClientProcess } from "./external-clients.ts";
 import { CLUSTER, type ClusterContext } from "./settings.ts";
 
 /** The part of a simulated cluster that the operator uses. */
 export interface ManagedCluster {
-  readonly availability: Availability;
-  readonly historyChecker: HistoryChecker;
-  readonly outcomeChecker: OutcomeChecker;
   readonly ids: readonly string[];
   readonly leader: string | null;
   readonly rafts: ReadonlyMap<string, Raft>;
@@ -46,11 +40,6 @@ const MAX_PRIORITY = 2;
  */
 const LEADER_SHARE = 0.3;
 
-/** The time between two checks for a diverged node, in election timeouts. */
-const WATCH_TIMEOUTS = 2;
-/** The probability that the operator adopts the leader's state, although the leader would repair the nodes anyway. */
-const NEEDLESS_CHANCE = 0.2;
-
 const CHANGES = [
   "join",
   "add",
@@ -67,7 +56,6 @@ export class Operator {
   readonly #context: ClusterContext;
   readonly #cluster: ManagedCluster;
   #pendingChanges = 0;
-  #isWatching = false;
 
   constructor(context: ClusterContext, cluster: ManagedCluster) {
     this.#context = context;
@@ -79,33 +67,12 @@ export class Operator {
   }
 
   /** Asks a node for an administrative action. Ignores the answer. */
-  request(id: string, message: Extract<NodeMessage, { type: "transfer" | "compare" | "adopt-state" }>): void {
+  request(id: string, message: Extract<NodeMessage, { type: "transfer" | "compare" }>): void {
     const { report } = this.#context;
     const process = startClientProcess(this.#context, "operator");
     const node = createActorSystem(process, report).ref(`${this.#cluster.getUrl(id)}/${NODE_ACTOR}`, nodeProtocol);
     const exit = (): void => process.kill(true);
     node.ask(message, { timeoutMs: REQUEST_TIMEOUT_MS }).then(exit, exit);
-  }
-
-  /**
-   * Polls the cluster while a node has diverged. Adopts the state of a diverged node if no other node can lead. In runs
-   * with changed code, it sometimes adopts the leader's state (see `NEEDLESS_CHANCE`).
-   */
-  watchDivergence(): void {
-    if (this.#isWatching) return;
-    const { scheduler, timing, prng } = this.#context;
-    const { availability, historyChecker, outcomeChecker } = this.#cluster;
-    this.#isWatching = true;
-    scheduler.schedule(WATCH_TIMEOUTS * timing.electionTimeoutMaxMs, "workload", null, () => {
-      this.#isWatching = false;
-      if (availability.diverged.length > 0) this.watchDivergence();
-      const { leader } = this.#cluster;
-      const id = leader ?? availability.findStateToAdopt();
-      if (id === null || (leader !== null && !(historyChecker.isActive && prng.chance(NEEDLESS_CHANCE)))) return;
-      historyChecker.chosen.add(id);
-      outcomeChecker.handleChoice(id);
-      this.request(id, { type: "adopt-state" });
-    });
   }
 
   /** Starts a random change, and returns its description, or null if it is not possible now. */

@@ -1,7 +1,6 @@
 /**
  * A rolling upgrade: the founding members start with an old version of the program, and are restarted one by one. A
- * rollback takes a node back to the old version for some time. The workload can prepare the rollback by pinning the
- * state machine to the old version.
+ * rollback takes a node back to the old version for some time.
  */
 
 import type { StateMachine } from "../../../src/machine/index.ts";
@@ -39,8 +38,6 @@ export class RollingUpgrade {
   readonly #upgradesMs = new Map<string, number>();
   readonly #hasRollback: boolean;
   #isComplete = false;
-  /** For each member, returns whether the most recent pin still promises that the old version can start there. */
-  readonly #prepared = new Map<string, () => boolean>();
 
   constructor(
     context: ClusterContext,
@@ -65,24 +62,14 @@ export class RollingUpgrade {
   }
 
   /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
-  rollBack(id: string, forMs: number, stop: keyof UpgradedCluster = "shutDown"): boolean {
+  rollBack(id: string, forMs: number): boolean {
     const host = this.#hosts.get(id);
     if (host === undefined || host.runsOldVersion || host.node === null) return false;
-    return this.#useOldVersion(host, forMs) && this.#cluster[stop](id);
-  }
-
-  /** See `WorkloadContext.rollBack`. The members are killed, so that none can complete a snapshot. */
-  rollBackMembers(members: readonly { readonly id: string }[], forMs: number, isPrepared: () => boolean): void {
-    const { scheduler } = this.#context;
-    for (const { id } of members) {
-      this.#prepared.set(id, isPrepared);
-      scheduler.schedule(0, "workload", null, () => void (this.#isComplete || this.rollBack(id, forMs, "kill")));
-    }
+    return this.#useOldVersion(host, forMs) && this.#cluster.shutDown(id);
   }
 
   /** Called when a node has stopped with `MACHINE_MISSING`. The node uses the new version from its next start on. */
   handleOutdated(id: string): void {
-    if (this.#prepared.get(id)?.()) this.#context.report("rollback-prepared", `the older program stops on ${id}`);
     this.#upgradesMs.delete(id);
   }
 

@@ -41,7 +41,9 @@ export class DiskFaults {
   }
 
   failNext(id: string, operation: DiskOperation): void {
-    this.#getHost(id).disk.failNext(operation, "EIO");
+    const host = this.#getHost(id);
+    host.hasDiskError = true;
+    host.disk.failNext(operation, "EIO");
   }
 
   /** Ends all faults of a disk. A flipped bit stays. */

@@ -1,4 +1,4 @@
-/** Mutants of the comparison of replicas, and of the repair of diverged ones. */
+/** Mutants of the comparison of replicas, and of the stop of a diverged node. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -10,7 +10,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     caughtBy: ["divergence-detection"],
     edits: [
       {
-        file: "server/divergence/state-check.ts",
+        file: "server/state-check.ts",
         find: "const pieces = replica.snapshot().pieces[Symbol.iterator]();",
         replace: "const pieces = (function* () { yield* replica.snapshot().pieces; })();",
       },
@@ -23,36 +23,40 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
     caughtBy: ["divergence-detection"],
     edits: [
       {
-        file: "server/divergence/state-check.ts",
+        file: "server/state-check.ts",
         find: "groups.find(([, nodes]) => hasQuorum(configuration, (id) => nodes.includes(id)))",
         replace: "groups.find(([, nodes]) => groups.length > 1 || nodes.length > 1)",
       },
     ],
   },
   {
+    name: "diverged-node-continues",
+    rule: "A node stops as soon as it knows that its state has diverged.",
+    profile: "diverging",
+    caughtBy: ["divergence-detection"],
+    edits: [{ file: "server/state-check.ts", find: "this.#context.system.stopAsDiverged(index);", replace: "" }],
+  },
+  {
     name: "divergence-not-persisted",
-    rule: "A node persists that its state has diverged before it replaces the state, so that a restart does not use it.",
+    rule: "A diverged node marks its disk durably before it reports that it has stopped.",
     profile: "diverging",
     caughtBy: ["divergence-detection"],
     edits: [
       {
-        file: "server/divergence/state-repair.ts",
-        find: "await store.markDiverged(state.divergedAt);",
-        replace: "return;",
+        file: "storage/snapshot-store.ts",
+        find: `"create")).close();
+      await this.#disk.syncFolder(this.#folder);`,
+        replace: '"create")).close();',
       },
     ],
   },
   {
-    name: "diverged-state-kept",
-    rule: "A diverged replica takes over the state of the leader.",
+    name: "diverged-node-restarts",
+    rule: "A diverged node starts again only with an empty disk.",
     profile: "diverging",
     caughtBy: ["divergence-detection"],
     edits: [
-      {
-        file: "server/snapshots/snapshots.ts",
-        find: "this.#restore(index, () => replica.replace(index, store.read(index)))",
-        replace: "this.#restore(index, () => Promise.resolve())",
-      },
+      { file: "storage/snapshot-store.ts", find: "throw divergedError(this.#folder, divergedAt);", replace: "{}" },
     ],
   },
 ];

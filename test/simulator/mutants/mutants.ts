@@ -15,7 +15,6 @@ import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
-import { OUTCOME_MUTANTS } from "./outcome-mutants.ts";
 import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";
 import { RECIPE_MUTANTS } from "./recipe-mutants.ts";
@@ -38,7 +37,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...STORAGE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...COMPARISON_MUTANTS,
-  ...OUTCOME_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,
   ...IDENTITY_MUTANTS,

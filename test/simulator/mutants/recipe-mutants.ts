@@ -222,30 +222,16 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "pin-ignored",
-    rule: "A pinned state machine is not upgraded, and a removed one is not added again.",
-    profile: "calm",
-    features: ["machines"],
-    caughtBy: ["rollback-by-command"],
-    edits: [
-      {
-        file: "machine/machines.ts",
-        find: "return this.#pins.get(name)?.isPinned === true;",
-        replace: 'return name === "";',
-      },
-    ],
-  },
-  {
     name: "absent-member-takes-machine-back",
-    rule: "Only an operator's command takes a state machine back.",
+    rule: "A member with an old program takes no state machine back.",
     profile: "faulty",
     features: ["machines"],
-    caughtBy: ["rollback-by-command"],
+    caughtBy: ["activation-forward"],
     edits: [
       {
         file: "machine/machines.ts",
-        find: "version <= this.#versionOf(name)",
-        replace: "version === this.#versionOf(name)",
+        find: "version <= (present?.version ?? 0)",
+        replace: "version === (present?.version ?? 0)",
       },
       {
         file: "server/machine-activation.ts",
@@ -256,37 +242,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
         file: "server/machine-activation.ts",
         find: "canRun(id, one))) ?? 0",
         replace: "canRun(id, one))) ?? Math.min(active ?? 0, 1)",
-      },
-    ],
-  },
-  {
-    name: "pin-answered-before-snapshots",
-    rule: "A pin is answered when the connected members have a snapshot after it.",
-    profile: "faulty",
-    features: ["machines"],
-    caughtBy: ["rollback-prepared"],
-    edits: [
-      { file: "server/machine-activation.ts", find: "answer.status.snapshotIndex >= index", replace: "index > 0" },
-    ],
-  },
-  {
-    name: "pins-not-restored",
-    rule: "A snapshot has the pins of the state machines.",
-    profile: "faulty",
-    features: ["machines"],
-    edits: [{ file: "machine/machines.ts", find: "this.#pins = reader.pins;", replace: "" }],
-  },
-  {
-    name: "timers-outlast-machine",
-    rule: "The removal of a state machine clears its timers.",
-    profile: "calm",
-    features: ["machines"],
-    caughtBy: ["timer-safety"],
-    edits: [
-      {
-        file: "machine/replica.ts",
-        find: "[this.#deadlines, this.#leases]",
-        replace: "[this.#leases]",
       },
     ],
   },

@@ -1,4 +1,4 @@
-/** State machines apply commands wrongly: the nodes have to detect and repair it by themselves. */
+/** State machines apply commands wrongly: the nodes have to detect that, and the wrong node has to stop. */
 
 // @full-tier @node-only
 
@@ -9,19 +9,19 @@ import { simulate } from "../simulate.ts";
 
 const test = suite("simulation: diverging replicas");
 
-test.slow("nodes detect and repair diverged replicas while other faults occur", async () => {
-  const sums = { faults: 0, divergences: 0, repairs: 0, comparisons: 0 };
+test.slow("diverged nodes stop, and are replaced, while other faults occur", async () => {
+  const sums = { faults: 0, divergences: 0, replacements: 0, comparisons: 0 };
   const faultKinds = ["double-apply", "kill", "crash", "partition"] as const;
   for (const seed of [1, 2, 3]) {
     const { violation, coverage, faultCounts } = await simulate({ seed, profile: "diverging", faultKinds });
     assert.is(violation, null, JSON.stringify(violation));
     sums.faults += faultCounts["double-apply"] ?? 0;
     sums.divergences += coverage.divergences;
-    sums.repairs += coverage.repairs;
+    sums.replacements += coverage.replacements;
     sums.comparisons += coverage.comparisons;
   }
-  const { faults, divergences, repairs, comparisons } = sums;
-  assert.ok(faults > 2 && divergences > 2 && repairs > 2 && comparisons > 50, JSON.stringify(sums));
+  const { faults, divergences, replacements, comparisons } = sums;
+  assert.ok(faults > 2 && divergences > 2 && replacements > 2 && comparisons > 50, JSON.stringify(sums));
 });
 
 test("the replica checker knows which replicas have diverged, and ignores their results", () => {
@@ -36,14 +36,14 @@ test("the replica checker knows which replicas have diverged, and ignores their 
   replicas.checkState("n1", 7);
   replicas.checkState("n3", 8);
   assert.equal([violations, replicas.isDiverged("n3"), replicas.isAnyDiverged], [[], true, true]);
-  replicas.restored("n3", 1, 8, true);
-  assert.ok(replicas.isDiverged("n3"), "a snapshot of its own wrong state repairs nothing");
-  replicas.restored("n3", 1, 7, true);
+  replicas.restored("n3", 1, 8);
+  assert.ok(replicas.isDiverged("n3"), "a snapshot of its own wrong state is still wrong");
+  replicas.restored("n3", 1, 7);
   assert.not(replicas.isAnyDiverged);
-  replicas.restored("n3", 0, 7, false);
-  assert.equal(violations, ["applied-in-order"], "only a repair may restore an older snapshot");
+  replicas.restored("n3", 0, 7);
+  assert.equal(violations, ["applied-in-order"], "a replica never restores an older snapshot");
   replicas.diverged("n2");
-  replicas.restored("n3", 1, 9, true);
+  replicas.restored("n3", 1, 9);
   assert.ok(replicas.canMajorityBeWrong(3), "two of three replicas have diverged");
 });
 

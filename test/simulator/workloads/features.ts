@@ -13,7 +13,6 @@ import { createBackupWorkload } from "./features/backup-workload.ts";
 import { createBankWorkload } from "./features/bank-workload.ts";
 import { createBarrierWorkload } from "./features/barrier-workload.ts";
 import { createCacheWorkload } from "./features/cache-workload.ts";
-import { createChangedCodeWorkload } from "./features/changed-code-workload.ts";
 import { createClientWorkload } from "./features/client-workload.ts";
 import { createCounterWorkload } from "./features/counter-workload.ts";
 import { createCronWorkload } from "./features/cron-workload.ts";
@@ -52,7 +51,7 @@ const UPGRADED = "machines";
  * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
  * messages or the quota.
  */
-export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "changed-code", "quota"];
+export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "quota"];
 
 /** The workloads of all features but the key-value store, by name. */
 const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
@@ -63,7 +62,6 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   backups: createBackupWorkload,
   barriers: createBarrierWorkload,
   caches: createCacheWorkload,
-  "changed-code": createChangedCodeWorkload,
   clients: createClientWorkload,
   counters: createCounterWorkload,
   cron: createCronWorkload,
@@ -124,7 +122,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   const keyValue = keyValueWorkload(context);
   const featureContext = { ...context, log: new LogObserver(context) };
   const workloads = features.flatMap((name) => WORKLOADS[name]?.(featureContext) ?? []);
-  const getMachines = () => workloads.flatMap((workload) => workload.createMachines?.() ?? workload.machines ?? []);
+  const machines = workloads.flatMap((workload) => workload.machines ?? []);
   const started = new WeakSet<Worker["client"]>();
   const work = async (worker: Worker): Promise<void> => {
     const isNew = !started.has(worker.client);
@@ -148,8 +146,8 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   const usesKeyValue = features.includes(KEY_VALUE);
   return {
     features,
-    machine: () => featureContext.log.observe(createProgram(createStore(), getMachines())),
-    oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), getMachines())),
+    machine: () => featureContext.log.observe(createProgram(createStore(), machines)),
+    oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), machines)),
     work: usesKeyValue ? keyValue.work : work,
     needsSecrets: workloads.some((workload) => workload.needsSecrets),
     limits: workloads[0]?.limits,

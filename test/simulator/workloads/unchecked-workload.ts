@@ -22,7 +22,7 @@ export function uncheckedWorkload(): Workload {
       },
     );
   return {
-    machine: () => createProgram(new KeyValueMachine(CHANGE_LIMITS), [], false),
+    machine: () => createProgram(new KeyValueMachine(CHANGE_LIMITS)),
     work: ({ client, prng, nodes }) => {
       const key = prng.pick(KEYS);
       const options = { timeoutMs: prng.between(100, 2_000) };

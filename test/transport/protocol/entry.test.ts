@@ -57,7 +57,6 @@ const payload: fc.Arbitrary<Payload> = fc.oneof(
     readings: fc.array(record({ term: fc.maxSafeNat(), clockMs: fc.maxSafeNat(), ageMs: fc.maxSafeNat() })),
   }),
   record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(2 ** 32 - 1) }),
-  record({ type: fc.constant("pin" as const), name: fc.string(), version: fc.option(fc.nat()), from: fc.nat() }),
   record({ type: fc.constant("open-session" as const), secret: fc.string() }),
   fc.constant({ type: "compare" as const }),
   record({

@@ -59,7 +59,6 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   status: fc.record({ type: literal("status") }),
   recording: fc.record({ type: literal("recording"), after: count }),
   "record-backup": fc.record({ type: literal("record-backup") }),
-  "pin-machine": fc.record({ type: literal("pin-machine"), name, version: fc.option(count, { nil: null }) }),
   "revoke-secret": fc.record({ type: literal("revoke-secret"), id: name }),
   recognized: fc.record({ type: literal("recognized") }),
   unrecognized: fc.record({ type: literal("unrecognized") }),
@@ -93,7 +92,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),
   machines: fc.record({
     type: literal("machines"),
-    machines: fc.array(fc.record({ name, versions: fc.array(count, { maxLength: 3 }), downgrades: fc.array(count) }), {
+    machines: fc.array(fc.record({ name, versions: fc.array(count, { maxLength: 3 }) }), {
       maxLength: 3,
     }),
   }),
@@ -102,8 +101,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "start-cluster": fc.record({ type: literal("start-cluster"), isForced: fc.boolean() }),
   leave: fc.record({ type: literal("leave"), term: count }),
   compare: fc.record({ type: literal("compare") }),
-  "replica-state": fc.record({ type: literal("replica-state"), state: fc.constantFrom("serving", "diverged") }),
-  "adopt-state": fc.record({ type: literal("adopt-state") }),
+  "replica-state": fc.record({ type: literal("replica-state"), state: fc.constantFrom("serving", "stopping") }),
   change: fc.record({ type: literal("change"), changes: fc.array(change, { maxLength: 5 }) }),
   members: fc.record({ type: literal("members"), ofLeader: fc.constant(true as const) }, { requiredKeys: ["type"] }),
   "take-snapshot": fc.record({ type: literal("take-snapshot") }),
@@ -118,7 +116,6 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
   session: fc.record({ type: literal("session"), session: count }),
   leader: fc.record({ type: literal("leader"), view }),
   polled: fc.record({ type: literal("polled"), result: fc.option(bytes, { nil: null }) }),
-  pinned: fc.record({ type: literal("pinned"), unprepared: fc.array(name) }),
   done: fc.record({ type: literal("done") }),
   description: fc.record({
     type: literal("description"),
@@ -126,7 +123,6 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     url,
     clusterId: fc.option(name, { nil: null }),
     hasLeader: fc.boolean(),
-    isDiverged: fc.boolean(),
     lastTerm: count,
     lastIndex: count,
   }),

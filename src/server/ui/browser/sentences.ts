@@ -94,9 +94,16 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
     case "leadership-transfer-failed":
       return [sentence(atMs, "warn", `${node} could not transfer its leadership.`)];
     case "diverged":
-      return [sentence(atMs, "bad", `The state of ${node} differs from the majority.`, "It repairs itself.")];
-    case "repaired":
-      return [sentence(atMs, "plain", `The state of ${node} is repaired.`)];
+      return [
+        sentence(
+          atMs,
+          "bad",
+          `The state of ${node} differs from the majority.`,
+          "It stops, and needs an empty data directory.",
+        ),
+      ];
+    case "states-differ":
+      return [sentence(atMs, "bad", "The states of the nodes differ.", "No majority has the same state.")];
     case "machine-failed":
       return [sentence(atMs, "bad", `The state machine of ${node} failed.`, text("error"))];
     case "join-rejected":

@@ -147,12 +147,14 @@ groups:
             The event `quota-exceeded` in the log names the data: delete some of it, or restart the nodes one by one with more memory.
 
       - alert: ConclaveStateDiverged
-        expr: conclave_server_state_diverged == 1 or increase(conclave_server_state_divergences_total[1h]) > 0
+        expr: conclave_server_state_diverged == 1
         labels: { severity: critical }
         annotations:
-          summary: "The state of {{ $labels.instance }} differed from that of the majority"
+          summary: "The state of {{ $labels.instance }} differs from that of other nodes"
           runbook: >-
-            The node repairs itself; look for a state machine that does not do the same on every node, and test the memory of the host.
+            `npx --no-install conclave client status` shows the state of each node. Start a node that has stopped with DIVERGED
+            with an empty data directory. If the states are disputed, transfer leadership to a node with the right state, and
+            empty the other nodes one by one. Look for a state machine that is not deterministic, and test the memory of the host.
 
       - alert: ConclaveEventLoopDelayed
         expr: conclave_event_loop_delay_seconds > 0.5 * conclave_server_election_timeout_seconds

@@ -1,6 +1,5 @@
 /**
- * Clients of the bank, a user-defined state machine. Checks its results, its changes, its timers, its upgrade and its
- * rollback.
+ * Clients of the bank, a user-defined state machine. Checks its results, its changes, its timers and its upgrade.
  */
 
 import type { Emission } from "../../../../src/client.ts";
@@ -9,18 +8,8 @@ import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
-import {
-  ACCOUNTS,
-  type BankChange,
-  type Books,
-  bank,
-  INITIAL_BALANCE,
-  oldBank,
-  type Receipt,
-  reversibleBank,
-} from "./bank.ts";
+import { ACCOUNTS, type BankChange, type Books, bank, INITIAL_BALANCE, oldBank, type Receipt } from "./bank.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
-import { createMachineOperator, tickets } from "./machine-operator.ts";
 
 type MoveArgs = Parameters<typeof bank.commands.move>[1];
 
@@ -32,7 +21,6 @@ const SUBSCRIBER_SHARE = 0.4;
 const OLD_CLIENT_SHARE = 0.5;
 /** The moment at which a pledge is prolonged, as a share of its duration. That is shortly before the pledge ends. */
 const PROLONG_AT = { min: 0.7, max: 1 };
-const OPERATOR_SHARE = 0.03;
 
 export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const { report } = context;
@@ -47,8 +35,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   let newestToken = 0;
   /** True once the cluster has activated a version of the state machine. */
   let isActive = false;
-  const hasDowngrade = context.prng.chance(0.75);
-  const operate = createMachineOperator(context, hasDowngrade);
 
   const checkChange = ({ revision, change }: Emission<BankChange>): void => {
     const { account } = change;
@@ -139,7 +125,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   };
 
   return {
-    machines: [hasDowngrade ? reversibleBank : bank, tickets],
+    machines: [bank],
     work: async (worker) => {
       const { client, prng } = worker;
       const timeoutMs = prng.chance(0.2) ? prng.between(1, 100) : prng.between(500, 3_000);
@@ -148,7 +134,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
       const wasActive = isActive;
       try {
         if (isNewClient && prng.chance(SUBSCRIBER_SHARE)) await subscribe(worker, timeoutMs);
-        else if (isActive && prng.chance(OPERATOR_SHARE)) await operate(worker);
         else await work(worker, timeoutMs);
       } catch (error) {
         if (!isUnavailable(error) && !(error instanceof Rejection)) throw error;

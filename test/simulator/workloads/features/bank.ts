@@ -185,6 +185,3 @@ export const bank = defineMachine({
     state: (old: BankState) => ({ ...old, since: 1 }),
   },
 });
-
-/** Version 2 with a `downgrade`, which lets the cluster go back to version 1. */
-export const reversibleBank = defineMachine({ ...bank, downgrade: ({ since: _, ...old }) => old });

@@ -16,8 +16,6 @@ export interface FeatureContext extends WorkloadContext {
 export interface FeatureWorkload {
   /** The state machines that the nodes need in addition to those of every run. */
   readonly machines?: readonly AnyMachine[];
-  /** Like `machines`, but called at each start of a node, so that the code can differ between starts. */
-  createMachines?(): readonly AnyMachine[];
   /** As `Workload.needsSecrets`. */
   readonly needsSecrets?: boolean;
   /** As `Workload.limits`. */

@@ -17,7 +17,6 @@ import {
   decodeTypedChanges,
   encodeCall,
 } from "../../../../src/transport/protocol/machine-calls.ts";
-import { type MachineSwitch, NO_VERSION } from "../../../../src/transport/protocol/machine-entries.ts";
 import { describeCall } from "../../../../src/transport/protocol/target.ts";
 import { overrideMachine } from "../../checkers/observed-machine.ts";
 import type { WorkloadContext } from "../../workload.ts";
@@ -50,8 +49,6 @@ const ROUNDING_MS = 1;
 
 export class LogObserver {
   readonly timers: TimerChecker;
-  /** Called for each activation and pin that takes effect, with the version that the machine has then. */
-  onSwitched: (entry: MachineSwitch, version: number) => void = () => {};
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
@@ -102,15 +99,16 @@ export class LogObserver {
 
   /** Wraps the state machines of a replica, so that they report to this observer. */
   observe(machines: StateMachine): StateMachine {
-    const reportSwitch = (entry: MachineSwitch, context: ApplyContext, hasEffect = false): boolean => {
-      const version = machines.supported?.().find(({ name }) => name === entry.name)?.active ?? NO_VERSION;
-      if (this.#isNew(context) && hasEffect) this.onSwitched(entry, version);
-      return hasEffect;
-    };
     return overrideMachine(machines, {
-      activate: (entry, context) =>
-        reportSwitch({ ...entry, type: "activate" }, context, machines.activate?.(entry, context)),
-      pin: (entry, context) => reportSwitch({ ...entry, type: "pin" }, context, machines.pin?.(entry, context)),
+      activate: (activation, context) => {
+        const { name, version } = activation;
+        const before = machines.supported?.().find((one) => one.name === name)?.active ?? 0;
+        const hasEffect = machines.activate?.(activation, context) === true;
+        if (this.#isNew(context) && hasEffect && version <= before) {
+          this.#context.report("activation-forward", `${name} goes from version ${before} to version ${version}`);
+        }
+        return hasEffect;
+      },
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
         const result = machines.apply(command, this.#observeTimers(context));

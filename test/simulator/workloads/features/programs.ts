@@ -24,17 +24,9 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
  * Returns all state machines of a node.
  *
  * @param others additional user-defined machines, or another definition of the bank.
- * @param checkOutcomes false if faults change the state, and only the comparison of states should detect that
  */
-export const createProgram = (
-  keyValueStore: StateMachine,
-  others: readonly AnyMachine[] = [],
-  checkOutcomes = true,
-): StateMachine =>
-  new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others], {
-    checkOutcomes,
-    trusted: FEATURES,
-  });
+export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>
+  new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others]);
 
 /**
  * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
@@ -43,5 +35,5 @@ export const createProgram = (
 export function createOldProgram(keyValueStore: StateMachine, others: readonly AnyMachine[]): StateMachine {
   const complete = [...FEATURES, ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
-  return new Machines(keyValueStore, machines, { checkOutcomes: true, trusted: FEATURES });
+  return new Machines(keyValueStore, machines);
 }

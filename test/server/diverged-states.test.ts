@@ -1,19 +1,17 @@
-/** A node whose replicated state differs from that of the majority is detected, rejects reads, and is repaired. */
+/** A node whose replicated state differs from that of the majority is detected, stops, and is replaced. */
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import type { NodeRef } from "../../../src/client/leader-tracker.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { encodeQuery } from "../../../src/features/key-value/payloads.ts";
-import { type AnyMachine, type Client, defineMachine, type NodeEvent, realEnvironment } from "../../../src/index.ts";
-import { Machines } from "../../../src/machine/index.ts";
-import type { Disk } from "../../../src/platform/runtime/environment.ts";
-import { encodeList } from "../../../src/transport/protocol/entry.ts";
-import { codeOf, eventually } from "../../support/network.ts";
-import { virtualSuite } from "../../support/suite.ts";
-import { sleep } from "../../support/virtual-time.ts";
-import { type InProcessCluster, type NodeChanges, withNodes } from "../in-process.ts";
-import { ASK } from "../requests.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { encodeQuery } from "../../src/features/key-value/payloads.ts";
+import { type AnyMachine, type Client, defineMachine, type NodeEvent, realEnvironment } from "../../src/index.ts";
+import { Machines } from "../../src/machine/index.ts";
+import { encodeList } from "../../src/transport/protocol/entry.ts";
+import type { NodeMessage } from "../../src/transport/protocol/node.ts";
+import { codeOf, eventually } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
+import { ASK } from "./requests.ts";
 
 type EventType = NodeEvent["type"];
 
@@ -30,7 +28,6 @@ const counterOf = (id: string) =>
         state.value += by + (errors.get(id) ?? 0);
         return state.value;
       },
-      elapsedMs: (_state, _args: undefined, { elapsedMs }) => elapsedMs,
     },
     queries: { value: (state) => state.value },
   });
@@ -41,8 +38,6 @@ const machinesOf = (id: string): Machines => new Machines(new KeyValueMachine(),
 class ComparingCluster {
   readonly cluster: InProcessCluster;
   readonly client: Client;
-  /** The nodes that have no space for a snapshot. */
-  readonly fullDisks = new Set<string>();
   readonly #from = new Map<string, number>();
 
   constructor(cluster: InProcessCluster, client: Client) {
@@ -50,23 +45,18 @@ class ComparingCluster {
     this.client = client;
   }
 
-  async start(id: string, changes: NodeChanges = {}, clock = realEnvironment.clock): Promise<void> {
-    const { disk } = realEnvironment;
-    const limitedDisk: Disk = {
-      ...disk,
-      open: async (file, mode) => {
-        if (this.fullDisks.has(id) && mode === "create" && file.endsWith(".snap.new")) {
-          throw Object.assign(new Error("no space"), { code: "ENOSPC" });
-        }
-        return disk.open(file, mode);
-      },
-    };
+  async start(id: string): Promise<void> {
     this.#from.set(id, this.cluster.eventsOf(id).all.length);
-    await this.cluster.start(id, {
-      machine: machinesOf(id),
-      environment: { ...realEnvironment, clock, disk: limitedDisk },
-      ...changes,
-    });
+    await this.cluster.start(id, { machine: machinesOf(id) });
+  }
+
+  /** Restarts a node with an empty disk. */
+  async replace(id: string): Promise<void> {
+    await this.cluster.stop(id);
+    const folder = path.join(this.cluster.folder, id);
+    for (const name of await realEnvironment.disk.list(folder)) await realEnvironment.disk.remove(`${folder}/${name}`);
+    await this.start(id);
+    await eventually(`${id} to vote again`, () => this.cluster.node(id).status().role === "follower");
   }
 
   /** The events of a node since its last start or the last call of `forgetEvents`. */
@@ -78,13 +68,11 @@ class ComparingCluster {
     for (const id of this.cluster.ids) this.#from.set(id, this.cluster.eventsOf(id).all.length);
   }
 
-  /** Waits for an event without a time limit, because the pauses between attempts to repair a state grow. */
+  /** Waits for an event. */
   async waitFor(id: string, type: EventType): Promise<NodeEvent> {
-    for (;;) {
-      const event = this.newEvents(id).find((one) => one.type === type);
-      if (event !== undefined) return event;
-      await sleep(1);
-    }
+    const find = (): NodeEvent | undefined => this.newEvents(id).find((one) => one.type === type);
+    await eventually(`${id} to report ${type}`, () => find() !== undefined);
+    return find() as NodeEvent;
   }
 
   /** Compares the states, and waits until all nodes report that they agree. */
@@ -113,11 +101,6 @@ class ComparingCluster {
   value(node: string, options: object = {}): Promise<unknown> {
     return this.client.machine(counter).value(undefined, { node, ...options });
   }
-
-  async filesOf(id: string): Promise<string[]> {
-    const names = await realEnvironment.disk.list(path.join(this.cluster.folder, id));
-    return names.filter((name) => /snap|diverged/.test(name));
-  }
 }
 
 const withCluster = (nodes: number, body: (states: ComparingCluster) => Promise<void>): Promise<void> =>
@@ -138,26 +121,24 @@ const otherThan = (cluster: InProcessCluster, id: string): string => cluster.ids
 
 const test = virtualSuite("node: diverged states");
 
-test("a follower whose state has diverged is detected and repaired", () =>
+test("a follower whose state has diverged stops, and starts again only with an empty disk", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     await states.checkAgreement();
     const diverged = otherThan(cluster, await cluster.leader());
     await states.corrupt(diverged);
     assert.is(await states.value(diverged), 7, "not detected yet");
-    states.forgetEvents();
     await client.cluster.compareStates();
     const event = await states.waitFor(diverged, "diverged");
     assert.equal(
       "others" in event && event.others,
       cluster.ids.filter((id) => id !== diverged),
     );
-    assert.is(await states.value(diverged), 2, "it answers after the repair");
-    await states.waitFor(diverged, "repaired");
-    assert.equal(
-      cluster.ids.map((id) => states.state(id)),
-      ["sound", "sound", "sound"],
-    );
+    const { role, state, failure } = cluster.node(diverged).status();
+    assert.equal([role, state, failure?.code], ["stopped", "diverged", "DIVERGED"]);
+    await cluster.stop(diverged);
+    assert.is(await codeOf(states.start(diverged)), "DIVERGED");
+    await states.replace(diverged);
     await client.machine(counter).add(1);
     assert.is(await states.value(diverged), 3);
     await states.checkAgreement();
@@ -166,102 +147,49 @@ test("a follower whose state has diverged is detected and repaired", () =>
     }
   }));
 
-test("a leader whose state has diverged transfers leadership, and each command still takes effect once", () =>
+test("a leader whose state has diverged stops, and each command still takes effect once", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     await states.checkAgreement();
     const diverged = await cluster.leader();
     await states.corrupt(diverged);
-    states.forgetEvents();
     const results: number[] = [];
     const work = (async () => {
       for (let i = 0; i < 40; i++) results.push(await client.machine(counter).add(1));
     })();
     await client.cluster.compareStates();
     await states.waitFor(diverged, "diverged");
-    await states.waitFor(diverged, "repaired");
     await work;
     assert.is(await client.machine(counter).value(), 42);
-    assert.is(await states.value(diverged), 42);
     assert.is(results.at(-1), 42);
+    await states.replace(diverged);
+    assert.is(await states.value(diverged), 42);
     await states.checkAgreement();
   }));
 
-test("a diverged node rejects reads and backups until the leader can send its state, also after a restart", () =>
+test("a diverged node ends its watches, and answers no read and no request for a backup or a snapshot", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     const diverged = otherThan(cluster, await cluster.leader());
-    // One snapshot has the right state, and a later one the wrong state.
-    for (const isRight of [true, false]) {
-      if (!isRight) await states.corrupt(diverged);
-      for await (const _ of client.cluster.backup({ node: diverged })) break;
-    }
-    assert.ok((await states.filesOf(diverged)).some((name) => name.endsWith(".snap")));
-    for (const id of cluster.ids) states.fullDisks.add(id);
-    states.forgetEvents();
+    await states.corrupt(diverged);
+    const node = cluster.ref(cluster.system(), diverged);
+    const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 1, limit: 1 });
+    const watch = codeOf(node.ask({ type: "poll", id: 1, waitMs: 60_000, query }, ASK));
+    const wrong = await node.ask({ type: "take-snapshot" }, ASK);
+    assert.ok(wrong.type === "snapshot");
     await client.cluster.compareStates();
-    await states.waitFor(diverged, "repair-delayed");
-    for (let start = 1; start <= 2; start++) {
-      assert.is(states.state(diverged), "diverged");
-      // The link of an earlier system could be one to the node before its restart.
-      await checkRejectsReads(cluster.ref(cluster.system(), diverged));
-      assert.is(await client.machine(counter).value(), 2, "the others answer");
-      await client.put("a", String(start));
-      if (start === 2) break;
-      await cluster.stop(diverged);
-      await states.start(diverged);
-      const event = await states.waitFor(diverged, "diverged");
-      assert.equal("others" in event && event.others, []);
-      await states.waitFor(diverged, "repair-delayed");
-    }
-    await eventually("the node to find the leader", () => cluster.node(diverged).status().leader !== null);
-    assert.is(cluster.node(diverged).status().role, "follower", "it still votes and replicates");
-    states.fullDisks.clear();
-    await states.waitFor(diverged, "repaired");
-    assert.is(await states.value(diverged, { consistency: "stale" }), 2);
-    assert.is((await states.filesOf(diverged)).length, 1, "the wrong snapshots and the mark on the disk are removed");
-    await cluster.stop(diverged);
-    await states.start(diverged);
-    assert.is(await states.value(diverged), 2);
-    await states.checkAgreement();
+    await states.waitFor(diverged, "diverged");
+    assert.is(await watch, "UNREACHABLE");
+    const queries = encodeList([encodeQuery({ op: "get", key: "a" })]);
+    const requests: NodeMessage[] = [
+      { type: "queries", consistency: "stale", anywhere: true, minIndex: 0, queries },
+      { type: "take-snapshot" },
+      { type: "read-snapshot", index: wrong.index, offset: 0 },
+    ];
+    for (const request of requests) assert.is(await codeOf(node.ask(request, ASK)), "UNREACHABLE", request.type);
   }));
 
-async function checkRejectsReads(node: NodeRef): Promise<void> {
-  const queries = encodeList([encodeQuery({ op: "get", key: "a" })]);
-  for (const consistency of ["linearizable", "lease", "stale"] as const) {
-    const read = node.ask({ type: "queries", consistency, anywhere: true, minIndex: 0, queries }, ASK);
-    assert.is(await codeOf(read), "DIVERGED", consistency);
-  }
-  const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 1, limit: 1 });
-  assert.is(await codeOf(node.ask({ type: "poll", id: 1, waitMs: 0, query }, ASK)), "DIVERGED");
-  assert.is(await codeOf(node.ask({ type: "take-snapshot" }, ASK)), "DIVERGED");
-}
-
-test("nodes that have all diverged wait for an operator, and the adoption does not follow the wall clock", () =>
-  withCluster(3, async (states) => {
-    const { cluster, client } = states;
-    const hourMs = 3_600_000;
-    const { clock, disk } = realEnvironment;
-    const leader = await cluster.leader();
-    states.fullDisks.add(leader); // No repair can end.
-    for (const id of [...cluster.ids.filter((one) => one !== leader), leader]) {
-      await cluster.stop(id);
-      await (await disk.open(path.join(cluster.folder, id, `diverged-${"1".padStart(16, "0")}`), "create")).close();
-      await states.start(id, {}, { ...clock, timeMs: () => clock.timeMs() + hourMs });
-      await client.put("key", id).catch(() => {});
-    }
-    assert.match(JSON.stringify(await states.waitFor(leader, "no-leader")), "adopt-state");
-    assert.is(await codeOf(client.cluster.adoptState(leader)), "TRANSFER_FAILED");
-    assert.is(states.state(leader), "diverged");
-    states.fullDisks.clear();
-    await sleep(5_000);
-    await client.cluster.adoptState(leader);
-    await eventually("all states to be sound", () => cluster.ids.every((id) => states.state(id) === "sound"));
-    const elapsedMs = await client.machine(counter).elapsedMs(undefined);
-    assert.ok(elapsedMs < hourMs, `${elapsedMs} ms have elapsed`);
-  }));
-
-test("if no majority agrees, all nodes report that at every comparison, until an operator adopts a state", () =>
+test("if no majority agrees, all nodes report that at every comparison, and keep running", () =>
   withCluster(2, async (states) => {
     const { cluster, client } = states;
     await states.checkAgreement();
@@ -276,15 +204,6 @@ test("if no majority agrees, all nodes report that at every comparison, until an
       }
     }
     assert.equal([await states.value("n1"), await states.value("n2")], [2, 7]);
-    await client.cluster.transferLeadership("n1");
-    assert.is(await codeOf(client.cluster.adoptState("n2")), "INVALID_ARGUMENT");
-    await client.cluster.adoptState("n1");
-    assert.is(await states.value("n2"), 2);
-    await states.checkAgreement();
-    assert.equal(
-      cluster.ids.map((id) => states.state(id)),
-      ["sound", "sound"],
-    );
   }));
 
 test("the digests of a process that is not a member have no effect", () =>

@@ -1,12 +1,12 @@
-/** Nodes compare digests of their states. A majority decides which state is right, and nodes with another one are repaired. */
+/** Nodes compare digests of their states. A majority decides which state is right, and nodes with another one stop. */
 
 import * as assert from "uvu/assert";
-import { type Configuration, createMember, EntryKind, logIndex, type Member, term } from "../../../src/raft/index.ts";
-import { compareDigests, StateCheck, type StateDigest } from "../../../src/server/divergence/state-check.ts";
-import { encodePayload } from "../../../src/transport/protocol/entry.ts";
-import { codeOf, ManualClock } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
-import { createContext, createPeer } from "../context.ts";
+import { type Configuration, createMember, EntryKind, logIndex, type Member, term } from "../../src/raft/index.ts";
+import { compareDigests, StateCheck, type StateDigest } from "../../src/server/state-check.ts";
+import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { codeOf, ManualClock } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
+import { createContext, createPeer } from "./context.ts";
 
 const MAX_LOG_BYTES = 1_000;
 const HOUR_MS = 3_600_000;
@@ -35,8 +35,11 @@ function setUp(members: readonly string[] = ["n1", "n2", "n3"]) {
   });
   const [n2, n3] = [createPeer("n2"), createPeer("n3")];
   for (const peer of [n2, n3]) context.peers.add(peer);
-  const repairs: number[] = [];
-  const check = new StateCheck(context, { diverge: (index) => void repairs.push(index) });
+  const stops: number[] = [];
+  const check = new StateCheck({
+    ...context,
+    system: { ...context.system, stopAsDiverged: (index) => stops.push(index) },
+  });
   const apply = (payload: Uint8Array, isCheck: boolean): void => {
     const index = logIndex(context.replica.appliedIndex + 1);
     context.replica.apply(index, payload);
@@ -52,7 +55,7 @@ function setUp(members: readonly string[] = ["n1", "n2", "n3"]) {
     context,
     events: context.events,
     check,
-    repairs,
+    stops,
     /** The digests that were sent to each of the other members. */
     sent,
     sentToN3: n3.messages,
@@ -140,40 +143,40 @@ test("during a check, further ones are skipped, and requests for one are rejecte
   await checkIdle();
 });
 
-test("a state that a majority has is confirmed, and a node with another state is repaired", () => {
-  const { check, getDigest, events, repairs } = setUp();
+test("a state that a majority has is confirmed, and a node with another state stops", () => {
+  const { check, getDigest, events, stops } = setUp();
   const first = getDigest();
   check.handleDigest("n3", withOtherState(first));
   assert.equal(events, []);
   check.handleDigest("n2", first);
   assert.equal(events, [{ type: "states-agree", index: 1, nodes: ["n1", "n2"] }]);
-  assert.equal(repairs, []);
+  assert.equal(stops, []);
 
   const second = getDigest();
   for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(second));
-  assert.equal(repairs, [2]);
+  assert.equal(stops, [2]);
   assert.equal(events.slice(1), [{ type: "diverged", index: 2, others: ["n2", "n3"] }]);
 });
 
 test("digests that arrive before this node has applied the check are compared afterwards", () => {
-  const { context, check, applyCheck, repairs } = setUp();
+  const { context, check, applyCheck, stops } = setUp();
   const form = context.replica.snapshotFormat;
   for (const id of ["n2", "n3"]) check.handleDigest(id, { type: "state-digest", index: 1, form, digest: "another" });
-  assert.equal(repairs, []);
+  assert.equal(stops, []);
   applyCheck();
-  assert.equal(repairs, [1]);
+  assert.equal(stops, [1]);
 });
 
 test("digests of snapshots in different formats are not compared", () => {
-  const { check, getDigest, events, repairs } = setUp();
+  const { check, getDigest, events, stops } = setUp();
   const own = getDigest();
   for (const id of ["n2", "n3"]) check.handleDigest(id, { ...withOtherState(own), form: "2.0" });
   for (let i = 0; i < 3; i++) check.maintain();
-  assert.equal([repairs, events], [[], []]);
+  assert.equal([stops, events], [[], []]);
 });
 
 test("a check at which no majority can agree is reported at once, and the state is disputed until a majority agrees", () => {
-  const { check, getDigest, events, repairs } = setUp();
+  const { check, getDigest, events, stops } = setUp();
   for (const index of [1, 2]) {
     const own = getDigest();
     check.handleDigest("n2", withOtherState(own));
@@ -185,7 +188,7 @@ test("a check at which no majority can agree is reported at once, and the state 
   check.handleDigest("n2", getDigest());
   assert.is(check.status, "sound");
   assert.equal(events.at(-1), { type: "states-agree", index: 3, nodes: ["n1", "n2"] });
-  assert.equal(repairs, []);
+  assert.equal(stops, []);
 });
 
 test("a difference is reported once if a digest is missing for a whole maintenance interval, and resolved when it arrives", () => {
@@ -205,28 +208,28 @@ test("a difference is reported once if a digest is missing for a whole maintenan
 });
 
 test("late digests of an older check do not change the result of a newer one", () => {
-  const { check, getDigest, events, repairs } = setUp();
+  const { check, getDigest, events, stops } = setUp();
   const [first, second] = [getDigest(), getDigest()];
   check.handleDigest("n2", second);
   for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(first));
   assert.equal(events, [{ type: "states-agree", index: 2, nodes: ["n1", "n2"] }]);
-  assert.equal(repairs, []);
+  assert.equal(stops, []);
 });
 
 test("the last four digests are kept, and sent over each new link", () => {
-  const { check, getDigest, applyCheck, repairs } = setUp();
+  const { check, getDigest, applyCheck, stops } = setUp();
   const first = getDigest();
   for (let i = 0; i < 9; i++) applyCheck();
   const reconnected = createPeer("n2");
   check.sendAll(reconnected);
   assert.equal(indexesOf(reconnected.messages as StateDigest[]), [7, 8, 9, 10]);
   for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(first));
-  assert.equal(repairs, [], "the first digest is not kept");
+  assert.equal(stops, [], "the first digest is not kept");
 });
 
 test("after the state was replaced, earlier digests of it are not used, and a digest in progress is cancelled", () => {
   const one = setUp();
-  const { clock, check, getDigest, applyCheck, repairs } = one;
+  const { clock, check, getDigest, applyCheck, stops } = one;
   one.pieces = 10;
   const own = getDigest();
   check.handleDigest("n2", own);
@@ -239,7 +242,7 @@ test("after the state was replaced, earlier digests of it are not used, and a di
   check.sendAll(reconnected);
   assert.equal(reconnected.messages, []);
   for (const id of ["n2", "n3"]) check.handleDigest(id, withOtherState(own));
-  assert.equal(repairs, []);
+  assert.equal(stops, []);
 });
 
 test("the newest digest is sent again at each maintenance, because it may be lost", () => {
@@ -276,7 +279,7 @@ test("a stopped node has no timer left, and starts no check", () => {
   one.pieces = 10;
   one.pieceMs = 1;
   one.applyCheck();
-  one.context.state.stepReplica({ type: "stop" });
+  one.context.state.stepReplica("stop");
   one.check.stop();
   one.applyCheck();
   assert.equal([one.clock.timers, one.sent], [0, []]);

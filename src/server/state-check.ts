@@ -1,26 +1,18 @@
 /**
  * Checks that the nodes have the same replicated state. The leader writes an entry to the log. Each node computes a
  * digest of its state at that entry, in short slices, and sends it to the others. A node whose digest differs from that
- * of a majority is repaired (`state-repair.ts`). If no majority agrees, an operator has to decide which state is right
- * (`adoption.ts`).
+ * of a majority stops, and returns only with an empty disk. If no majority agrees, the nodes keep running and report
+ * that, because only an operator can decide which state is right.
  */
 
-import { Digest } from "../../machine/index.ts";
-import { busy, messageOf } from "../../platform/errors.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
-import {
-  type Configuration,
-  type Entry,
-  EntryKind,
-  entryBytes,
-  getConfiguration,
-  hasQuorum,
-} from "../../raft/index.ts";
-import type { Peer } from "../../transport/mailbox/index.ts";
-import type { NodeMessage, NodeStatus } from "../../transport/protocol/node.ts";
-import type { NodeContext } from "../context.ts";
-import { closePieces, MAX_SLICE_MS, PAUSE_MS } from "../snapshots/snapshot-writer.ts";
-import type { StateRepair } from "./state-repair.ts";
+import { Digest } from "../machine/index.ts";
+import { busy, messageOf } from "../platform/errors.ts";
+import type { Timer } from "../platform/runtime/environment.ts";
+import { type Configuration, type Entry, EntryKind, entryBytes, getConfiguration, hasQuorum } from "../raft/index.ts";
+import type { Peer } from "../transport/mailbox/index.ts";
+import type { NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
+import type { NodeContext } from "./context.ts";
+import { closePieces, MAX_SLICE_MS, PAUSE_MS } from "./snapshots/snapshot-writer.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
 
@@ -46,17 +38,15 @@ interface Computation {
 
 export class StateCheck {
   readonly #context: NodeContext;
-  readonly #repair: Pick<StateRepair, "diverge">;
   /** The digests by node id, including those of this node. Each list is ordered by log index. */
   readonly #digests = new Map<string, StateDigest[]>();
   #computation: Computation | null = null;
-  /** A digest of this node that is not sent yet, because the outcomes before its index are not checked yet. */
-  #unpublished: StateDigest | null = null;
   /** The growth of the log since the previous check, and the time of that check. */
   #bytes = 0;
   #checkedMs: number;
   #isProposed = false;
   #agreedIndex = 0;
+  #isDiverged = false;
   /** The index of the most recent check at which no majority agreed; null if a majority has agreed at a later check. */
   #disputedIndex: number | null = null;
   /**
@@ -66,14 +56,13 @@ export class StateCheck {
   #unclear = new Set<number>();
   #overdue: ReadonlySet<number> = new Set<number>();
 
-  constructor(context: NodeContext, repair: Pick<StateRepair, "diverge">) {
+  constructor(context: NodeContext) {
     this.#context = context;
-    this.#repair = repair;
     this.#checkedMs = context.clock.nowMs();
   }
 
   get status(): NodeStatus["state"] {
-    if (this.#context.state.divergedAt !== null) return "diverged";
+    if (this.#isDiverged) return "diverged";
     return this.#disputedIndex === null ? "sound" : "disputed";
   }
 
@@ -95,7 +84,6 @@ export class StateCheck {
   }
 
   handleApplied(entry: Entry, isCheck: boolean): void {
-    if (this.#unpublished !== null) this.#publish(this.#unpublished);
     if (isCheck) {
       this.#bytes = 0;
       this.#checkedMs = this.#context.clock.nowMs();
@@ -110,12 +98,11 @@ export class StateCheck {
     this.#compare(digest.index);
   }
 
-  /** Forgets the digests of this node, because its state was replaced or adopted. */
+  /** Forgets the digests of this node, because a snapshot of the leader has replaced its state. */
   reset(): void {
     this.#digests.delete(this.#context.raft.config.id);
     this.#agreedIndex = 0;
     this.#disputedIndex = null;
-    this.#unpublished = null;
     this.#cancel();
   }
 
@@ -198,20 +185,10 @@ export class StateCheck {
       return;
     }
     this.#computation = null;
-    this.#publish({ type: "state-digest", index, form, digest: digest.value });
-  }
-
-  /**
-   * Sends a digest to the members, once the outcomes before it are checked. Otherwise nodes with the same wrong outcome
-   * could form a majority against the leader, whose outcomes the clients have seen.
-   */
-  #publish(own: StateDigest): void {
-    const { raft, replica, state } = this.#context;
-    this.#unpublished = replica.outcomes.firstPendingIndex <= own.index ? own : null;
-    if (this.#unpublished !== null || state.divergedAt !== null) return;
-    this.#add(raft.config.id, own);
+    const own: StateDigest = { type: "state-digest", index, form, digest: digest.value };
+    this.#add(this.#context.raft.config.id, own);
     this.#sendToMembers(own);
-    this.#compare(own.index);
+    this.#compare(index);
   }
 
   #cancel(): void {
@@ -227,9 +204,9 @@ export class StateCheck {
    * @param isOverdue true to stop waiting for missing digests
    */
   #compare(index: number, isOverdue = false): void {
-    const { raft, onEvent } = this.#context;
+    const { raft, state, onEvent } = this.#context;
     const own = this.#own.find((digest) => digest.index === index);
-    if (own === undefined) return;
+    if (own === undefined || state.isStopped) return;
     const digests = new Map<string, string>();
     for (const [id, all] of this.#digests) {
       const digest = all.find((one) => one.index === index && one.form === own.form);
@@ -254,10 +231,9 @@ export class StateCheck {
   }
 
   #handleDivergence(index: number, others: readonly string[]): void {
-    if (this.#context.state.divergedAt !== null) return;
-    this.reset();
+    this.#isDiverged = true;
     this.#context.onEvent({ type: "diverged", index, others });
-    this.#repair.diverge(index);
+    this.#context.system.stopAsDiverged(index);
   }
 }
 
