@@ -25,6 +25,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   readonly #attached = new Map<string, { readonly lease: string; readonly data: Uint8Array }>();
   #index = 1;
   nowMs = 0;
+  quota = UNLIMITED;
   /** The leader's wall clock. `advance` does not change it. */
   timeMs = 1_700_000_000_000;
 
@@ -143,7 +144,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       loggedAt: this.timeMs,
       elapsedMs: Math.floor(this.nowMs),
       timers,
-      quota: UNLIMITED,
+      quota: this.quota,
       attachments,
     };
   }

@@ -249,6 +249,12 @@ export function withoutRest(bytes: Uint8Array): Uint8Array {
   return copy;
 }
 
+export function isSameBytes(one: Uint8Array, other: Uint8Array): boolean {
+  if (one.length !== other.length) return false;
+  for (let i = 0; i < one.length; i++) if (one[i] !== other[i]) return false;
+  return true;
+}
+
 /** Compares two secrets in constant time, so that an attacker can't guess a secret character by character. */
 export function isSameText(one: string, other: string): boolean {
   let difference = one.length ^ other.length;

@@ -22,6 +22,8 @@ export interface ObservedHost {
   readonly warnings: Set<string>;
   /** The host sends each save only after this function has finished. */
   beforeSave(request: SaveRequest): unknown;
+  /** The host asks for the pages of an actor from the key `start` on only after this function has finished. */
+  beforePages(start: string): unknown;
   connectUser(subject: string): Promise<Client>;
   /** Passes one attempt of a user's call to an actor, as the leader does. The default `id` is "1". */
   call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorAnswer>;
@@ -39,6 +41,7 @@ export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost
       saves: [],
       warnings: new Set(),
       beforeSave: () => {},
+      beforePages: () => {},
       connectUser: (subject) => connect({ accessToken: tokenFor(subject, { actors: [""] }) }),
       call: (user, method, fields, id = "1") =>
         new Promise((resolve) => {
@@ -69,7 +72,11 @@ export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost
       await host.beforeSave(request);
       return machine.save(request);
     };
-    const observed = { ...machine, save };
+    const pages: typeof machine.pages = async (request, options) => {
+      await host.beforePages(request.start);
+      return machine.pages(request, options);
+    };
+    const observed = { ...machine, save, pages };
     const running = new Actors({
       environment: { ...(await createClientEnvironment({})), warn: (kind) => void host.warnings.add(kind) },
       messenger,

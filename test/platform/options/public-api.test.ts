@@ -30,12 +30,17 @@ const tally = conclave.defineMachine({
   commands: { add: (state, by: number) => (state.sum += by) },
   queries: { sum: (state) => state.sum },
 });
-const relay: conclave.Actor<object, { pass: (context: conclave.ActorContext<object>, options: never) => undefined }> =
-  conclave.defineActor({
-    name: "relay",
-    state: () => ({}),
-    methods: { pass: (context, options: never) => void context.actor(relay, "other", options) },
-  });
+const relay: conclave.Actor<
+  object,
+  Record<"pass" | "list", (context: conclave.ActorContext<object>, options: never) => undefined>
+> = conclave.defineActor({
+  name: "relay",
+  state: () => ({}),
+  methods: {
+    pass: (context, options: never) => void context.actor(relay, "other", options),
+    list: ({ rows }, options: never) => void rows.list("", options),
+  },
+});
 
 /** Returns the functions that reject, and those that throw. */
 async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: Calls; throwing: Calls }> {
@@ -133,6 +138,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "QueueWorker.close(options)": (o) => worker.close(o),
     "ActorClient.subscribe(options)": (o) => client.actor(relay, "a").subscribe(run, o),
     "ActorContext.actor(options)": (o) => client.actor(relay, "a").pass(o),
+    "Rows.list(options)": (o) => client.actor(relay, "a").list(o),
     "ActorsStatus.abort(options)": (o) => client.actors.abort(relay, "a", o),
     "ActorsStatus.list(options)": (o) => client.actors.list(relay, o).next(),
     "ActorsStatus.listSetAside(options)": (o) => client.actors.listSetAside(o).next(),

@@ -1,5 +1,5 @@
 /**
- * The state of an awake actor: it is loaded once, and saved after the calls that change it.
+ * The state and the rows of an awake actor: they are loaded once, and saved after the calls that change them.
  *
  * While a save is in progress, the next calls already run, and their changes go into the next save together. An answer
  * or a broadcast is sent only after all changes that it depends on are saved. A save contains only what has changed
@@ -9,18 +9,16 @@
  * behaves the same whether or not its actor was just loaded.
  */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { textBytes } from "../../../platform/codec/bytes.ts";
+import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
 import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { checkSize, hasCode } from "../../../platform/errors.ts";
-import { Backoff, isRetryable, retryUntilAvailable } from "../../../platform/retry.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { Backoff, isRetryable } from "../../../platform/retry.ts";
 import { translateRejection } from "../../shared/rejections.ts";
 import type { AnyActor } from "../definition.ts";
 import { describeChange } from "../machine/changes.ts";
-import type { actors } from "../machine/machine.ts";
+import { packRows, sortChanges } from "../machine/pages.ts";
 import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
 import type { Receipt } from "../machine/sent-calls.ts";
 import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "../machine/state.ts";
@@ -33,20 +31,17 @@ import {
   MOVED,
   OMITTED_RESULT,
 } from "../messages.ts";
+import type { CallEffects } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-order.ts";
+import { type LoadOptions, loadActor } from "./load-actor.ts";
+import { RowSet } from "./row-set.ts";
 import { encodeState, readState, writeState } from "./saved-state.ts";
 
-export interface ActorStoreOptions {
-  readonly environment: ClientEnvironment;
+export interface ActorStoreOptions extends LoadOptions {
   readonly definition: AnyActor;
-  /** The type and the id, as in `room/lobby`. */
-  readonly name: string;
   /** The fencing token of the actor's slot, see `machine.ts`. */
   readonly token: number;
-  /** Aborted before another process can run the actor. */
-  readonly lease: AbortSignal;
-  machine(): ClientOf<typeof actors>;
   /** Sends an encoded message to the subscribers. */
   broadcast(message: Uint8Array): void;
 }
@@ -81,7 +76,7 @@ export interface PendingAnswer {
 
 /** The largest encoded result of a call that changes the state. */
 const MAX_RESULT_BYTES = 256 * 1024;
-/** While more than this many bytes of results and one-way calls wait for a save, the actor starts no further call. */
+/** While more than this many bytes of results, rows and one-way calls wait for a save, the actor starts no further call. */
 const MAX_UNSAVED_BYTES = 256 * 1024;
 /** Returns the approximate size of a call in a save, without its result. */
 const sizeOfAttempt = ({ lane, root = "" }: CallAttempt): number => 100 + textBytes(lane) + textBytes(root);
@@ -102,6 +97,14 @@ export class ActorStore {
   #state: object | null = null;
   #bytes: Uint8Array = new Uint8Array();
   timers: readonly ActorTimer[] = [];
+  /** The rows after the most recent call, saved or not. */
+  rows = RowSet.EMPTY;
+  /** The most recently saved rows, which methods that interleave read. */
+  savedRows = RowSet.EMPTY;
+  /** The rows that calls have written since the previous save began. */
+  readonly #writtenRows = new Map<string, Uint8Array>();
+  /** True if a call has destroyed the actor since the previous save began. The next save then replaces the whole actor. */
+  #isReplaced = false;
   #revision = 0;
   /** The most recently saved state, which methods that interleave read. Null if the actor has no saved state. */
   #savedBytes: Uint8Array | null = null;
@@ -149,10 +152,10 @@ export class ActorStore {
   }
 
   async load(): Promise<void> {
-    const { definition, name, environment, machine, lease: signal } = this.#options;
+    const { definition, name } = this.#options;
     try {
-      const load = () => machine().load({ name }, { signal });
-      const { actor, revision } = await retryUntilAvailable(environment, load, signal);
+      const { actor, revision, rows } = await loadActor(this.#options);
+      this.savedRows = rows;
       this.#revision = revision;
       this.#savedBytes = actor && readState(definition, name, actor);
       this.#stored = actor;
@@ -169,6 +172,9 @@ export class ActorStore {
     this.#bytes = this.#savedBytes ?? this.#bytes;
     this.#state = null;
     this.timers = this.#stored?.timers ?? [];
+    this.rows = this.savedRows;
+    this.#writtenRows.clear();
+    this.#isReplaced = false;
     this.#hasChanged = false;
     this.#unsavedBytes = 0;
     this.phase = "ready";
@@ -191,12 +197,14 @@ export class ActorStore {
    */
   commit({ result, state, effects }: MethodOutcome, mustSave: boolean, call: ActorCall): boolean {
     const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
-    const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
-    const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
+    const hasEffects =
+      effects.hasTimers || effects.isDestroyed || effects.rowChanges !== null || effects.sent.length > 0;
+    const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
     if (hasChanged && call.isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     this.#bytes = bytes;
     this.timers = effects.timers;
+    this.#commitRows(effects);
     if (hasChanged) this.#isDestroyed = effects.isDestroyed;
     if (!this.#isDestroyed) this.#state = copyOfPlain(state) as object;
     this.#hasChanged ||= hasChanged;
@@ -204,6 +212,18 @@ export class ActorStore {
     if (hasChanged) this.#addSecretIds(call);
     for (const sent of effects.sent) this.#sent.push(sent);
     return hasChanged;
+  }
+
+  #commitRows({ rowChanges, isDestroyed }: CallEffects): void {
+    if (isDestroyed) {
+      this.rows = RowSet.EMPTY;
+      this.#writtenRows.clear();
+      this.#isReplaced = true;
+    } else if (rowChanges !== null) {
+      this.rows = rowChanges.rows;
+      for (const [key, value] of rowChanges.written) this.#writtenRows.set(key, value);
+      this.#unsavedBytes += rowChanges.bytes;
+    }
   }
 
   #addSecretIds({ secretIds }: ActorCall): void {
@@ -264,7 +284,7 @@ export class ActorStore {
 
   /** Whether encoding `state` gives `bytes`. @throws ConclaveError `TOO_LARGE` */
   isEqual(state: object, bytes: Uint8Array): boolean {
-    return isSame(this.#encodeState(state), bytes);
+    return isSameBytes(this.#encodeState(state), bytes);
   }
 
   /** Starts the loop that saves and answers the finished calls, unless it is already running. */
@@ -317,20 +337,22 @@ export class ActorStore {
   async #save(ended: readonly PendingAnswer[]): Promise<void> {
     const { definition, name, token, environment, machine } = this.#options;
     const state = this.#bytes;
+    const { rows } = this;
     const results = ended.flatMap(({ call, answer }) => {
       if (call === null || answer.type !== "done" || !answer.isSaved) return [];
       const hasRoom = call.usage?.reserveResult(answer.result.byteLength) ?? true;
       return [[attemptOf(call), hasRoom ? answer.result : OMITTED_RESULT] as const];
     });
     const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
-    const actor = saved && { ...saved, timers: this.timers };
+    const actor = saved && { ...saved, timers: this.timers, rowCount: rows.size };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
     const request = {
       name,
       token,
       revision: this.#revision,
       saveId,
-      actor: actor && describeChange(this.#stored, actor),
+      actor: actor && describeChange(this.#isReplaced ? null : this.#stored, actor),
+      ...(this.#writtenRows.size > 0 && { rows: packRows(sortChanges(this.#writtenRows)) }),
       results,
       timeMs: environment.clock.timeMs(),
       ...(this.#secretIds.size > 0 && { secretIds: [...this.#secretIds] }),
@@ -340,11 +362,14 @@ export class ActorStore {
       ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
     };
     this.#secretIds.clear();
+    this.#writtenRows.clear();
+    this.#isReplaced = false;
     const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);
         this.#savedBytes = actor === null ? null : state;
+        this.savedRows = rows;
         this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });
         return;
       } catch (error) {
@@ -360,10 +385,4 @@ export class ActorStore {
   #encodeState(state: object): Uint8Array {
     return encodeState(this.#options.name, state);
   }
-}
-
-function isSame(one: Uint8Array, other: Uint8Array): boolean {
-  if (one.byteLength !== other.byteLength) return false;
-  for (let i = 0; i < one.byteLength; i++) if (one[i] !== other[i]) return false;
-  return true;
 }

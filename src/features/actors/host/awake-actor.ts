@@ -24,7 +24,7 @@ import {
 } from "../messages.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
 import { ActorStreams } from "./actor-streams.ts";
-import { CallContext } from "./call-context.ts";
+import { CallContext, type CallContextOptions } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallOrder } from "./call-order.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
@@ -375,7 +375,7 @@ export class AwakeActor {
     let broadcasts: PendingAnswer["broadcasts"] = [];
     try {
       const timers = this.#store.timers.filter((other) => other !== timer);
-      const context = this.#contextOf(call, from, this.#store.takeState(), timers);
+      const context = this.#contextOf(from, { state: this.#store.takeState(), rows: this.#store.rows, timers });
       const produce =
         sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
       const outcome = await callMethod(this.#options, from, context, produce);
@@ -410,14 +410,18 @@ export class AwakeActor {
     this.#store.answer(ended, accepted);
   }
 
-  #contextOf({ caller }: ActorCall, from: MethodRun, state: object, timers: readonly ActorTimer[] | null): CallContext {
+  #contextOf(
+    from: MethodRun,
+    { state, rows, timers }: Pick<CallContextOptions, "state" | "rows" | "timers">,
+  ): CallContext {
     const { id, token, definition, environment, getActor } = this.#options;
     return new CallContext({
       id,
-      caller,
+      caller: from.call.caller,
       token,
       now: environment.clock.timeMs(),
       state,
+      rows,
       timers,
       methods: definition.methods,
       run: from,
@@ -442,7 +446,11 @@ export class AwakeActor {
       for (let delay = this.#waitToStart(call); delay !== null; delay = this.#waitToStart(call)) await delay;
       if (!this.#admit(call)) return MOVED;
       const saved = this.#store.savedBytes;
-      const context = this.#contextOf(call, from, decodeState(saved) as object, null);
+      const context = this.#contextOf(from, {
+        state: decodeState(saved) as object,
+        rows: this.#store.savedRows,
+        timers: null,
+      });
       call.usage?.addMemory(sizeOf(context.state));
       const produce = (items: AsyncIterable<unknown>) => this.#streams.produceBeside(items, { from, context, resolve });
       const { result, state, effects } = await callMethod(this.#options, from, context, produce);

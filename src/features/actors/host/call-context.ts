@@ -4,7 +4,6 @@ import * as v from "valibot";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { textBytes } from "../../../platform/codec/bytes.ts";
-import { encodeValue, TooManyBytes } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
@@ -19,7 +18,11 @@ import {
 } from "../definition.ts";
 import { MAX_TIME_MS, MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
+import type { Rows } from "../rows.ts";
+import { CallRows, type RowChanges } from "./call-rows.ts";
+import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
+import type { RowSet } from "./row-set.ts";
 
 export interface CallContextOptions {
   readonly id: string;
@@ -27,7 +30,8 @@ export interface CallContextOptions {
   readonly token: number;
   readonly now: number;
   readonly state: object;
-  /** The actor's scheduled calls. Null if the method interleaves, and so can't schedule calls. */
+  readonly rows: RowSet;
+  /** The actor's scheduled calls. Null if the method interleaves, and so can't change the actor. */
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
   readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
@@ -39,6 +43,8 @@ export interface CallEffects {
   readonly timers: readonly ActorTimer[];
   /** Whether the method has scheduled or cancelled a call. */
   readonly hasTimers: boolean;
+  /** Null if the method has changed no rows. */
+  readonly rowChanges: RowChanges | null;
   readonly isDestroyed: boolean;
   /** The encoded messages. */
   readonly broadcasts: readonly Uint8Array[];
@@ -79,6 +85,8 @@ export class CallContext implements ActorContext<object> {
   #sentBytes = 0;
   #timers: readonly ActorTimer[];
   #hasTimers = false;
+  /** Null until the method uses its rows. */
+  #rows: CallRows | null = null;
   #isDestroyed = false;
   #hasEnded = false;
 
@@ -96,16 +104,18 @@ export class CallContext implements ActorContext<object> {
     return this.#options.run.signal;
   }
 
-  get effects(): CallEffects {
-    const isDestroyed = this.#isDestroyed;
-    return {
-      timers: isDestroyed ? [] : this.#timers,
-      hasTimers: this.#hasTimers,
-      isDestroyed,
-      broadcasts: this.#broadcasts,
-      sent: this.#sent,
-      sentBytes: this.#sentBytes,
-    };
+  get rows(): Rows {
+    const { rows, run, timers } = this.#options;
+    this.#rows ??= new CallRows(rows, run.call.usage, () => {
+      if (this.#checkRunning() && timers === null) throw interleavingError("change rows");
+    });
+    return this.#rows.forMethod;
+  }
+
+  /** Returns the effects of a method that has returned. For a stream, these are the effects since its last item. */
+  takeFinalEffects(): CallEffects {
+    const effects = this.takeEffects();
+    return this.#isDestroyed ? { ...effects, timers: [], rowChanges: null, isDestroyed: true } : effects;
   }
 
   /**
@@ -113,12 +123,13 @@ export class CallContext implements ActorContext<object> {
    * ends.
    */
   takeEffects(): CallEffects {
-    const { hasTimers, sentBytes } = this.effects;
+    const [hasTimers, sentBytes] = [this.#hasTimers, this.#sentBytes];
     this.#hasTimers = false;
     this.#sentBytes = 0;
     this.#bytesLeft = MAX_ANSWER_BYTES;
     const [broadcasts, sent] = [this.#broadcasts.splice(0), this.#sent.splice(0)];
-    return { timers: this.#timers, hasTimers, isDestroyed: false, broadcasts, sent, sentBytes };
+    const rowChanges = this.#rows?.takeChanges() ?? null;
+    return { timers: this.#timers, hasTimers, rowChanges, isDestroyed: false, broadcasts, sent, sentBytes };
   }
 
   readonly broadcast = (message: unknown): void => {
@@ -213,14 +224,4 @@ const interleavingError = (action: string): ConclaveError =>
 function warnOfLateUse({ name, method }: MethodRun["call"]): void {
   const what = `${splitName(name)[0]}.${method} has used its context after it had returned, which has no effect`;
   warn("context-used-late", `${what}. Await the work in the method, or use \`schedule\` for later work.`);
-}
-
-/** @throws ConclaveError `TOO_LARGE` */
-export function encode(what: string, value: unknown, maxBytes: number): Uint8Array {
-  try {
-    return encodeValue(value, { maxBytes });
-  } catch (error) {
-    if (!(error instanceof TooManyBytes)) throw error;
-    throw new ConclaveError("TOO_LARGE", `The ${what} exceeds the limit of ${maxBytes} bytes.`);
-  }
 }

@@ -10,8 +10,9 @@ import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
 import type { ActorCall } from "../messages.ts";
-import { type CallContext, type CallEffects, encode } from "./call-context.ts";
+import type { CallContext, CallEffects } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
+import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 
 /** The outcome of a method that has returned. */
@@ -59,7 +60,7 @@ export async function callMethod(
     const value = await running;
     const result = encode("result", value, MAX_ANSWER_BYTES);
     usage?.addBytes(result.byteLength);
-    return { result, state: context.state, effects: context.effects };
+    return { result, state: context.state, effects: context.takeFinalEffects() };
   } catch (error) {
     // An aborted method might ignore its signal and keep its memory, so the rate limits how often a user can cause that.
     if (from.isAborted) usage?.addBytes(usage.memoryBytes);

@@ -6,9 +6,9 @@ import { warn } from "../../../platform/runtime/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { type ActorContent, MAX_STATE_BYTES } from "../machine/state.ts";
-import { encode } from "./call-context.ts";
+import { encode } from "./encode.ts";
 
-type SavedState = Omit<ActorContent, "timers">;
+type SavedState = Omit<ActorContent, "timers" | "rowCount">;
 
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array =>

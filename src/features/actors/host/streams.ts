@@ -13,7 +13,7 @@ import type { Turns } from "../../shared/turns.ts";
 import { laneOf } from "../machine/saved-calls.ts";
 import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "../messages.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
-import { encode } from "./call-context.ts";
+import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 import { withoutInternals } from "./remote-calls.ts";
 import type { Revocations } from "./revocations.ts";

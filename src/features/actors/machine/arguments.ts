@@ -18,6 +18,7 @@ import {
 } from "../../shared/arguments.ts";
 import { isName } from "../../shared/checks.ts";
 import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
+import { MAX_LOADED_BYTES, MAX_ROW_KEY_LENGTH } from "./pages.ts";
 import { type ActorTimer, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;
@@ -93,6 +94,7 @@ export const ACTOR_ARGS = {
         ),
       }),
     ),
+    rows: v.optional(BYTES),
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
     overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
@@ -105,6 +107,7 @@ export const ACTOR_ARGS = {
   closeCall: args({ name: ACTOR, call: CALL }),
   placement: args({ name: ACTOR }),
   load: args({ name: ACTOR }),
+  pages: args({ name: ACTOR, start: text(MAX_ROW_KEY_LENGTH), maxBytes: integer(1, MAX_LOADED_BYTES) }),
   generation: args({ name: ACTOR }),
   status: args({ name: ACTOR, call: CALL }),
   takeCalls: args({ host: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),

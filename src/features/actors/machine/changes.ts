@@ -8,25 +8,30 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { applyPatch, createPatch } from "./patch.ts";
 import { type ActorContent, type ActorTimer, MAX_STATE_BYTES, type SavedActor } from "./state.ts";
 
-export interface ActorChange extends Omit<ActorContent, "timers"> {
-  /** The `saveId` of the base. If it is set, `state` and `previous` are patches to the same fields of the base. */
+export interface ActorChange extends Omit<ActorContent, "timers" | "rowCount"> {
+  /**
+   * The `saveId` of the base. If it is set, `state` and `previous` are patches to the same fields of the base, and the
+   * rows of the base stay. Otherwise the change replaces the whole actor, with all its rows.
+   */
   readonly baseId?: number | undefined;
   /** The scheduled calls. A number stands for the unchanged timer at that position in the base. */
   readonly timers: readonly (ActorTimer | number)[];
 }
 
-/** An actor up to this size is saved without a patch, unless it has scheduled calls. */
+/** An actor up to this size is saved without a patch, unless it has scheduled calls or rows. */
 const SMALL_BYTES = 128;
 const EMPTY = new Uint8Array();
 
-/** Returns a size by which two saves of an actor can be compared. */
+/** Returns a size by which two saves of an actor can be compared. It leaves out the rows. */
 export const sizeOfActor = ({ state, previous, timers }: ActorContent): number =>
   timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + state.byteLength + (previous?.byteLength ?? 0));
 
-/** @param base the actor as the cluster stores it; null if the actor is not stored */
+/** @param base the actor as the cluster stores it; null if the actor is not stored, or was destroyed since */
 export function describeChange(base: SavedActor | null, actor: ActorContent): ActorChange {
   const { version, state, previous, timers } = actor;
-  if (base === null || (timers.length === 0 && sizeOfActor(actor) <= SMALL_BYTES)) return actor;
+  if (base === null || (base.rowCount === 0 && timers.length === 0 && sizeOfActor(actor) <= SMALL_BYTES)) {
+    return { version, state, ...(previous !== undefined && { previous }), timers };
+  }
   return {
     version,
     baseId: base.saveId,
@@ -37,7 +42,7 @@ export function describeChange(base: SavedActor | null, actor: ActorContent): Ac
 }
 
 /**
- * Returns the whole actor after a change. It checks the base by `saveId`, because a revision can be used again after a
+ * Returns the whole actor after a change, but before the changes of its rows. It checks the base by `saveId`, because a revision can be used again after a
  * deletion or a restore.
  *
  * @throws Rejection `LOST` if the change has another base; `INVALID_ARGUMENT`
@@ -59,11 +64,12 @@ export function applyChange(name: string, base: SavedActor | undefined, change: 
   };
   const findTimer = (i: number): ActorTimer => (baseId === undefined ? null : base?.timers[i]) ?? invalid();
   const timers = change.timers.map((timer) => (typeof timer === "number" ? findTimer(timer) : timer));
-  if (baseId === undefined) return { version, state, previous, timers };
+  if (baseId === undefined) return { version, state, previous, timers, rowCount: 0 };
   return {
     version,
     state: restore(state, base?.state),
     previous: previous && restore(previous, base?.previous),
     timers,
+    rowCount: base?.rowCount ?? 0,
   };
 }

@@ -24,6 +24,7 @@ import {
   takeDueCalls,
   updateActor,
 } from "./due-actors.ts";
+import type { Growth } from "./pages.ts";
 import {
   type CallAttempt,
   type CallStatus,
@@ -55,6 +56,7 @@ import {
   splitName,
   toSaved,
 } from "./state.ts";
+import type { LoadedPages } from "./stored-rows.ts";
 import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
 export interface HostRequest extends Host {
@@ -70,8 +72,10 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly token: number;
   /** The actor's revision that the host has most recently loaded or saved; 0 if there is none. */
   readonly revision: number;
-  /** The changes of the state and the scheduled calls. Null deletes the actor. */
+  /** The changes of the state and the scheduled calls. Null deletes the actor, with its rows. */
   readonly actor: ActorChange | null;
+  /** The changed rows, packed as in `pages.ts`. */
+  readonly rows?: Uint8Array | undefined;
   /** The time of day at the host. The delay of a new scheduled call is its `atMs` minus this time. */
   readonly timeMs: number;
   /** The ids by which the secrets of these calls can be revoked. The save is rejected if one of the ids is revoked. */
@@ -93,6 +97,11 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
 
 interface CallRequest extends Pick<SaveRequest, "name"> {
   readonly call: CallAttempt;
+}
+
+interface PagesRequest extends Pick<SaveRequest, "name"> {
+  readonly start: string;
+  readonly maxBytes: number;
 }
 
 const MAX_HOSTS = 1_000;
@@ -200,15 +209,16 @@ export const actors = defineMachine({
         saveCall(state, name, call, result);
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
+      const growth = saveRows(state, request);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
-      else if (actor === null || (before !== undefined && sizeOfActor(actor) <= sizeOfActor(before)))
+      else if (actor === null || (before !== undefined && sizeOfActor(actor) + growth.bytes <= sizeOfActor(before)))
         context.useReserve(); // The actor has not grown, so its results may use the reserve.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         state.actors.delete(type, id);
         state.deleted.put(type, id, save);
-      } else state.actors.put(type, { id, ...toSaved(actor, save) });
+      } else state.actors.put(type, { id, ...toSaved(actor, save), rowCount: actor.rowCount + growth.rows });
       for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
       if (actor !== null && raiseNeededVersion(state, type, actor)) placeSlots(state, context);
       return save.revision;
@@ -294,6 +304,17 @@ export const actors = defineMachine({
     },
 
     /**
+     * Returns the rows of an actor, from the page that has the key `start`. `saveId` says to which save they belong, and
+     * is null if the actor has saved nothing.
+     */
+    pages(state, { name, start, maxBytes }: PagesRequest): LoadedPages & { readonly saveId: number | null } {
+      return {
+        ...state.rows.load(...splitName(name), start, maxBytes),
+        saveId: findActor(state, name)?.saveId ?? null,
+      };
+    },
+
+    /**
      * Returns the `sinceMs` for new calls. The argument only lets the cluster check that the caller may use some actor.
      */
     generation: (state, _: Pick<SaveRequest, "name">): number => state.generations.youngMs,
@@ -373,3 +394,11 @@ const countActors = ({ types, actors }: State): readonly { readonly type: string
 
 const countSent = ({ sentCalls }: State): ReturnType<typeof countActors> =>
   [...sentCalls.names()].map((type) => ({ type, count: sentCalls.countOf(type) }));
+
+/** Changes the rows of an actor. A save without a base first deletes the rows that the actor had. */
+function saveRows(state: State, { name, actor, rows }: SaveRequest): Growth {
+  const [type, id] = splitName(name);
+  const deletedBytes = actor?.baseId === undefined ? state.rows.clear(type, id) : 0;
+  const growth = actor === null || rows === undefined ? { rows: 0, bytes: 0 } : state.rows.change(type, id, rows);
+  return { rows: growth.rows, bytes: growth.bytes - deletedBytes };
+}

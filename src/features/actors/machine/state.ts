@@ -11,6 +11,7 @@ import { sha256 } from "../../../platform/codec/sha256.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
 import { type Generations, RecentTable } from "./generations.ts";
+import { StoredRows } from "./stored-rows.ts";
 
 /** A type of actors that a host can run. */
 export interface HostedType {
@@ -93,6 +94,8 @@ export interface ActorContent {
   /** The state for the version before, from `downgrade`. */
   readonly previous?: Uint8Array | undefined;
   readonly timers: readonly ActorTimer[];
+  /** The number of its rows, which `stored-rows.ts` keeps. */
+  readonly rowCount: number;
 }
 
 export interface SavedActor extends ActorContent, LastSave {}
@@ -159,6 +162,7 @@ export class State extends Tables {
   });
   /** An index: the sorted ids of the saved actors, by `type/slot`. */
   readonly idsBySlot = new Map<string, Tree<string, undefined>>();
+  readonly rows: StoredRows = new StoredRows(this);
 
   readonly #generations = this.addTable<WithId<Generations>>(EXEMPT);
   /** The recent calls, by type and lane. Each type has lanes of its own, because a client may have access to only one type. */
@@ -289,10 +293,10 @@ export function decodeSlots({ hosts, slots }: SlotChange): SlotOwner[] {
 }
 
 export function toSaved(
-  { version, state, previous, timers }: ActorContent,
+  { version, state, previous, timers, rowCount }: ActorContent,
   { revision, saveId }: LastSave,
 ): SavedActor {
-  const saved = { version, state, timers, revision, saveId };
+  const saved = { version, state, timers, rowCount, revision, saveId };
   return previous === undefined ? saved : { ...saved, previous };
 }
 

@@ -106,6 +106,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ id: "a", ids: ["a"], isDiscarded: true, maxActors: 1 },
     ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0 },
     ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [] },
+    ...{ start: "", maxBytes: 1_000 },
     ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
   },
   barriers: { owner: "a", parties: 2, departures: 0 },

@@ -1,0 +1,146 @@
+/** The rows that one call reads and writes. Like the call's copy of the state, they are dropped if the call fails. */
+
+import { isSameBytes } from "../../../platform/codec/bytes.ts";
+import { decodeState } from "../../../platform/codec/value-codec.ts";
+import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
+import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
+import type { CallUsage } from "../messages.ts";
+import type { ListRowsOptions, Rows } from "../rows.ts";
+import { encode } from "./encode.ts";
+import type { RowSet } from "./row-set.ts";
+
+/** The effect of a call on the rows. */
+export interface RowChanges {
+  /** All rows after the call. */
+  readonly rows: RowSet;
+  /** The new encoded value of each row that the call has written, or `DELETED`. */
+  readonly written: ReadonlyMap<string, Uint8Array>;
+  /** The size of `written` in a save. */
+  readonly bytes: number;
+}
+
+const LIST_OPTIONS: OptionTypes<ListRowsOptions> = {
+  after: "string?",
+  before: "string?",
+  reverse: "boolean?",
+  limit: "number?",
+};
+/** Finding and decoding a row takes about as long as encoding this many bytes. It counts toward the rate of a user. */
+const WORK_PER_ROW_BYTES = 32;
+
+export class CallRows {
+  /** The object that the method gets. */
+  readonly forMethod: Rows;
+  /** The rows without the changes in `#unmerged`. */
+  #base: RowSet;
+  /** The most recent changes. They are merged into `#base` together, so that each page is written once. */
+  readonly #unmerged = new Map<string, Uint8Array>();
+  #written = new Map<string, Uint8Array>();
+  #writtenBytes = 0;
+  #size: number;
+  readonly #usage: CallUsage | null;
+  readonly #onWrite: () => void;
+
+  /** @param onWrite is called before each write, and throws if the call must not write */
+  constructor(base: RowSet, usage: CallUsage | null, onWrite: () => void) {
+    this.#base = base;
+    this.#size = base.size;
+    this.#usage = usage;
+    this.#onWrite = onWrite;
+    const getSize = (): number => this.#size;
+    this.forMethod = {
+      get size() {
+        return getSize();
+      },
+      get: (key) => this.#get(key),
+      set: (key, value) => this.#set(key, value),
+      delete: (key) => this.#write(key, DELETED),
+      list: (prefix, options) => this.#list(prefix, options) as never,
+    };
+  }
+
+  /** Returns the changes since the previous call of this function; null if there are none. */
+  takeChanges(): RowChanges | null {
+    if (this.#written.size === 0) return null;
+    const changes = { rows: this.#merge(), written: this.#written, bytes: this.#writtenBytes };
+    this.#written = new Map();
+    this.#writtenBytes = 0;
+    return changes;
+  }
+
+  #get(key: string): unknown {
+    const value = this.#find(key);
+    return value && decodeState(value);
+  }
+
+  #set(key: string, value: unknown): void {
+    if (value === undefined) throw invalidArgument("A row can't be undefined. Use null, or `rows.delete`.");
+    this.#write(key, encode("value of a row", value, MAX_WRITTEN_BYTES));
+  }
+
+  #find(key: string): Uint8Array | undefined {
+    if (typeof key !== "string" || key.length > MAX_ROW_KEY_LENGTH || !key.isWellFormed()) {
+      throw invalidArgument(`The key of a row must be a valid string with at most ${MAX_ROW_KEY_LENGTH} characters.`);
+    }
+    const value = this.#unmerged.get(key) ?? this.#base.get(key) ?? DELETED;
+    this.#usage?.addBytes(WORK_PER_ROW_BYTES + value.length);
+    return value === DELETED ? undefined : value;
+  }
+
+  /** Returns whether the row has existed. */
+  #write(key: string, value: Uint8Array): boolean {
+    this.#onWrite();
+    const before = this.#find(key);
+    const hasExisted = before !== undefined;
+    if (isSameBytes(before ?? DELETED, value)) return hasExisted;
+    const replaced = this.#written.get(key);
+    const bytes = this.#writtenBytes + bytesOfRow(key, value) - (replaced ? bytesOfRow(key, replaced) : 0);
+    if (bytes > MAX_WRITTEN_BYTES) {
+      const remedy = "Set or delete the rows in several calls.";
+      throw new ConclaveError("TOO_LARGE", `One call can write at most ${MAX_WRITTEN_BYTES} bytes of rows. ${remedy}`);
+    }
+    this.#usage?.addBytes(value.length);
+    this.#writtenBytes = bytes;
+    this.#written.set(key, value);
+    this.#unmerged.set(key, value);
+    this.#size += Number(value !== DELETED) - Number(hasExisted);
+    return hasExisted;
+  }
+
+  #merge(): RowSet {
+    this.#base = this.#base.with(this.#unmerged);
+    this.#unmerged.clear();
+    return this.#base;
+  }
+
+  #list(prefix = "", options: ListRowsOptions = {}): IterableIterator<[string, unknown]> {
+    if (typeof prefix !== "string") {
+      throw invalidArgument('The first argument of `rows.list` is a prefix, as in rows.list("", { limit: 10 }).');
+    }
+    checkOptions("rows.list", options, LIST_OPTIONS);
+    const { after, before = null, reverse = false, limit = Number.POSITIVE_INFINITY } = options;
+    if (!(limit >= 0 && Math.floor(limit) === limit)) {
+      throw invalidArgument("The `limit` of `rows.list` must be a whole number from 0 on.");
+    }
+    const start = after !== undefined && after >= prefix ? `${after}\0` : prefix;
+    const prefixEnd = endOf(prefix);
+    const end = prefixEnd === null || (before !== null && before < prefixEnd) ? before : prefixEnd;
+    return this.#decode(this.#merge().range(start, end, reverse), limit);
+  }
+
+  *#decode(rows: Iterable<EncodedRow>, limit: number): Generator<[string, unknown]> {
+    let left = limit;
+    for (const [key, value] of rows) {
+      if (left-- === 0) return;
+      this.#usage?.addBytes(WORK_PER_ROW_BYTES + value.length);
+      yield [key, decodeState(value)];
+    }
+  }
+}
+
+/** Returns the least string that is greater than all strings with this prefix; null if there is no such string. */
+function endOf(prefix: string): string | null {
+  const last = prefix.split("").findLastIndex((unit) => unit !== "\uffff");
+  return last < 0 ? null : prefix.slice(0, last) + String.fromCharCode(prefix.charCodeAt(last) + 1);
+}

@@ -1,0 +1,58 @@
+/** Loads a saved actor into its host. The rows take several queries, which all have to read the same save. */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { actors } from "../machine/machine.ts";
+import { MAX_LOADED_BYTES } from "../machine/pages.ts";
+import type { SavedActor } from "../machine/state.ts";
+import { RowSet } from "./row-set.ts";
+
+export interface LoadOptions {
+  readonly environment: ClientEnvironment;
+  /** The type and the id, as in `room/lobby`. */
+  readonly name: string;
+  /** Aborted before another process can run the actor. */
+  readonly lease: AbortSignal;
+  machine(): ClientOf<typeof actors>;
+}
+
+export interface LoadedActor {
+  /** Null if the actor has saved nothing. */
+  readonly actor: SavedActor | null;
+  readonly revision: number;
+  readonly rows: RowSet;
+}
+
+/**
+ * Starts again if the actor is saved during the load. That is rare, because only an earlier `AwakeActor` of this process
+ * can still have a valid save on its way.
+ */
+export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
+  const { environment, name, machine, lease: signal } = options;
+  const load = () => machine().load({ name }, { signal });
+  for (;;) {
+    const { actor, revision } = await retryUntilAvailable(environment, load, signal);
+    const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
+    if (rows !== null) return { actor, revision, rows };
+  }
+}
+
+/** Returns null if the cluster no longer has this save of the actor. */
+async function loadRows(options: LoadOptions, { saveId, rowCount }: SavedActor): Promise<RowSet | null> {
+  const { environment, name, machine, lease: signal } = options;
+  const loadFrom = (start: string) =>
+    retryUntilAvailable(
+      environment,
+      () => machine().pages({ name, start, maxBytes: MAX_LOADED_BYTES }, { signal }),
+      signal,
+    );
+  const pages: Uint8Array[] = [];
+  for (let start: string | null = ""; start !== null; ) {
+    const part = await loadFrom(start);
+    if (part.saveId !== saveId) return null;
+    for (const page of part.pages) pages.push(page);
+    start = part.next;
+  }
+  return RowSet.of(pages, rowCount);
+}

@@ -1,0 +1,62 @@
+/**
+ * All rows of an actor at one moment, in its host. A `RowSet` never changes, and shares its unchanged pages with the set
+ * that it was made from. So a call, a save and a running `list` each keep a version of their own at almost no cost, and a
+ * rollback only returns to an earlier version.
+ */
+
+import { emptyTree } from "../../../platform/runtime/tree.ts";
+import {
+  changeRows,
+  type EncodedRow,
+  findRow,
+  firstKeyOf,
+  type Pages,
+  pageOf,
+  sortChanges,
+  unpackRows,
+} from "../machine/pages.ts";
+
+export class RowSet {
+  static readonly EMPTY = new RowSet(emptyTree(), 0);
+  readonly #pages: Pages;
+  readonly size: number;
+
+  private constructor(pages: Pages, size: number) {
+    this.#pages = pages;
+    this.size = size;
+  }
+
+  /** Returns the set of the pages that the state machine has stored. */
+  static of(loaded: readonly Uint8Array[], size: number): RowSet {
+    const pages: Pages = emptyTree();
+    for (const page of loaded) pages.set(firstKeyOf(page), page);
+    return new RowSet(pages, size);
+  }
+
+  get(key: string): Uint8Array | undefined {
+    return findRow(this.#pages, key);
+  }
+
+  /** Returns the rows after some changes. The value `DELETED` deletes a row. */
+  with(changes: ReadonlyMap<string, Uint8Array>): RowSet {
+    if (changes.size === 0) return this;
+    const pages = this.#pages.clone();
+    const growth = changeRows(pages, sortChanges(changes), (firstKey, page) =>
+      page === null ? pages.delete(firstKey) : pages.set(firstKey, page),
+    );
+    return new RowSet(pages, this.size + growth.rows);
+  }
+
+  /** Yields the rows whose keys are at least `start`, and less than `end`. @param end null if there is no upper bound */
+  *range(start: string, end: string | null, isReversed: boolean): Generator<EncodedRow> {
+    const pages = this.#pages;
+    const first = pageOf(pages, start);
+    if (first === undefined) return;
+    const isInRange = ([key]: EncodedRow): boolean => key >= start && (end === null || key < end);
+    for (const [firstKey, page] of isReversed ? pages.entriesReversed(end ?? undefined) : pages.entries(first)) {
+      if (isReversed ? firstKey < first : end !== null && firstKey >= end) return;
+      const rows = unpackRows(page).filter(isInRange);
+      yield* isReversed ? rows.reverse() : rows;
+    }
+  }
+}
