@@ -20,6 +20,7 @@ const TABS = new Map([
   ["holders", "locks"],
   ["actors", "actors"],
   ["actor", "actors"],
+  ["rows", "actors"],
 ]);
 
 const STEP_MS = 1_000;

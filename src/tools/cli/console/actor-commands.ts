@@ -1,5 +1,5 @@
 /**
- * Commands that show actors and their processes, abort methods, and handle calls that were set aside because they
+ * Commands that show actors, their rows and their processes, abort methods, and handle calls that were set aside because they
  * crashed their processes.
  */
 
@@ -7,12 +7,13 @@ import { inspect } from "node:util";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
 import type { Actor } from "../../../features/actors/definition.ts";
 import { actors, type HostRequest } from "../../../features/actors/machine/machine.ts";
-import { SLOTS, splitName } from "../../../features/actors/machine/state.ts";
+import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/pages.ts";
+import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
-import type { Button, Table } from "../../../transport/protocol/listing.ts";
+import type { Button, CommandWords, Table } from "../../../transport/protocol/listing.ts";
 import type { ConsoleCommand, ConsoleContext } from "./command.ts";
 import {
   agoText,
@@ -22,6 +23,7 @@ import {
   limitOf,
   listingCommand,
   NOTHING,
+  PAGE_OPTIONS,
   type Page,
   row,
   textOf,
@@ -34,6 +36,8 @@ const MAX_TEXT_LENGTH = 300;
 /** How many slots (the shards into which actors are divided) are read at the same time. */
 const SLOTS_AT_ONCE = 16;
 const MAX_COMPLETIONS = 100;
+/** The number of rows that `actor` shows. */
+const FIRST_ROWS = 10;
 
 const processText = ({ id, name }: ActorProcess): string => textOf(name ?? id);
 
@@ -51,6 +55,55 @@ async function readSaved(name: string, limit: number, { client, signal }: Consol
     }
   }
   return { items: ids.sort().slice(0, limit), more: more || ids.length > limit };
+}
+
+async function completeSaved(words: readonly string[], context: ConsoleContext): Promise<string[]> {
+  const [text = ""] = words;
+  if (words.length > 1 || !text.includes("/")) return [];
+  return (await readSaved(text, MAX_COMPLETIONS, context)).items.map((id) => `${splitName(text)[0]}/${id}`);
+}
+
+/** Reads the cluster's copy of an actor. That neither wakes the actor nor needs a process that runs it. */
+async function readActor(name: string, { client, signal }: ConsoleContext): Promise<SavedActor> {
+  if (!name.includes("/")) throw invalidArgument('Name an actor as TYPE/ID. "actors TYPE" lists the ids.');
+  const { actor } = await client.machine(actors).load({ name }, { signal });
+  if (actor === null) throw invalidArgument(`"${name}" has no saved state. "actors TYPE" lists the saved actors.`);
+  return actor;
+}
+
+interface SavedRow {
+  readonly key: string;
+  readonly value: unknown;
+}
+
+/** Returns the first rows of an actor whose keys start with `prefix`, and are greater than `after`. */
+async function readRows(
+  name: string,
+  prefix: string,
+  after: string | null,
+  limit: number,
+  { client, signal }: ConsoleContext,
+): Promise<Page<SavedRow>> {
+  const items: SavedRow[] = [];
+  const read = (start: string) => client.machine(actors).pages({ name, start, maxBytes: MAX_LOADED_BYTES }, { signal });
+  for (let start: string | null = after !== null && after > prefix ? after : prefix; start !== null; ) {
+    const { pages, next } = await read(start);
+    for (const page of pages) {
+      for (const [key, value] of unpackRows(page)) {
+        if (key < start || key === after) continue;
+        if (!key.startsWith(prefix) || items.length === limit) return { items, more: key.startsWith(prefix) };
+        items.push({ key, value: decodeState(value) });
+      }
+    }
+    start = next;
+  }
+  return { items, more: false };
+}
+
+function rowTable({ items, more }: Page<SavedRow>, next: CommandWords, title = "Rows"): Table {
+  const rows = items.map(({ key, value }) => row([key, textOf(value, MAX_TEXT_LENGTH)]));
+  const note = rows.length === 0 ? "No rows." : undefined;
+  return { title, columns: ["key", "value"], rows, note, next: more ? next : undefined };
 }
 
 /** Returns the oldest calls that are set aside, of the actors whose names start with `prefix`. */
@@ -169,24 +222,21 @@ const list = listingCommand({
 const show = listingCommand({
   name: "actor",
   usage: "actor TYPE/ID",
-  help: "show the state that an actor has saved, and its scheduled calls",
+  help: "show the state that an actor has saved, its scheduled calls, and its first rows",
   words: [1, 1],
-  complete: async (words, context) => {
-    const [text = ""] = words;
-    if (words.length > 1 || !text.includes("/")) return [];
-    return (await readSaved(text, MAX_COMPLETIONS, context)).items.map((id) => `${splitName(text)[0]}/${id}`);
-  },
+  complete: completeSaved,
   read: async ({ words: [name = ""] }, context) => {
-    if (!name.includes("/")) throw invalidArgument('Usage: actor TYPE/ID. "actors TYPE" lists the ids.');
-    // This reads the cluster's copy, so it neither wakes the actor nor needs a process that runs it.
-    const { actor } = await context.client.machine(actors).load({ name }, { signal: context.signal });
-    if (actor === null) throw invalidArgument(`"${name}" has no saved state. "actors TYPE" lists the saved actors.`);
-    const { version, timers } = actor;
+    const actor = await readActor(name, context);
+    const { version, timers, rowCount } = actor;
     const state = decodeState(actor.state);
     const stateText = { text: inspect(state, { depth: 8, maxStringLength: MAX_TEXT_LENGTH }), hasLines: true };
     const scheduled = timers.map(({ id, method, atMs, failures }) => ({ id, method, atMs, failures }));
     const tables: Table[] = [
-      { title: name, columns: [], rows: [row(["version", version]), row(["state", stateText])] },
+      {
+        title: name,
+        columns: [],
+        rows: [row(["version", version]), row(["state", stateText]), row(["rows", rowCount])],
+      },
     ];
     if (scheduled.length > 0) {
       const rows = scheduled.map((call) =>
@@ -194,7 +244,29 @@ const show = listingCommand({
       );
       tables.push({ title: "Scheduled calls", columns: ["id", "method", "due", "failures"], rows });
     }
-    return { tables, result: { actor: name, version, state, scheduled } };
+    if (rowCount > 0) {
+      const first = await readRows(name, "", null, FIRST_ROWS, context);
+      tables.push(rowTable(first, commandOf("rows", [name], { "--after": first.items.at(-1)?.key })));
+    }
+    return { tables, result: { actor: name, version, state, scheduled, rowCount } };
+  },
+});
+
+const listRows = listingCommand({
+  name: "rows",
+  usage: "rows TYPE/ID [PREFIX] [--limit N] [--after KEY]",
+  help: "show the rows that an actor has saved",
+  words: [1, 2],
+  options: PAGE_OPTIONS,
+  complete: completeSaved,
+  read: async (args, context) => {
+    const { words, options } = args;
+    const [name = "", prefix = ""] = words;
+    await readActor(name, context);
+    const page = await readRows(name, prefix, options.get("--after") ?? null, limitOf(args), context);
+    const next = commandOf("rows", words, { "--limit": options.get("--limit"), "--after": page.items.at(-1)?.key });
+    const search = { label: "Start of the key", text: prefix, command: ["rows", "--", name, null] };
+    return { tables: [rowTable(page, next, `Rows of ${name}`)], search, result: { rows: page.items, more: page.more } };
   },
 });
 
@@ -232,7 +304,7 @@ const callCommand = (method: "retry" | "remove", done: string, help: string): Co
   },
 });
 
-export const ACTOR_LISTINGS: readonly ListingCommand[] = [list, show];
+export const ACTOR_LISTINGS: readonly ListingCommand[] = [list, show, listRows];
 export const ACTOR_COMMANDS: readonly ConsoleCommand[] = [
   abort,
   callCommand("retry", "retried", "run a call of an actor that is set aside again"),

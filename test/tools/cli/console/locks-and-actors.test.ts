@@ -68,6 +68,9 @@ const room = defineActor({
   methods: {
     addLater: ({ schedule }): string => schedule(1_000, "add", "a", 1),
     add: ({ state }, ..._: unknown[]) => ++state.count,
+    fill({ rows }, keys: readonly string[], size: number) {
+      for (const key of keys) rows.set(key, { text: key.padEnd(size) });
+    },
     wait: () => sleep(5_000),
     fail: (_, text: string) => Promise.reject(new Rejection("BAD", undefined, text)),
   },
@@ -100,7 +103,7 @@ test("actor shows the saved state and the scheduled calls, also while no process
   withPrompt(async ({ client, run, json, complete }, connect) => {
     const host = await connect({ actors: [room] });
     await client.actor(room, "a").add();
-    assert.equal(await run("actor room/a"), ["version | 1", "state | { count: 1 }"]);
+    assert.equal(await run("actor room/a"), ["version | 1", "state | { count: 1 }", "rows | 0"]);
     await client.actor(room, "a").addLater();
     await host.client.close();
     assert.match(
@@ -112,6 +115,33 @@ test("actor shows the saved state and the scheduled calls, also while no process
     assert.match((await run("actor room/b")).join(), /^INVALID_ARGUMENT "room\/b" has no saved state/);
     const user = await connect({ secret: tokenFor("ann", { keys: ["a"] }) });
     assert.match((await user.run("actor room/a")).join(), /^FORBIDDEN/);
+  }));
+
+test("actor shows the first rows, and rows lists those with a prefix, page by page", () =>
+  withPrompt(async ({ client, run, json }, connect) => {
+    await connect({ actors: [room] });
+    const lines = Array.from({ length: 10 }, (_, i) => `line/${i}`);
+    await client.actor(room, "a").fill(["", `a${ESCAPES}`, ...lines, "z"], 0);
+    const shown = await run("actor room/a");
+    assert.equal(shown.slice(3, 7), ["rows | 13", "", "Rows", "key | value"]);
+    assert.ok(shown[8]?.startsWith(`a${ESCAPED} |`));
+    assert.is(shown.at(-1), "The next ones: rows room/a --after line/7");
+    assert.equal(await run("rows room/a line/ --after line/7 --limit 1"), [
+      "key | value",
+      "line/8 | { text: 'line/8' }",
+      "The next ones: rows room/a line/ --limit 1 --after line/8",
+    ]);
+    assert.equal(await json("rows room/a line/9"), {
+      rows: [{ key: "line/9", value: { text: "line/9" } }],
+      more: false,
+    });
+    assert.equal(await run("rows room/a x"), ["No rows."]);
+    // These rows take several queries.
+    for (const key of ["1", "2", "3", "4"]) await client.actor(room, "b").fill([key], 200_000);
+    assert.is((await run("rows room/b")).length, 5);
+    assert.match((await run("rows room/c")).join(), /^INVALID_ARGUMENT "room\/c" has no saved state/);
+    const user = await connect({ secret: tokenFor("ann", { actors: ["room/"] }) });
+    assert.match((await user.run("rows room/a")).join(), /^FORBIDDEN/);
   }));
 
 test("actors shows the calls that are set aside, which can be retried and removed", () =>
