@@ -41,6 +41,9 @@ export const NO_COVERAGE = {
   actorCalls: 0,
   /** Times that a slot, which is a group of virtual actors, moved to another process. */
   actorMoves: 0,
+  /** Times that an actor loaded its rows, and times that it had to start again because a fault had cut off a load. */
+  rowLoads: 0,
+  rowLoadsCutOff: 0,
   /** Comparisons of the replicas' states. */
   comparisons: 0,
   /** Replicas whose state was found to differ from that of a majority. */

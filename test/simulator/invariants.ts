@@ -97,6 +97,8 @@ export const INVARIANTS = {
     "Jobs change their states as the guides say. A flow is added as a whole, and a parent runs after its children, with their results.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and a call that fails has no effect. Only the process that owns an actor saves its state.",
+  "rows-exact":
+    "The rows of an actor, as its calls read them and as the cluster stores them, are those of a plain Map to which each saved call was applied once, in order.",
   "once-exact": "Only the caller that has claimed a job of `runOnce` marks it as done, and only that caller gets true.",
   "timer-safety": "A timer does not fire before its delay has passed, nor after it was replaced or cleared.",
   "timer-on-time": "A timer that is due fires within a few commits, whatever happened to the nodes since it was set.",

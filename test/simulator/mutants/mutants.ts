@@ -21,6 +21,7 @@ import { RECIPE_MUTANTS } from "./recipe-mutants.ts";
 import { REPLICA_MUTANTS } from "./replica-mutants.ts";
 import { REPLICATION_MUTANTS } from "./replication-mutants.ts";
 import { RESTORE_MUTANTS } from "./restore-mutants.ts";
+import { ROW_MUTANTS } from "./row-mutants.ts";
 import { SESSION_MUTANTS } from "./session-mutants.ts";
 import { SNAPSHOT_MUTANTS } from "./snapshot-mutants.ts";
 import { STORAGE_MUTANTS } from "./storage-mutants.ts";
@@ -52,6 +53,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
   ...ACTOR_HOST_MUTANTS,
+  ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
 ];
 

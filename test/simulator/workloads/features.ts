@@ -40,6 +40,7 @@ import { createQuotaWorkload } from "./features/quota-workload.ts";
 import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
 import { createRegistryWorkload } from "./features/registry-workload.ts";
 import { createRestoreWorkload } from "./features/restore-workload.ts";
+import { createRowsWorkload } from "./features/rows-workload.ts";
 import { createSettingsWorkload } from "./features/settings-workload.ts";
 import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
@@ -51,10 +52,11 @@ const UPGRADED = "machines";
  * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
  * messages or the quota.
  */
-export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "quota"];
+export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups", "quota"];
 
 /** The workloads of all features but the key-value store, by name. */
 const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
+  "actor-rows": createRowsWorkload,
   actors: createActorWorkload,
   administration: createAdministrationWorkload,
   adversary: createAdversaryWorkload,
