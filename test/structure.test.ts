@@ -200,6 +200,41 @@ test("the Raft core imports nothing from other folders or packages", () => {
   for (const file of loadedWith("raft/index.ts").keys()) assert.is(folderOf(file), "raft");
 });
 
+/** The code outside of `machine` and `features` that replicated machines may import. It only computes. */
+const PURE_IMPORTS = [
+  ...["platform/brand.ts", "platform/errors.ts", "platform/limits.ts", "platform/options.ts", "platform/stack.ts"],
+  ...["platform/codec/", "platform/runtime/tree.ts", "platform/security/rights.ts"],
+  ...["raft/", "transport/protocol/", "transport/link/hello.ts", "valibot"],
+];
+/** Further imports of single files. None of them can influence the state. */
+const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
+  "machine/digest.ts": "node:crypto",
+  "machine/command-runner.ts": "platform/runtime/tracing.ts",
+  "features/key-value/checks.ts": "client/options.ts",
+};
+
+test("replicated machines import no clock, no I/O, and no code of clients or hosts", () => {
+  const replicated = new Set(files.filter((file) => /(^|\/)machine(\/|s?\.ts$)/.test(file)));
+  assert.ok(replicated.has("features/actors/machine/pages.ts") && replicated.has("features/lock/machine.ts"));
+  for (const file of replicated) {
+    for (const { target, isTypeOnly } of importsOf(file)) {
+      if (!isIn(target, ["machine/", "features/"])) {
+        assert.ok(isIn(target, PURE_IMPORTS) || MACHINE_EXCEPTIONS[file] === target, `${file} imports ${target}`);
+      } else if (!isTypeOnly) replicated.add(target);
+      assert.not(isIn(target, ["features/actors/host/", "features/actors/caller/"]), `${file} imports ${target}`);
+    }
+  }
+});
+
+test("the host and the caller of actors import only types from each other", () => {
+  const [host, caller] = ["features/actors/host/", "features/actors/caller/"];
+  for (const file of files.filter((name) => isIn(name, [host, caller]))) {
+    for (const { target, isTypeOnly } of importsOf(file)) {
+      assert.ok(isTypeOnly || !target.startsWith(file.startsWith(host) ? caller : host), `${file} imports ${target}`);
+    }
+  }
+});
+
 test("only some folders use clocks, timers, random numbers and the process directly", () => {
   for (const file of allFiles.filter((name) => !isIn(name, ENVIRONMENT_FOLDERS))) {
     for (const word of ENVIRONMENT) {

@@ -1,6 +1,7 @@
 /** The client of a key space: checks arguments, encodes commands and queries, and decodes the answers. */
 
 import { decodeResponse } from "../../client/errors.ts";
+import type { Leases } from "../../client/leases.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -14,6 +15,7 @@ import type { WatchSource } from "../../client/watches.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import {
   type Change,
   decodeChanges,
@@ -64,6 +66,13 @@ export interface KeyValueStore {
     const Then extends readonly TransactionOperation[] = readonly [],
     const Else extends readonly TransactionOperation[] = readonly [],
   >(transaction: Transaction<Then, Else>, options?: CallOptions): Promise<TransactionResult<Then, Else>>;
+}
+
+/** The parts of a client that a feature with a space needs, on any backend. */
+export interface SpaceClientOptions {
+  readonly environment: ClientEnvironment;
+  readonly leases: Leases;
+  readonly store: KeyValueStore;
 }
 
 /** The key space of a feature, on any backend. See `spaces.ts`. */

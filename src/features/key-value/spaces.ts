@@ -4,24 +4,14 @@
  * of changes. Commands address a space by its name, as they address a machine.
  */
 
-import type { Leases } from "../../client/leases.ts";
 import { invalidArgument } from "../../platform/errors.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { checkName, SEPARATOR } from "../shared/checks.ts";
 import { translateRejection } from "../shared/rejections.ts";
-import type { KeyValueStore } from "./client.ts";
 
 export const CACHES = "caches";
 export const ONCE = "once";
 export const RATE_LIMITS = "rate-limits";
 export const SERVICES = "services";
-
-/** The parts of a client that a feature with a space needs, on any backend. */
-export interface SpaceClientOptions {
-  readonly environment: ClientEnvironment;
-  readonly leases: Leases;
-  readonly store: KeyValueStore;
-}
 
 /**
  * Returns the prefix of the keys of a cache, job, rate limiter or service.

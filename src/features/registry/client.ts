@@ -9,7 +9,8 @@ import { ConclaveError, convertArgument, hasCode } from "../../platform/errors.t
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { KeyValueEntry } from "../key-value/answers.ts";
-import { prefixOf, type SpaceClientOptions } from "../key-value/spaces.ts";
+import type { SpaceClientOptions } from "../key-value/client.ts";
+import { prefixOf } from "../key-value/spaces.ts";
 import { SEPARATOR } from "../shared/checks.ts";
 import { readPrefix, watchPrefix } from "../shared/watch-state.ts";
 
