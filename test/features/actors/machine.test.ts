@@ -415,4 +415,14 @@ test("the memory of old calls is freed, even if they are too many for one comman
   assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);
 });
 
+test("a host that takes the slots of an ended host needs no room for them", () => {
+  const machine = newMachine();
+  save(machine, []);
+  machine.endLease("a");
+  let growth = 0;
+  machine.quota = { ...machine.quota, admit: (bytes: number) => (growth += bytes) };
+  join(machine, "b");
+  assert.ok(growth < 1_000, `${growth} bytes`);
+});
+
 test.run();

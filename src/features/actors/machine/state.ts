@@ -134,6 +134,8 @@ const EXEMPT = { isExempt: true };
 /** The memory of a tree in `State.idsBySlot`, and of each id in it. */
 const TREE_BYTES = 300;
 const TREE_ENTRY_BYTES = 16;
+/** The memory of a slot. It is the same without an owner, so that a full quota can't keep a host from taking slots. */
+const SLOT_BYTES = 256;
 const FIRST_GENERATIONS: Generations = { youngMs: 0, oldMs: 0 };
 
 /**
@@ -151,7 +153,7 @@ export class State extends Tables {
   /** The types by id. */
   readonly types = this.addTable<ActorType>(EXEMPT);
   /** The owners of all slots, by type and slot. */
-  readonly slots = this.addTable<WithId<SlotOwner>>();
+  readonly slots = this.addTable<WithId<SlotOwner>>({ sizeOf: () => SLOT_BYTES });
   /** The actors that stay with the former owner of their slot until their long calls have ended, by type and `keptSlotOf`. */
   readonly kept = this.addTable<WithId<SlotOwner>>();
 
