@@ -137,6 +137,6 @@ export class MachineGate {
 const notYetActive = ({ name, version }: AnyMachine, active: number, method: string): ConclaveError =>
   new ConclaveError(
     "MACHINE_INACTIVE",
-    `The cluster runs version ${active} of machine "${name}", and "${method}" is new in version ${version}. The cluster upgrades once every member runs a program with that version: finish the deployment, and remove members that will not return.`,
+    `The cluster runs version ${active} of machine "${name}", and "${method}" is new in version ${version}. The cluster upgrades once every member runs the newer release of Conclave: finish the deployment, and remove members that will not return.`,
     { details: { machine: name, version: active } },
   );

@@ -53,8 +53,8 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  *
  * @param options the options with which the node calls `join` afterwards
  * @throws ConclaveError `INVALID_ARGUMENT` if the node has data already, `CONFIG_INVALID`, `DATA_LOCKED`,
- * `DATA_FOREIGN`, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`, `MACHINE_MISSING` if the backup has a machine that is not
- * in `machines`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
+ * `DATA_FOREIGN`, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`, `MACHINE_MISSING` if the backup needs the option
+ * `machine`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
  */
 export async function bootstrap(
   options: Omit<JoinOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions,

@@ -30,7 +30,7 @@ const NETWORK_OPTIONS = ["secret", "tls", "insecure", "environment"];
 /**
  * Connects to a cluster: by the addresses of its nodes, or by the `dataDir` or `storage` that a program passes to
  * `join`. If the cluster is not available, each call waits for it until the call's timeout. The client never runs a
- * node, so it needs no `machines`, and it creates neither a folder nor tables.
+ * node, and it creates neither a folder nor tables.
  *
  * @example
  * ```ts

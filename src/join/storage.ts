@@ -7,7 +7,7 @@ import type { Client } from "../client.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { checkJoinOptions, type FollowOptions, type JoinOptions } from "./options.ts";
+import { checkJoinOptions, type FollowOptions, type JoinOptions, rejectStateMachine } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import type { CommandOptions } from "./takeover/data.ts";
 
@@ -35,7 +35,8 @@ const OTHER_OPTIONS = [
 ] as const;
 
 /** The options of `join` for any number of replicas without disks. */
-export interface StorageOptions extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url"> {
+export interface StorageOptions
+  extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url" | "machine"> {
   readonly storage: NodeStorage;
   /**
    * A port on which this process listens while it runs the node. Browsers, `/metrics` and direct connections from other
@@ -66,6 +67,7 @@ export function checkStorage(owner: string, storage: NodeStorage): void {
 
 /** @throws ConclaveError as `join` */
 export async function joinStorage(options: StorageOptions): Promise<ClusterNode> {
+  rejectStateMachine(options, 'beside "storage"');
   checkOptions("join", options, STORAGE_OPTIONS as OptionTypes<StorageOptions>);
   const { storage, port = 0, ...common } = options;
   checkStorage("join", storage);

@@ -1,14 +1,13 @@
 /** The parts of the shared suite: a feature has tests, which run with a store of each backend. */
 
 import * as assert from "uvu/assert";
-import type { Client, JoinOptions, StateMachine } from "../../src/index.ts";
+import type { Client, JoinOptions } from "../../src/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 
 export type Clients = readonly [Client, Client, Client];
 
 /** The options of all processes of a store. */
-export interface Setup extends Pick<JoinOptions, "machines" | "actors"> {
-  readonly machine?: () => StateMachine;
+export interface Setup extends Pick<JoinOptions, "machine" | "actors"> {
   /** The secret of the cluster, which all three clients have. */
   readonly secret?: string;
   /** The path of a backup, from which the store starts. */

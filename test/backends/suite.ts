@@ -7,9 +7,9 @@ import { croner, nestjsSchedule, nodeCron } from "./features/cron-adapters.ts";
 import { counters, expiry, keys, settings, transactions, watches } from "./features/keys.ts";
 import { leases, registry } from "./features/leases.ts";
 import { barriers, elections, locks, once, runSingleton } from "./features/locks.ts";
-import { actors, machines, stateMachine } from "./features/machines.ts";
 import { presence, socketIo, topics } from "./features/messages.ts";
 import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
+import { actors, stateMachine } from "./features/programs.ts";
 import { queueFlows, queueGroups, queueSchedules, queues } from "./features/queues.ts";
 import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } from "./features/rate-limits.ts";
 
@@ -18,7 +18,7 @@ export const FEATURES: readonly Feature[] = [
   ...[keys, transactions, watches, expiry, counters, settings],
   ...[locks, elections, runSingleton, leases, registry, once, rateLimits],
   ...[queues, queueGroups, queueFlows, queueSchedules],
-  ...[barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
+  ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
   ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
   ...[redlock, socketIo, lockSpans, commandSpans],
 ];
@@ -31,13 +31,13 @@ export interface Backend {
 
 export const EMBEDDED: Backend = { title: "[embedded nodes](choose-a-deployment.md)", lacks: [] };
 
-export const POSTGRES: Backend = { title: "[PostgreSQL](use-postgresql.md)", lacks: [] };
+export const POSTGRES: Backend = { title: "[PostgreSQL](use-postgresql.md)", lacks: [stateMachine] };
 
 export const ETCD: Backend = {
   title: "[etcd](use-etcd.md)",
   lacks: [
     ...[queues, queueGroups, queueFlows, queueSchedules],
-    ...[barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
+    ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
     ...[socketIo, commandSpans],
   ],
 };

@@ -37,7 +37,7 @@ test("the shared suite uses each adapter, and each public member of the client",
     .map((file) => readFileSync(path.join(folder, file), "utf8"))
     .join("");
   const adapters = readdirSync(path.join(SRC, "adapters")).filter((file) => file.endsWith(".ts"));
-  const internal = ["constructor", "machines", "queryMachine", "messenger", "space"];
+  const internal = ["constructor", "machine", "messenger", "space"];
   const members = [Client.prototype, Object.getPrototypeOf(Client.prototype)]
     .flatMap((prototype) => Object.getOwnPropertyNames(prototype))
     .filter((name) => !internal.includes(name));

@@ -1,9 +1,11 @@
-/** The leases of a client, with a machine of the program's own. */
+/** The leases of a client, with a machine that attaches names to them. */
 
 import * as assert from "uvu/assert";
-import { type Client, defineMachine, Rejection } from "../../src/index.ts";
-import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
+import { type Client, Rejection } from "../../src/index.ts";
+import { defineMachine } from "../../src/machine/index.ts";
+import type { TestCluster } from "../../src/tools/testing/index.ts";
 import { countEntries, whenAborted } from "../features/clients.ts";
+import { clusterWithMachines } from "../support/machines.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
@@ -30,7 +32,7 @@ const club = defineMachine({
 /** An entry with commands of a user's machine is followed by the record of their outcomes. */
 const WITH_RECORD = 2;
 
-const createCluster = (): Promise<TestCluster> => testCluster({ machines: [club] });
+const createCluster = (): Promise<TestCluster> => clusterWithMachines({ machines: [club] });
 const membersOf = (client: Client): Promise<string[]> => client.machine(club).members();
 
 /** Joins with a new handle, as the features do. */
@@ -135,7 +137,7 @@ test("a thousand handles cost as many entries as one, and many clients share ent
 });
 
 test("a lease is kept while its client's commands wait for longer than its time to live, also on the leader", async () => {
-  await using cluster = await testCluster({ nodes: 1, machines: [club] });
+  await using cluster = await clusterWithMachines({ nodes: 1, machines: [club] });
   const { client } = cluster;
   const lease = await join(client, "ann", 600);
   // Each command has an entry of its own, and a full window takes 700 ms.

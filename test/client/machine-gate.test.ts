@@ -2,7 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { MachineGate } from "../../src/client/machine-gate.ts";
-import { defineMachine, realEnvironment } from "../../src/index.ts";
+import { realEnvironment } from "../../src/index.ts";
+import { defineMachine } from "../../src/machine/index.ts";
 import { ConclaveError } from "../../src/platform/errors.ts";
 import type { MachineInterface } from "../../src/transport/protocol/machine-calls.ts";
 import { codeOf, Events } from "../support/network.ts";

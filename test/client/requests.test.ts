@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type Client, type ConnectOptions, defineActor } from "../../src/client.ts";
-import { defineMachine } from "../../src/index.ts";
+import { defineMachine } from "../../src/machine/index.ts";
 import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";

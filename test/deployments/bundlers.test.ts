@@ -12,13 +12,12 @@ import { installProject, removeAll, run } from "./project.ts";
 
 /** Uses sockets with TLS, and the parts that are loaded late or are not JavaScript. */
 const PROGRAM = `
-import { ConclaveError, connect, createSecret, join, defineMachine, Rejection } from "conclave";
+import { ConclaveError, connect, createSecret, join, defineActor, Rejection } from "conclave";
 
-const shop = defineMachine({
+const shop = defineActor({
   name: "shop",
-  version: 1,
   state: () => ({}),
-  commands: { buy() { throw new Rejection("SOLD_OUT"); } },
+  methods: { buy() { throw new Rejection("SOLD_OUT"); } },
 });
 
 async function main() {
@@ -28,7 +27,7 @@ async function main() {
   await plain.close();
 
   const secret = createSecret();
-  const node = await join({ id: "a", peers: { a: secureUrl }, dataDir: "secure", secret, machines: [shop] });
+  const node = await join({ id: "a", peers: { a: secureUrl }, dataDir: "secure", secret, actors: [shop] });
   const client = await connect({ nodes: [secureUrl], secret });
   await client.put("large", "x".repeat(100_000));
   await client.queue("reports").schedule("daily", {}, { cron: "0 2 * * *" });
@@ -36,7 +35,7 @@ async function main() {
     hasPage: page.includes("<script"),
     length: (await client.get("large")).value.length,
     isConclaveError: await client.increment("large").catch((error) => error instanceof ConclaveError),
-    isRejection: await client.machine(shop).buy().catch((error) => error instanceof Rejection),
+    isRejection: await client.actor(shop, "a").buy().catch((error) => error instanceof Rejection),
   }));
   await client.close();
   await node.close();

@@ -16,19 +16,17 @@ const PACKAGES = { next: "16.5.3", react: "19.3.1", "react-dom": "19.3.1" };
 const ENV = { NEXT_TELEMETRY_DISABLED: "1", HOSTNAME: "127.0.0.1" };
 const LONG = { timeoutMs: 600_000 };
 
-/** `buy` is a query: a node does not start if a command in its log now has another outcome. */
 const definitionsOf = (code: string): string => `
-  import { defineActor, defineMachine, Rejection } from "conclave";
+  import { defineActor, Rejection } from "conclave";
 
   const refuse = () => { throw new Rejection("${code}"); };
-  export const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: {}, queries: { buy: refuse } });
   export const clerk = defineActor({ name: "clerk", state: () => ({}), methods: { ask: refuse } });`;
 
 /** Starts work when it is imported, and so also in the build. */
 const SHOP = `
   import { ConclaveError, Rejection } from "conclave";
   import { client } from "./conclave.js";
-  import { clerk, shop } from "./definitions.js";
+  import { clerk } from "./definitions.js";
 
   client.runSingleton("shop" + process.pid, () => new Promise(() => console.log("the shop is open")));
 
@@ -37,7 +35,6 @@ const SHOP = `
     await client.put("text", "text");
     return [
       await client.increment("text").catch(codeOf(ConclaveError)),
-      await client.machine(shop).buy().catch(codeOf(Rejection)),
       await client.actor(clerk, "ann").ask().catch(codeOf(Rejection)),
     ].join();
   }`;
@@ -58,8 +55,8 @@ const pageOf = (first: string): string => `
   }`;
 
 const FILES = {
-  "lib/conclave.js": `import { clerk, shop } from "./definitions.js";
-    ${programOf("lib/conclave.js").replace("oneHost: true", "$&, machines: [shop], actors: [clerk]")}`,
+  "lib/conclave.js": `import { clerk } from "./definitions.js";
+    ${programOf("lib/conclave.js").replace("oneHost: true", "$&, actors: [clerk]")}`,
   "app/visits/route.js": programOf("app/visits/route.js"),
   "instrumentation.js": programOf("instrumentation.js"),
   "lib/mails.js": 'export const sendMails = () => new Promise(() => console.log("sending mails"));',
@@ -99,7 +96,7 @@ async function build(project: string, bundler: string) {
 
 /** Checks the errors in a route handler, a server component and a server action, each of which may have its own copy. */
 async function checkErrors(port: number, code: string): Promise<void> {
-  const expected = `NOT_A_NUMBER,${code},${code}`;
+  const expected = `NOT_A_NUMBER,${code}`;
   assert.is(await post(port, "/check"), expected);
   const url = `http://127.0.0.1:${port}/`;
   const page = await (await fetch(url)).text();

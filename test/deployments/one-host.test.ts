@@ -105,20 +105,19 @@ const RELOADS = `
   const loads = [];
   async function load(number) {
     cpSync(new URL("node_modules/conclave", import.meta.url), "copy" + number, { recursive: true });
-    const { defineActor, defineMachine, join, Rejection } = await import(pathToFileURL("copy" + number + "/dist/index.js"));
+    const { defineActor, join, Rejection } = await import(pathToFileURL("copy" + number + "/dist/index.js"));
     const module = { number };
     loads.push(new WeakRef(module));
     const reject = () => {
       throw new Rejection("load " + module.number);
     };
-    const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: {}, queries: { reject } });
-    const cart = defineActor({ name: "cart", state: () => ({}), methods: { load: () => module.number } });
-    const { client } = await join({ oneHost: true, machines: [shop], actors: [cart] });
+    const cart = defineActor({ name: "cart", state: () => ({}), methods: { load: () => module.number, reject } });
+    const { client } = await join({ oneHost: true, actors: [cart] });
     client.queue("mails").work(() => module.number);
     const singleton = await new Promise((resolve) =>
       client.runSingleton("mailer", ({ signal }) => (resolve(module.number), sleep(1e6, null, { signal }))),
     );
-    const error = await client.machine(shop).reject().catch((error) => error);
+    const error = await client.actor(cart, "a").reject().catch((error) => error);
     console.log(singleton, await client.actor(cart, "a").load(), error instanceof Rejection && error.code);
   }
   for (const number of [1, 2, 3, 4]) await load(number);

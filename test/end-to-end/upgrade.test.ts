@@ -89,7 +89,7 @@ test.slow(
       assert.equal(await outdated.exited, { code: 1, signal: null });
       assert.match(
         outdated.errors,
-        /^MACHINE_MISSING .*version 2 of machine "ledger", but this program has version 1 .*Start a program that has it\./m,
+        /^MACHINE_MISSING .*version 2 of machine "ledger", which this release of Conclave does not have/m,
       );
       const upgraded = await cluster.startMember("n3", 2);
       await version2.deposit({ id: "last", cents: 1, origin: "deposit" });

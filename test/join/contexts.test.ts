@@ -11,7 +11,7 @@ import * as v from "valibot";
 import { runInOneProcess } from "../../src/adapters/croner.ts";
 import { cronCoordinator } from "../../src/adapters/node-cron.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";
-import { type Client, connect, createSecret, defineActor, defineMachine, join } from "../../src/index.ts";
+import { type Client, connect, createSecret, defineActor, join } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { eventually, runtime } from "../support/network.ts";
 import { afterTest, suite } from "../support/suite.ts";
@@ -149,9 +149,9 @@ test("the callbacks of join and connect run in the context in which they were pa
   await assertContexts();
 });
 
-test("actors and machines run in the context of no caller, also if a request has called join", async () => {
+test("actors run in the context of no caller, also if a request has called join", async () => {
   probes.clear();
-  const [ofActor, ofMachine] = [createProbe("an actor"), createProbe("a machine")];
+  const ofActor = createProbe("an actor");
   const cart = defineActor({
     name: "cart",
     state: () => ofActor() ?? {},
@@ -163,20 +163,12 @@ test("actors and machines run in the context of no caller, also if a request has
       },
     },
   });
-  const functions = {
-    state: () => ofMachine() ?? {},
-    commands: { add: () => ofMachine() ?? tenant.enterWith("last command") },
-    queries: { read: ofMachine },
-  };
-  const tally = defineMachine({ name: "tally", version: 1, ...functions });
   const dataDir = createFolder();
   for (const start of ["first start", "replay"]) {
-    await using node = await tenant.run(start, () =>
-      join({ oneHost: true, dataDir, actors: [cart], machines: [tally] }),
-    );
-    const [actor, machine] = [node.client.actor(cart, "1"), node.client.machine(tally)];
+    await using node = await tenant.run(start, () => join({ oneHost: true, dataDir, actors: [cart] }));
+    const actor = node.client.actor(cart, "1");
     const request = async (): Promise<void> => {
-      await Promise.all([actor.add(), actor.add(), machine.add(), machine.read()]);
+      await Promise.all([actor.add(), actor.add()]);
       for await (const _ of actor.follow());
     };
     await Promise.all(["ann", "bob"].map((name) => tenant.run(name, request)));

@@ -12,15 +12,16 @@ import {
   type ClusterNode,
   type ConclaveError,
   connect,
-  defineChanges,
-  defineMachine,
   type JoinOptions,
   join,
   Rejection,
   realEnvironment,
 } from "../../src/index.ts";
+import { defineChanges, defineMachine } from "../../src/machine/index.ts";
+import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { Tape } from "../support/tape.ts";
 import { choosePorts, sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("embed: join");
@@ -71,7 +72,7 @@ interface Cluster {
   readonly folder: string;
   readonly peers: Record<string, string>;
   readonly nodes: Map<string, ClusterNode>;
-  start(id: string, options?: Partial<JoinOptions>): Promise<ClusterNode>;
+  start(id: string, options?: WithMachines<Partial<JoinOptions>>): Promise<ClusterNode>;
   leader(): Promise<ClusterNode>;
 }
 
@@ -85,7 +86,7 @@ async function withCluster(count: number, body: (cluster: Cluster) => Promise<vo
     peers,
     nodes,
     start: async (id, options = {}) => {
-      const node = await join({ id, peers, dataDir: folder, machines: [bank], ...options });
+      const node = await joinWithMachines({ id, peers, dataDir: folder, machines: [bank], ...options });
       nodes.set(id, node);
       return node;
     },
@@ -105,7 +106,7 @@ async function withCluster(count: number, body: (cluster: Cluster) => Promise<vo
   }
 }
 
-test("three nodes in one program replicate a state machine of the program", () =>
+test("three nodes in one program replicate a machine", () =>
   withCluster(3, async ({ start, leader }) => {
     const [a, b, c] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
@@ -327,25 +328,19 @@ test.real("when the leader's program closes its server, requests in progress suc
 
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>
   withCluster(1, async ({ start }) => {
-    const hasty = defineMachine({
-      name: "hasty",
-      version: 1,
-      state: () => ({}),
-      commands: { now: () => process.exit() },
-    });
-    const { client } = await start("n1", { machines: [hasty] });
+    const apply = (): never => {
+      throw new Error("a bug");
+    };
+    const { client } = await start("n1", { machines: undefined, machine: () => Object.assign(new Tape(), { apply }) });
     const warnings = new Events<string>();
     const listen = ({ name, message }: Error): void => {
       if (name === "ConclaveWarning") warnings.add(message);
     };
     process.on("warning", listen);
-    for (let i = 0; i < 2; i++) assert.is(await codeOf(client.machine(hasty).now()), "MACHINE_FAILED");
+    for (let i = 0; i < 2; i++) assert.is(await codeOf(client.command(Uint8Array.of(1))), "MACHINE_FAILED");
     const [warning] = await warnings.first(1);
     process.off("warning", listen);
-    assert.is(
-      warning,
-      "A state machine has failed: process.exit() would end every node of the cluster: throw an error.",
-    );
+    assert.is(warning, "A state machine has failed: a bug");
     assert.is(warnings.all.length, 1);
   }));
 

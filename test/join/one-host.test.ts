@@ -14,11 +14,9 @@ import {
   ConclaveError,
   connect,
   defineActor,
-  defineMachine,
   join,
   type OneHostOptions,
   realEnvironment,
-  type StateMachine,
   saveBackup,
 } from "../../src/index.ts";
 import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
@@ -83,15 +81,6 @@ function startProgram(folder: string, code: string): Running {
   return new Running(...command(file), {}, folder);
 }
 
-const tally = (step: number) =>
-  defineMachine({
-    name: "tally",
-    version: 1,
-    state: () => ({ sum: 0 }),
-    commands: { add: (state) => (state.sum += 1) },
-    queries: { step: () => step },
-  });
-
 test("one of many processes runs the node, and each command takes effect once through all takeovers", async () => {
   const dataDir = createFolder();
   let nodes = await Promise.all(Array.from({ length: 5 }, () => joinSeparately(dataDir)));
@@ -131,31 +120,6 @@ test("a takeover keeps the locks of the other processes, and frees those of a pr
   assert.equal([lock.isHeld, await third.client.tryLock("of the second")], [true, null]);
 });
 
-test("a later join that adds a machine gets the node from a process that lacks it", async () => {
-  const dataDir = createFolder();
-  await using without = await joinSeparately(dataDir);
-  await using _first = await load(dataDir);
-  await using second = await load(dataDir, { machines: [tally(1)] });
-  assert.is(await without.client.machine(tally(1)).add(undefined, LONG_TIMEOUT), 1);
-  assert.equal([second.isLeader, without.status().role], [true, "follower"]);
-});
-
-test.slow("a process without the option `machine` defers to one with it, and never runs on its data", async () => {
-  const dataDir = createFolder();
-  const machine: StateMachine = {
-    apply: (command) => command,
-    query: (query) => query,
-    snapshot: () => [],
-    restore: async () => {},
-  };
-  const without = await joinSeparately(dataDir);
-  const owner = await joinSeparately(dataDir, { machine });
-  await until(() => owner.isLeader);
-  await without.close();
-  await owner.close();
-  assert.match(await errorOf(connectByOptions({ dataDir })), /^MACHINE_MISSING .* a state machine of its own/);
-});
-
 test("connect rejects options that have no effect beside dataDir", async () => {
   const dataDir = createFolder();
   const reject = (options: object): Promise<string> => errorOf(connect({ dataDir, ...options }));
@@ -174,13 +138,6 @@ test("join rejects damaged data, and leaves the lock free", async () => {
   fs.writeFileSync(path.join(dataDir, "one-host", "local", "identity.json"), "{");
   for (const _ of [1, 2])
     assert.match(await errorOf(joinSeparately(dataDir)), /^DATA_CORRUPT .*identity\.json.*`restore`/);
-});
-
-test("join rejects a thread that is impossible, also while another process runs the node", async () => {
-  const dataDir = createFolder();
-  await using _holder = await joinSeparately(dataDir);
-  const error = await errorOf(joinSeparately(dataDir, { thread: true, machines: [tally(1)] }));
-  assert.match(error, /^INVALID_ARGUMENT .*"machines" needs/);
 });
 
 test("a start that fails has ended only when its failure is reported, for which a slow join waits", async () => {
@@ -317,14 +274,14 @@ test.skipIf(process.platform === "linux" ? null : "only Linux has network namesp
   },
 );
 
-test("after a reload, the new singleton, worker, machine and actor replace the old ones", async () => {
+test("after a reload, the new singleton, worker and actor replace the old ones", async () => {
   const dataDir = createFolder();
   const nodes: ClusterNode[] = [];
   const singletons: Promise<unknown>[] = [];
   const running = new Set<number>();
   for (const version of [1, 2, 3]) {
     const greeter = defineActor({ name: "greeter", state: () => ({}), methods: { version: () => version } });
-    const node = await load(dataDir, { machines: [tally(version)], actors: [greeter] });
+    const node = await load(dataDir, { actors: [greeter] });
     nodes.push(node);
     const { client } = node;
     const run = async ({ signal }: { signal: AbortSignal }): Promise<void> => {
@@ -340,8 +297,6 @@ test("after a reload, the new singleton, worker, machine and actor replace the o
     await queue.push("job", { id: `${version}` });
     assert.is(await queue.result(`${version}`), version);
     assert.is(await client.actor(greeter, "a", LONG_TIMEOUT).version(), version);
-    assert.is(await client.machine(tally(version)).step(undefined, LONG_TIMEOUT), version);
-    assert.is(await client.machine(tally(version)).add(undefined, LONG_TIMEOUT), version);
     assert.is(client, nodes[0]?.client);
   }
   for (const node of nodes) {
@@ -349,7 +304,7 @@ test("after a reload, the new singleton, worker, machine and actor replace the o
     await node.close();
   }
   assert.equal(await Promise.all(singletons), [undefined, undefined, undefined]);
-  await using next = await load(dataDir, { machines: [tally(4)] });
+  await using next = await load(dataDir);
   assert.is.not(next.client, nodes[0]?.client);
 });
 
@@ -387,6 +342,7 @@ test("options of other shapes are errors, and production needs oneHost", async (
   const reject = (options: object): Promise<string> => errorOf(join({ dataDir, ...options }));
   assert.match(await reject({ id: "a" }), /^INVALID_ARGUMENT The option "id" of join has no effect on one host/);
   assert.match(await reject({ secret: ["none"] }), /"secret" of join has no effect/);
+  assert.match(await reject({ machine: {} }), /"machine" of join does not work on one host.* in an actor/);
   assert.match(await reject({ peer: {} }), /Did you mean "peers"/);
   assert.match(
     await reject({ oneHost: true, id: "a", peers: { a: "ws://127.0.0.1:1" } }),

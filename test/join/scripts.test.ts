@@ -1,4 +1,4 @@
-/** Scripts, commands, and programs with different machines, as real processes: on one host and with PostgreSQL. */
+/** Scripts, commands and programs as real processes: on one host and with PostgreSQL. */
 
 import * as fs from "node:fs";
 import * as path from "node:path";
@@ -22,12 +22,9 @@ test.after(() => fs.rmSync(root, { recursive: true, force: true, maxRetries: 3 }
 /** Evaluates each line of its input, and prints the result. It closes its client at the end of the input. */
 const PROGRAM = `
 import { createInterface } from "node:readline";
-import { connect, defineMachine, join } from "conclave";
+import { connect, join } from "conclave";
 import { postgres } from "conclave/postgres";
 
-const counter = (name) =>
-  defineMachine({ name, version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
-const [stock, seats] = [counter("stock"), counter("seats")];
 const { DATABASE, SCHEMA } = process.env;
 const storage = DATABASE ? postgres(DATABASE, { schema: SCHEMA }) : undefined;
 const LONG = { timeoutMs: 60_000 };
@@ -39,7 +36,6 @@ const asProgram = async (options) => {
 const asScript = async (options) => {
   client = await connect({ ...(storage ? { storage } : { dataDir: ".conclave" }), ...options });
 };
-const add = (machine) => client.machine(machine).add(undefined, LONG);
 const count = () => client.counter("calls").add(1, LONG);
 const lead = async () => {
   while (!node.isLeader) await new Promise((resolve) => setTimeout(resolve, 20));
@@ -113,34 +109,16 @@ for (const [shape, hasDatabase] of [
       /^NO_LEADER .* No program has stored data .* start your program, or call `join`/,
     );
     assert.not(await hasCreated());
-    const added = script.run("add(stock)");
-    await first.run("asProgram({ machines: [stock] })");
+    const added = script.run("count()");
+    await first.run("asProgram()");
     assert.is(await added, 1);
     await first.end();
     // The script notices the end at its next look at the lock.
     while (!/^NO_LEADER .* No program runs the node/.test(String(await script.run(get))));
-    await second.run("asProgram({ machines: [stock] })");
-    assert.is(await script.run("add(stock)"), 2);
+    await second.run("asProgram()");
+    assert.is(await script.run("count()"), 2);
     await script.end();
   });
-
-  test.slow(
-    `${shape}: a process without a machine hands the node over, and stays a client through restarts`,
-    async () => {
-      const { start } = await createProject(hasDatabase);
-      const [worker, first, second] = [start(), start(), start()];
-      await worker.run("asProgram()");
-      assert.equal([await worker.run("count()"), await worker.run("node.isLeader")], [1, true]);
-      await first.run("asProgram({ machines: [stock] })");
-      assert.equal([await first.run("add(stock)"), await first.run("node.isLeader")], [1, true]);
-      await first.end();
-      const get = 'client.get("a", { timeoutMs: 300 })';
-      while (!/can't run in this process: .*"stock"/.test(String(await worker.run(get))));
-      await second.run("asProgram({ machines: [stock] })");
-      assert.equal([await second.run("add(stock)"), await worker.run("count()")], [2, 2]);
-      assert.is(await worker.run("node.status().role"), "follower");
-    },
-  );
 
   test.slow(
     `${shape}: commands work while the program is stopped, hand the node to it, and create no cluster`,
@@ -159,29 +137,6 @@ for (const [shape, hasDatabase] of [
       assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), "1");
     },
   );
-
-  test.slow(`${shape}: backup saves a stopped program with machines, and client says to start it`, async () => {
-    const { start, runCommand, folder } = await createProject(hasDatabase);
-    const program = start();
-    await program.run("asProgram({ machines: [stock] }).then(() => add(stock))");
-    assert.match(await runCommand("client", "backup", "running.backup"), /^0 /); // So the log follows a snapshot.
-    await program.run("add(stock).then(count)");
-    await program.kill("SIGKILL");
-    assert.match(
-      await runCommand("client", "get", "a"),
-      /^1 .*is stopped, and has the machine "stock".* Start the program/,
-    );
-    const backups = path.join(folder, "backups");
-    assert.match(await runCommand("backup", "--to", backups), /^0 /);
-    const restore = path.join(backups, fs.readdirSync(backups)[0] ?? "");
-    for (const [next, options] of [
-      [start(), {}],
-      [(await createProject(hasDatabase)).start(), { restore }],
-    ] as const) {
-      await next.run(`asProgram({ machines: [stock], ...${JSON.stringify(options)} })`);
-      assert.equal([await next.run("add(stock)"), await next.run("count()")], [3, 2]);
-    }
-  });
 }
 
 test.slow("processes in a subfolder, and those of cron, use the data of their project", async () => {

@@ -14,7 +14,6 @@ import {
   ConclaveError,
   connect,
   createSecret,
-  defineMachine,
   type JoinOptions,
   join,
   type NodeEvent,
@@ -24,6 +23,7 @@ import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { codeOf, Events, runtime } from "../support/network.ts";
 import { IS_WINDOWS } from "../support/platform.ts";
 import { afterTest, suite } from "../support/suite.ts";
+import { Tape } from "../support/tape.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
 const test = suite("join: thread");
@@ -169,10 +169,9 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   afterTest(() => {
     threads.isDefault = false;
   });
-  const empty = defineMachine({ name: "empty", version: 1, state: () => ({}), commands: {} });
   const endEarly = (): void => onNextWorker((worker) => queueMicrotask(() => void worker.terminate()));
   const cases: readonly (readonly [RegExp, Partial<JoinOptions>, (() => void)?])[] = [
-    [/"machines" needs/, { machines: [empty] }],
+    [/"machine" needs/, { machine: () => new Tape() }],
     [/"server" needs/, { server: createServer() }],
     [/"environment" needs/, { environment: realEnvironment }],
     [/it has exited/, {}, endEarly],

@@ -1,18 +1,12 @@
-/** Tests of programs that have different versions of a state machine. */
+/** Nodes that have different versions of a machine, as during an upgrade of Conclave. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import {
-  type AnyMachine,
-  type ClusterNode,
-  ConclaveError,
-  defineMachine,
-  join,
-  type NodeEvent,
-} from "../../src/index.ts";
-import { testCluster } from "../../src/tools/testing/index.ts";
+import { type ClusterNode, ConclaveError, type NodeEvent } from "../../src/index.ts";
+import { type AnyMachine, defineMachine } from "../../src/machine/index.ts";
+import { clusterWithMachines, joinWithMachines } from "../support/machines.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
@@ -72,7 +66,7 @@ async function withCluster(body: (cluster: Cluster) => Promise<void>): Promise<v
         const events: string[] = [];
         eventsOf.set(id, events);
         const onEvent = ({ type }: { readonly type: string }): void => void events.push(type);
-        const node = await join({ id, config, dataDir: folder, machines, onEvent });
+        const node = await joinWithMachines({ id, config, dataDir: folder, machines, onEvent });
         nodes.set(id, node);
         return node;
       },
@@ -107,10 +101,7 @@ function checkError(error: unknown): void {
   assert.instance(error, ConclaveError);
   const { code, message } = error as ConclaveError;
   assert.is(code, "MACHINE_MISSING");
-  assert.match(
-    message,
-    /version 2 of machine "notes", but this program has version 1 .* Start a program that has it\./,
-  );
+  assert.match(message, /version 2 of machine "notes", which this release of Conclave does not have/);
 }
 
 /** Checks that the node continues with its data after an update of the program. */
@@ -169,31 +160,31 @@ test("after a failed upgrade the cluster keeps the old version until a program w
   const onEvent = (_node: string, event: NodeEvent): void => {
     if (event.type === "activation-failed") failed.resolve(event.reason);
   };
-  await using cluster = await testCluster({ machines: [notes1], onEvent });
+  await using cluster = await clusterWithMachines({ machines: [notes1], onEvent });
   await cluster.client.machine(notes1).note({ text: "before" });
-  for (const id of cluster.ids) await cluster.restart(id, { machines: [broken] });
+  for (const id of cluster.ids) await cluster.deploy(id, [broken]);
   assert.match(await failed.promise, /"notes" can't be upgraded from version 1 to 2: it has a bug/);
   await cluster.client.machine(notes1).note({ text: "after" });
   assert.is(await cluster.client.machine(broken).last(), "after");
-  for (const id of cluster.ids) await cluster.restart(id, { machines: [notes2] });
+  for (const id of cluster.ids) await cluster.deploy(id, [notes2]);
   await cluster.client.machine(notes2).clear();
   assert.is(await cluster.client.machine(notes2).last(), "");
 });
 
 test("a new machine is activated in the newest version that all members have", async () => {
-  await using cluster = await testCluster({ machines: [] });
-  for (const id of ["n2", "n3"]) await cluster.restart(id, { machines: [notes2] });
+  await using cluster = await clusterWithMachines({ machines: [] });
+  for (const id of ["n2", "n3"]) await cluster.deploy(id, [notes2]);
   await cluster.client.cluster.transferLeadership("n2");
-  await cluster.restart("n1", { machines: [notes1] });
+  await cluster.deploy("n1", [notes1]);
   await cluster.client.machine(notes2).note({ text: "in version 1" });
   assert.is(await cluster.client.machine(notes1).last(), "in version 1");
 });
 
 test("during a rolling deployment programs of both versions work, and the deployment can be rolled back", async () => {
-  await using cluster = await testCluster({ machines: [notes1] });
+  await using cluster = await clusterWithMachines({ machines: [notes1] });
   const { client } = cluster;
   const deploy = async (id: string, notes: typeof notes1): Promise<void> => {
-    const node = await cluster.restart(id, { machines: [notes] });
+    const node = await cluster.deploy(id, [notes]);
     const text = `${id} has version ${notes.version}`;
     await node.client.machine(notes).note({ text });
     for (const reader of [notes1, notes2]) assert.is(await client.machine(reader).last(), text);

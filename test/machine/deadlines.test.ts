@@ -13,7 +13,6 @@ import {
   sessionSecretOf,
   stampTimes,
 } from "../../src/transport/protocol/entry.ts";
-import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("replica: deadlines");
@@ -61,7 +60,7 @@ class Fixture {
       secret: SECRET,
       floor: first,
       first,
-      commands: [encodeBytesCall(EMPTY)],
+      commands: [EMPTY],
     });
   }
 

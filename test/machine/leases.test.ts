@@ -3,14 +3,13 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
+import { type ApplyContext, Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
 import { MAX_LEASES } from "../../src/platform/limits.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import { encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
-import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 
@@ -19,7 +18,7 @@ const test = suite("replica: leases");
 const TTL_MS = 1_000;
 
 /** A replica whose machine attaches the ids in a command, and detaches those that start with a minus. */
-class Fixture implements StateMachine {
+class Fixture implements ReplicaMachine {
   readonly fired: string[] = [];
   readonly replica = new Replica(this, () => {});
   clockMs = 1;
@@ -74,7 +73,7 @@ class Fixture implements StateMachine {
 
 const open = (id: string): LeaseCommand => ({ type: "open", id, ttlMs: TTL_MS });
 const call = (id: string, handle: number, text: string): LeaseCommand => {
-  return { type: "call", id, handle, call: encodeBytesCall(new TextEncoder().encode(text)) };
+  return { type: "call", id, handle, call: new TextEncoder().encode(text) };
 };
 
 test("a lease ends one time to live after its last renewal, and then accepts neither commands nor renewals", () => {
@@ -155,7 +154,7 @@ test("after entries were lost, a lease can't be renewed, and its attachments sta
 test("invalid commands of leases fail, and so does attaching without a lease", () => {
   const fixture = new Fixture();
   const invalid = [open("a 1"), open(""), { ...open("a"), ttlMs: 0 }, encodeLeaseCommand(open("a")).subarray(0, 5)];
-  const withoutLease = encodeBytesCall(Uint8Array.of(120));
+  const withoutLease = Uint8Array.of(120);
   assert.equal(new Set(fixture.send(...invalid, withoutLease)), new Set(["failed"]));
   assert.is(fixture.replica.leases.size, 0);
 });

@@ -9,7 +9,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../src/features/key-value/payloads.ts";
-import { Machines, Replica, type StateMachine } from "../../src/machine/index.ts";
+import { Machines, Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
@@ -22,7 +22,7 @@ import { withGenerators } from "./generator-snapshots.ts";
 
 const test = suite("replica: snapshots");
 
-const newReplica = (machine: StateMachine = new KeyValueMachine()): Replica => new Replica(machine, () => {});
+const newReplica = (machine: ReplicaMachine = new KeyValueMachine()): Replica => new Replica(machine, () => {});
 const applyNext = (replica: Replica, bytes: Uint8Array | null): Applied | null =>
   replica.apply(replica.appliedIndex + 1, bytes);
 const stateOf = (replica: Replica): string => Buffer.concat([...replica.snapshot().pieces]).toString("hex");
@@ -145,8 +145,7 @@ test("sessions that are used, opened or expire while a snapshot is read do not c
 
 test("pieces have a bounded size, and only the machine's first piece is created in advance", () => {
   const created: string[] = [];
-  const machine: StateMachine = {
-    readsTargets: true,
+  const machine: ReplicaMachine = {
     apply: () => new Uint8Array(1_000),
     query: (query) => query,
     *snapshot() {
@@ -168,8 +167,8 @@ test("pieces have a bounded size, and only the machine's first piece is created 
 });
 
 for (const [where, wrap] of [
-  ["alone", (machine: StateMachine) => machine],
-  ["combined with others", (machine: StateMachine) => new Machines(machine, [])],
+  ["alone", (machine: ReplicaMachine) => machine],
+  ["combined with others", (machine: ReplicaMachine) => new Machines(machine, [])],
 ] as const) {
   test(`closing a snapshot closes the machine's generator, however many pieces were read (a machine ${where})`, () => {
     for (const count of [0, 1, 5]) {
@@ -323,14 +322,6 @@ test("a release without the active protocol version rejects the activation, and 
   } finally {
     Object.assign(PROTOCOL_VERSIONS, { highest: present });
   }
-});
-
-test("the snapshot format of a replica depends on that of its machine", () => {
-  const machine = new KeyValueMachine();
-  const own = newReplica(machine).snapshotFormat;
-  const other = newReplica(new Machines(Object.assign(new KeyValueMachine(), { snapshotFormat: 7 }), []));
-  assert.is(newReplica(new Machines(machine, [])).snapshotFormat, own);
-  assert.is.not(other.snapshotFormat, own);
 });
 
 test.run();

@@ -6,21 +6,20 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
-import { Replica, type StateMachine } from "../../src/machine/index.ts";
+import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { encodePayload, type Payload } from "../../src/transport/protocol/entry.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
-import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { number, payload } from "./entry-payloads.ts";
 
 const test = suite("replica");
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
-const call = (text: string): Uint8Array => encodeBytesCall(encode(text));
+const call = (text: string): Uint8Array => encode(text);
 const decode = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 
 /** Records its commands. The result says how many there are. "boom" throws, and "large" has a result of 1 MiB. */
-class RecordingMachine implements StateMachine {
+class RecordingMachine implements ReplicaMachine {
   readonly applied: string[] = [];
 
   apply(command: Uint8Array): Uint8Array {

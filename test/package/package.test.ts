@@ -200,9 +200,9 @@ if (SKIP_REASON !== null) {
   );
 
   slow("a stack trace of the package names its functions, and leads to readable code", async () => {
-    const { defineMachine } = await import(path.join((await installed).package, "dist", "index.js"));
-    const stack = await Promise.try(() => defineMachine({ nmae: "counter" })).catch((error) => error.stack);
-    const [, file = "", line] = /at defineMachine \((\S+):(\d+):\d+\)/.exec(stack) ?? [];
+    const { defineActor } = await import(path.join((await installed).package, "dist", "index.js"));
+    const stack = await Promise.try(() => defineActor({ nmae: "counter" })).catch((error) => error.stack);
+    const [, file = "", line] = /at defineActor \((\S+):(\d+):\d+\)/.exec(stack) ?? [];
     assert.ok(file, stack);
     assert.match(readFileSync(new URL(file), "utf8").split("\n")[Number(line) - 1] ?? "", /^\s+\w.{0,120}$/);
   });

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join as joinPath } from "node:path";
-import { connect as connectScript, join, defineMachine } from "conclave";
+import { connect as connectScript, join, defineActor } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, hasCode } from "conclave/client";
 import { testCluster } from "conclave/testing";
@@ -19,26 +19,27 @@ const port = await new Promise((resolve) => {
 });
 const url = "ws://127.0.0.1:" + port;
 const dataDir = mkdtempSync(joinPath(tmpdir(), "conclave-user-"));
-const counter = defineMachine({
+const counter = defineActor({
   name: "counter",
-  version: 1,
   state: () => ({ names: new Set(), sum: 0 }),
-  commands: {
-    add(state, { name, by }) {
+  methods: {
+    add({ state }, { name, by }) {
       state.names.add(name);
       return (state.sum += by);
     },
+    names: ({ state }) => [...state.names],
   },
-  queries: { names: ({ names }) => [...names] },
 });
+const machine = () => ({ apply: (bytes) => bytes, query: (bytes) => bytes, snapshot: () => new Uint8Array(), restore() {} });
 
-const node = await join({ id: "a", peers: { a: url }, dataDir, machines: [counter] });
+const node = await join({ id: "a", peers: { a: url }, dataDir, actors: [counter], machine });
 const client = await connect({ nodes: [url] });
-await node.client.machine(counter).add({ name: "ann", by: 2 });
+await node.client.actor(counter, "a").add({ name: "ann", by: 2 });
 await client.put("greeting", "hello");
+await client.command(Uint8Array.of(1));
 const results = [
-  await client.machine(counter).add({ name: "bob", by: 3 }),
-  await client.machine(counter).names(),
+  await client.actor(counter, "a").add({ name: "bob", by: 3 }),
+  await client.actor(counter, "a").names(),
   (await client.get("greeting")).value,
   await client.increment("greeting").catch((error) => hasCode(error, "NOT_A_NUMBER")),
 ];
@@ -54,10 +55,10 @@ await script.close();
 await shared.close();
 rmSync(dataDir, { recursive: true });
 
-const cluster = await testCluster({ machines: [counter] });
-await cluster.client.machine(counter).add({ name: "ann", by: 1 });
+const cluster = await testCluster();
+await cluster.client.counter("a").add();
 cluster.kill((await cluster.leader()).id);
-results.push(await cluster.client.machine(counter).add({ name: "ann", by: 1 }));
+results.push(await cluster.client.counter("a").add());
 results.push(await keyvStore(cluster.client).has("key"));
 await cluster.close();
 
@@ -89,38 +90,38 @@ export const SERVER_RESULTS = [5, ["ann", "bob"], "hello", true, 1, 3, 2, false]
 
 /** A TypeScript program with one deliberate error. It exports values whose types the compiler has to name. */
 export const TYPED_SERVER = `
-import { type ClusterNode, join, defineMachine, type NodeEvent, Rejection } from "conclave";
-import { type AnyActor, type ClientOf, defineActor, defineChanges, saveBackup } from "conclave";
+import { type ClusterNode, join, type NodeEvent, Rejection, type StateMachine } from "conclave";
+import { type AnyActor, defineActor, saveBackup } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, ConclaveError, type ErrorCode } from "conclave/client";
 import { testCluster } from "conclave/testing";
 
-export const bank = defineMachine({
+export const bank = defineActor({
   name: "bank",
-  version: 1,
   state: () => ({ accounts: new Map<string, number>() }),
-  commands: {
-    open(state, { name }: { name: string }) {
+  methods: {
+    open({ state }, { name }: { name: string }) {
       if (state.accounts.has(name)) throw new Rejection("EXISTS");
       state.accounts.set(name, 0);
       return state.accounts.size;
     },
   },
 });
-const node: ClusterNode = await join({ id: "a", peers: {}, dataDir: "d", machines: [bank], onEvent: (_: NodeEvent) => {} });
-const size: number = await node.client.machine(bank).open({ name: "ann" });
+declare const machine: () => StateMachine;
+const node: ClusterNode = await join({ id: "a", peers: {}, dataDir: "d", actors: [bank], machine, onEvent: (_: NodeEvent) => {} });
+const size: number = await node.client.actor(bank, "a").open({ name: "ann" });
 const code: ErrorCode = "BUSY";
 // @ts-expect-error a name is a text
-await node.client.machine(bank).open({ name: size });
+await node.client.actor(bank, "a").open({ name: size });
 export const all = [connect, ConclaveError, keyvStore, testCluster, code];
 
 export const room = defineActor({ name: "room", state: () => ({}), methods: { say: ({ id }, text: string) => id + text } });
 export const actors: AnyActor[] = [room];
-export const teller: ClientOf<typeof bank> = node.client.machine(bank);
-export const clients = { bank: node.client.machine(bank), room: node.client.actor(room, "a") };
+// @ts-expect-error the machines of the features are not public
+node.client.machine;
+export const clients = { bank: node.client.actor(bank, "a"), room: node.client.actor(room, "a") };
 export const methods = { ...clients.bank, ...clients.room, ...node.client.actors };
 export const status = () => node.client.actors.status();
-export const changes = defineChanges<string>();
 export const backup = await saveBackup(node.client, "file");
 `;
 

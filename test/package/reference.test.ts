@@ -144,7 +144,7 @@ if (SKIP_REASON === null) {
         /class="VPSidebar"[\s\S]*href="\/src\/guides\/how-to\/back-up-and-restore\.html"/,
       );
       assert.match(read("src/guides/how-it-works/architecture.html"), '<img alt="Diagram" src="data:image/svg+xml');
-      assert.match(read("scripts/examples/bank.mjs.html"), "defineMachine");
+      assert.match(read("scripts/examples/bank.mjs.html"), "defineActor");
       const [index = ""] = globSync("assets/chunks/@localSearchIndex*", { cwd: site });
       assert.match(read(index), "/#use-it");
       assert.match(read(index), "/reference.html#connect");

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import * as redlock from "../../src/adapters/redlock.ts";
-import { defineMachine } from "../../src/machine/index.ts";
+import { defineActor } from "../../src/index.ts";
 import * as definition from "../../src/machine/typed/definition.ts";
 import * as errors from "../../src/platform/errors.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
@@ -35,14 +35,14 @@ test("instanceof still distinguishes other classes, subclasses and values that o
   }
 });
 
-test("a Rejection of another copy rejects a command, and does not count as a failure of the machine", async () => {
+test("a Rejection of another copy rejects a call, and does not count as a failure of the actor", async () => {
   const refuse = (): never => {
     throw new otherDefinition.Rejection("CLOSED_TODAY");
   };
-  const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: { refuse } });
-  await using cluster = await testCluster({ nodes: 1, machines: [shop] });
+  const shop = defineActor({ name: "shop", state: () => ({}), methods: { refuse } });
+  await using cluster = await testCluster({ nodes: 1, actors: [shop] });
   const error = await cluster.client
-    .machine(shop)
+    .actor(shop, "a")
     .refuse()
     .catch((thrown) => thrown);
   assert.equal([error.name, error.code], ["Rejection", "CLOSED_TODAY"]);

@@ -4,7 +4,6 @@ import * as assert from "uvu/assert";
 import { type Entry, EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { Applier } from "../../src/server/applier.ts";
 import { encodeBatch, encodePayload } from "../../src/transport/protocol/entry.ts";
-import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { ManualClock, turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
@@ -12,7 +11,7 @@ import { createContext } from "./context.ts";
 const KiB = 1024;
 
 const command = (session: number, first: number, bytes: number): Uint8Array =>
-  encodeBatch({ type: "commands", session, floor: 1, first, commands: [encodeBytesCall(new Uint8Array(bytes))] });
+  encodeBatch({ type: "commands", session, floor: 1, first, commands: [new Uint8Array(bytes)] });
 
 interface LogRead {
   readonly from: number;

@@ -1,6 +1,7 @@
 /** Machines whose other functions than commands are broken. */
 
-import { type AnyMachine, defineMachine, type JoinOptions, type NodeEvent } from "../../src/index.ts";
+import type { JoinOptions, NodeEvent } from "../../src/index.ts";
+import { type AnyMachine, defineMachine } from "../../src/machine/index.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Hosts, peersOf, withHosts } from "./hosts.ts";

@@ -570,7 +570,6 @@ test("a command that the state machine throws at fails, and the others are appli
     1,
     async (cluster) => {
       const machine = {
-        readsTargets: true as const,
         apply: (bytes: Uint8Array) => {
           if (bytes[0] === 13) throw new Error("this command fails");
           return bytes;

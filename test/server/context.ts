@@ -1,6 +1,6 @@
 /** A context for tests of a single part of a node: its clock is set by hand, and nothing else is real. */
 
-import { Replica, type StateMachine } from "../../src/machine/index.ts";
+import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
 import { createAbortableTimers } from "../../src/platform/runtime/abort.ts";
 import { standardRandom } from "../../src/platform/runtime/clock.ts";
@@ -34,7 +34,7 @@ export interface ContextOptions {
   readonly configurations?: readonly ConfigurationEntry[];
   readonly url?: string;
   readonly limits?: Partial<Limits>;
-  readonly machine?: Partial<StateMachine>;
+  readonly machine?: Partial<ReplicaMachine>;
   readonly clock?: ManualClock;
   readonly directories?: readonly string[];
   readonly joinUrls?: readonly string[];
@@ -46,7 +46,7 @@ export interface ContextOptions {
 }
 
 /** Answers every command and query with itself. */
-export const ECHO: StateMachine = {
+export const ECHO: ReplicaMachine = {
   apply: (command) => command,
   query: (query) => query,
   snapshot: () => [],

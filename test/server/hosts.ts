@@ -1,9 +1,10 @@
 /** Nodes that are started with `join` in virtual time, each on a host with a name and a disk of its own. */
 
-import { type Client, type ClusterNode, connect, type JoinOptions, join, realEnvironment } from "../../src/index.ts";
+import { type Client, type ClusterNode, connect, type JoinOptions, realEnvironment } from "../../src/index.ts";
 import type { Network, Page } from "../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { MemoryNetwork } from "../../src/platform/runtime/memory-network.ts";
+import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
 import type { VirtualHost } from "../support/virtual-time.ts";
 
@@ -19,7 +20,7 @@ export class Hosts {
   readonly memoryBytes = new Map<string, number>();
   readonly #running = new Map<string, ClusterNode>();
   /** The options of the last start. */
-  readonly #options = new Map<string, Partial<JoinOptions>>();
+  readonly #options = new Map<string, WithMachines<Partial<JoinOptions>>>();
   readonly #pages = new Map<string, Readonly<Record<string, Page>> | undefined>();
   readonly #clients: Client[] = [];
   #starts = 0;
@@ -43,13 +44,16 @@ export class Hosts {
       },
     };
     const environment = { ...realEnvironment, network, disk, memoryBytes: this.memoryBytes.get(host) };
-    const node = await join({ id: host, dataDir: "/data", onEvent: () => {}, environment, ...options });
+    const node = await joinWithMachines({ id: host, dataDir: "/data", onEvent: () => {}, environment, ...options });
     this.#running.set(host, node);
     return node;
   }
 
   /** Starts a cluster with these initial members, and waits until all of them vote. */
-  async found(ids: readonly string[], options: Partial<JoinOptions> = { peers: peersOf(...ids) }): Promise<void> {
+  async found(
+    ids: readonly string[],
+    options: WithMachines<Partial<JoinOptions>> = { peers: peersOf(...ids) },
+  ): Promise<void> {
     await Promise.all(ids.map((id) => this.start(id, options)));
     for (const id of ids) await this.untilVoter(id);
   }
@@ -122,7 +126,11 @@ export class Hosts {
   }
 
   /** Stops a node, and starts it with another disk. */
-  async replaceDisk(host: string, disk = new MemoryDisk(), options?: Partial<JoinOptions>): Promise<ClusterNode> {
+  async replaceDisk(
+    host: string,
+    disk = new MemoryDisk(),
+    options?: WithMachines<Partial<JoinOptions>>,
+  ): Promise<ClusterNode> {
     if (this.#running.has(host)) await this.stop(host);
     this.disks.set(host, disk);
     return this.start(host, options);

@@ -2,15 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
-import {
-  type Client,
-  type ConclaveError,
-  defineActor,
-  defineMachine,
-  hasCode,
-  type JoinOptions,
-} from "../../src/index.ts";
+import { type Client, type ConclaveError, defineActor, hasCode, type JoinOptions } from "../../src/index.ts";
+import { defineMachine } from "../../src/machine/index.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
+import type { WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
@@ -50,7 +45,7 @@ const definePage = (name: string) =>
   });
 const [page, draft] = [definePage("page"), definePage("draft")];
 
-async function startOne(hosts: Hosts, options: Partial<JoinOptions> = {}): Promise<Client> {
+async function startOne(hosts: Hosts, options: WithMachines<Partial<JoinOptions>> = {}): Promise<Client> {
   const program = { machines: [notes], actors: [page, draft] };
   return (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes: QUOTA_BYTES, ...program, ...options })).client;
 }

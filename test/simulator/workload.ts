@@ -3,7 +3,7 @@
  */
 
 import type { CallOptions, Client } from "../../src/client.ts";
-import type { StateMachine } from "../../src/machine/index.ts";
+import type { ReplicaMachine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
 import type { Count } from "./coverage.ts";
@@ -52,9 +52,9 @@ export interface WorkerGroup {
  */
 export interface Workload {
   /** Creates the state machine of a node. Called at each start of each node. */
-  machine(): StateMachine;
+  machine(): ReplicaMachine;
   /** Creates the state machine of an older version. Some runs start with it, and upgrade the nodes one by one. */
-  oldMachine?(): StateMachine;
+  oldMachine?(): ReplicaMachine;
   /**
    * Performs an operation, or a few. Called repeatedly by each worker. Errors such as `TIMEOUT` and `UNKNOWN_OUTCOME`
    * are expected while faults occur, and need not be caught. Any other error is a violation.

@@ -11,7 +11,6 @@ import {
   connect,
   createSecret,
   type JoinOptions,
-  join,
   realEnvironment,
 } from "../../src/index.ts";
 import { ByteWriter } from "../../src/platform/codec/bytes.ts";
@@ -25,6 +24,7 @@ import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/
 import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
 import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";
+import { joinWithMachines, type WithMachines } from "./machines.ts";
 import { codeOf, eventually } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { skipStalls } from "./steady-clock.ts";
@@ -42,7 +42,7 @@ export interface SecureCluster {
   readonly folder: string;
   readonly peers: Readonly<Record<string, string>>;
   readonly nodes: Map<string, ClusterNode>;
-  start(id: string, options?: Partial<JoinOptions>): Promise<ClusterNode>;
+  start(id: string, options?: WithMachines<Partial<JoinOptions>>): Promise<ClusterNode>;
   connect(options: ConnectOptions): Promise<Client>;
   /** Returns an actor system with a secret. It can send any message, and claim anything in its hello. */
   system(secret: string, options?: Partial<SystemOptions>): ActorSystem;
@@ -95,7 +95,7 @@ export async function withSecureCluster(count: number, body: (cluster: SecureClu
     peers,
     nodes,
     start: async (id, options = {}) => {
-      const node = await join({ id, peers, dataDir: folder, secret: SECRET, ...options });
+      const node = await joinWithMachines({ id, peers, dataDir: folder, secret: SECRET, ...options });
       nodes.set(id, node);
       return node;
     },

@@ -12,7 +12,7 @@ import { limitOfKey } from "../../features/rate-limit/client.ts";
 import type { RateLimitRequest } from "../../features/rate-limit/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { readPages } from "../../features/shared/watch-state.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import {
@@ -82,11 +82,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
       "If they belong to other programs that use etcd, use --prefix.";
     throw new ConclaveError("NOT_EMPTY", message);
   }
-  await source.list("", { limit: 1 }).catch((cause) => {
-    if (!hasCode(cause, "MACHINE_FAILED")) throw cause;
-    const message = "The cluster runs a StateMachine of your own in place of the key-value store. It can't be copied.";
-    throw new ConclaveError("NOT_SUPPORTED", message, { cause });
-  });
+  await source.list("", { limit: 1 });
   const check = (lines: readonly string[], remedy: string): void => {
     if (lines.length === 0 || options.leaveBehind) return;
     throw new ConclaveError("NOT_SUPPORTED", `The new store can't carry ${lines.join("; ")}. ${remedy}`);

@@ -94,7 +94,6 @@ export interface Space extends SpaceKind {
 
 /** The state machine of the key-value store, or of the key space of a feature. */
 export class KeyValueMachine implements NamedMachine {
-  readonly readsTargets = true;
   readonly version = 1;
   readonly #feedBounds: FeedBounds;
   readonly #space: Space;

@@ -31,8 +31,8 @@ export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: (impor
 /**
  * The options that bind the node to the program's thread. The node uses them synchronously, and they can't be copied.
  */
-const BOUND_OPTIONS = ["machine", "machines", "server", "environment"] as const;
-type BoundOptions = { readonly [Name in (typeof BOUND_OPTIONS)[number]]?: unknown };
+const BOUND_OPTIONS = ["machine", "server", "environment"] as const;
+type BoundOptions = { readonly [Name in (typeof BOUND_OPTIONS)[number] | "thread"]?: unknown };
 
 /**
  * The reason why a node can't have a thread. The attempt has changed nothing, so the node can start on the program's
@@ -62,7 +62,7 @@ export async function requireThread(shape: ThreadOfShape, options: BoundOptions)
 
 function checkObstacles({ obstacle }: ThreadOfShape, options: BoundOptions): void {
   if (obstacle !== undefined) throw new Error(obstacle);
-  const bound = BOUND_OPTIONS.find((name) => [options[name] ?? []].flat().length > 0);
+  const bound = BOUND_OPTIONS.find((name) => options[name] !== undefined);
   if (bound !== undefined) throw new Error(`the option "${bound}" needs the program's thread`);
 }
 

@@ -14,7 +14,7 @@ export const define = (command: Command) =>
     .description(
       "Copies all keys, and then each change, until Ctrl-C. Then it compares all keys, and copies the results of " +
         "once, the entries of Keyv, the last runs of cron jobs and the rate limits. It fails if the new store can't " +
-        "carry something, such as jobs, actors or the state of machines, and names it. " +
+        "carry something, such as jobs or actors, and names it. " +
         "Locks, leases and registrations are not copied.\n\n" +
         "The environment variables of etcdctl name the user and the certificates for etcd: " +
         "ETCDCTL_USER=NAME:PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.",

@@ -9,10 +9,8 @@
  * about to detect a failure, and in skips otherwise.
  */
 
-import { BUILT_IN_MACHINES } from "../../features/machines.ts";
 import type { ClusterTime } from "../../machine/cluster-time.ts";
-import type { Deadline, Deadlines } from "../../machine/deadlines.ts";
-import { COLON } from "../../machine/deferred-sizes.ts";
+import type { Deadlines } from "../../machine/deadlines.ts";
 import type { Replica } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
@@ -138,12 +136,8 @@ export class TimeAdvance {
     if (lastEndMs !== null && (found.isLeader || clock.nowMs() <= lastEndMs)) return 0;
     if (!found.isLeader) return Number.POSITIVE_INFINITY;
     const [timer] = deadlines.list("timer");
-    const monotonic = [...deadlines.list("monotonic")].find(isOfProgram);
-    const { timeMs, elapsedMs, uptimeMs } = deadlines.time;
-    const dueInMs = Math.min(
-      (timer?.dueMs ?? Number.POSITIVE_INFINITY) - elapsedMs,
-      (monotonic?.dueMs ?? Number.POSITIVE_INFINITY) - uptimeMs,
-    );
+    const { timeMs, elapsedMs } = deadlines.time;
+    const dueInMs = (timer?.dueMs ?? Number.POSITIVE_INFINITY) - elapsedMs;
     return timeMs + dueInMs + 1 - clock.timeMs();
   }
 
@@ -156,11 +150,10 @@ export class TimeAdvance {
     const before = this.#expiries;
     this.#expiries = new Map();
     let lastEndMs: number | null = null;
-    for (const deadline of [...deadlines.list("lease"), ...deadlines.list("monotonic")]) {
-      const { id, dueMs } = deadline;
+    for (const { id, dueMs } of [...deadlines.list("lease"), ...deadlines.list("monotonic")]) {
       // Ignores a lease that a client renews. Otherwise the time would pass in steps until the next renewal, which is
       // 12 minutes away for a lease of an hour.
-      if (isOfProgram(deadline) || (hasLeader && this.#cluster.isRenewed(id))) continue;
+      if (hasLeader && this.#cluster.isRenewed(id)) continue;
       let expiry = before.get(id);
       if (expiry?.dueMs !== dueMs) {
         // After an expiry, the same id belongs to the next attempt of a job.
@@ -185,12 +178,4 @@ export function countSkip(deadlines: Deadlines, last: ClusterTime): void {
   const skippedMs = time.timeMs - last.timeMs - (time.elapsedMs - last.elapsedMs);
   if (last.timeMs === 0 || skippedMs <= MIN_SKIP_MS) return;
   deadlines.time = { ...time, elapsedMs: time.elapsedMs + skippedMs };
-  // A monotonic timer counts the uptime, which a skip does not change.
-  for (const { kind, id, dueMs, data } of [...deadlines.list("monotonic")].filter(isOfProgram)) {
-    deadlines.set(kind, id, Math.max(0, dueMs - time.uptimeMs - skippedMs), data);
-  }
 }
-
-/** Returns true for a timer of the tested program's own machines, and false for leases and built-in timers. */
-const isOfProgram = ({ kind, id }: Deadline): boolean =>
-  kind !== "lease" && !BUILT_IN_MACHINES.some(({ name }) => id.startsWith(name + COLON));

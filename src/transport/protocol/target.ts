@@ -10,18 +10,15 @@
  * The rest of the bytes is for the machine.
  */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 
-/**
- * `bytes`: a call of a program's own state machine. `changes`: requests changes that a machine has emitted.
- * `interface`: requests the version and the commands of a machine, or the descriptions of all.
- */
-const KINDS = { bytes: 0, command: 1, query: 2, changes: 3, interface: 4 } as const;
+/** `changes` requests changes that a machine has emitted. `interface` requests its version and its commands. */
+const KINDS = { command: 0, query: 1, changes: 2, interface: 3 } as const;
 const TYPES = Object.keys(KINDS) as (keyof typeof KINDS)[];
 
 export interface Target {
   readonly type: keyof typeof KINDS;
-  /** "" for the key-value store, or for a state machine of the program's own. */
+  /** "" for the key-value store. */
   readonly machine: string;
   /** The name of the command or query; "" if the type has none. */
   readonly name: string;
@@ -31,9 +28,6 @@ export interface Target {
 
 /** The maximum number of keys of a call. That is more than the longest transaction has. */
 const MAX_KEYS = 2_000;
-
-/** The `keys` of a call that has no key, and so concerns the whole state of its machine. */
-const EVERYTHING = [""] as const;
 
 export function writeTarget(writer: ByteWriter, { type, machine, name, keys }: Target): ByteWriter {
   writer.u8(KINDS[type]).shortText(machine).shortText(name).count(keys.length);
@@ -88,21 +82,3 @@ export function describeCall(call: Uint8Array): Pick<Target, "machine" | "name" 
 export const isForRootMachine = ({ 1: machineLength }: Uint8Array): boolean => machineLength === 0;
 
 export const isChangesQuery = ([kind]: Uint8Array): boolean => kind === KINDS.changes;
-
-export const isInterfaceQuery = ([kind]: Uint8Array): boolean => kind === KINDS.interface;
-
-/** Encodes a command or query for a program's own state machine. */
-export const encodeBytesCall = (bytes: Uint8Array): Uint8Array =>
-  writeTarget(new ByteWriter(8 + bytes.byteLength), { type: "bytes", machine: "", name: "", keys: EVERYTHING })
-    .raw(bytes)
-    .finish();
-
-/** Returns the bytes that `encodeBytesCall` has encoded. @throws RangeError, TypeError if the call has another type */
-export function decodeBytesCall(call: Uint8Array): Uint8Array {
-  const reader = new ByteReader(call);
-  const { type, machine, name, keys } = readTarget(reader);
-  if (machine !== "") throw new RangeError(`there is no machine "${machine}"`);
-  if (type !== "bytes") throw new RangeError(`this state machine has no ${type} "${name}", it accepts only bytes`);
-  if (keys.length !== 1 || keys[0] !== "") throw new RangeError("bytes concern everything, and not single keys");
-  return reader.raw(reader.remaining);
-}

@@ -14,12 +14,13 @@ import type { BaseClient } from "../../../src/features/base-client.ts";
 import type { Value } from "../../../src/features/key-value/payloads.ts";
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
-import { type Client, defineActor, defineMachine } from "../../../src/index.ts";
+import { type Client, defineActor } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "../../end-to-end/cluster.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 
 const test = suite("etcd: copy");
 
@@ -166,13 +167,7 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
     state: () => ({ visits: 0 }),
     methods: { visit: ({ state }) => ++state.visits },
   });
-  const tally = defineMachine({
-    name: "tally",
-    version: 1,
-    state: () => ({ sum: 0 }),
-    commands: { add: (s) => ++s.sum },
-  });
-  await using source = await testCluster({ nodes: 1, actors: [page], machines: [tally] });
+  await using source = await testCluster({ nodes: 1, actors: [page], machine: () => new Tape() });
   await using target = await testCluster({ nodes: 1 });
   const { client } = source;
   await client.put("k", "v");
@@ -181,13 +176,13 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
   await client.queue("mails").push("later", { delayMs: DAY_MS });
   await client.machine(queues).schedule({ ...SCHEDULE, queue: "reports", id: "daily", timeMs: Date.now() + DAY_MS });
   await client.actor(page, "home").visit();
-  await client.machine(tally).add();
+  await client.command(Uint8Array.of(1));
   await client.space(RATE_LIMITS).put("api\0window\0#3", "7");
   const lines = [
     'queue "mails": 2 jobs',
     'queue "reports": the schedule "daily"',
     'actors of the type "page": 1 with a saved state',
-    'machine "tally": its state and its timers',
+    "the state of the option `machine`",
     'key "\\u0001k": in etcd, a key must not be empty, nor begin with the byte 0x00 or 0x01',
     'rate limiter "api": the counters that keys share after a flood',
   ];
@@ -198,29 +193,6 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
   const copy = await startCopy(client, target.client, { leaveBehind: true });
   assert.equal((await copy.finish()).leftBehind, lines);
   assert.equal(await contentOf(target.client), [["k", "v"]]);
-});
-
-test.virtual("a copy counts a machine only if it has a timer, or another state than at first", async () => {
-  const alarm = defineMachine({
-    name: "alarm",
-    version: 1,
-    state: () => ({ level: 0 }),
-    commands: {
-      set: (state, level: number) => void Object.assign(state, { level }),
-      later: (_state, level: number, context) => context.setTimer("later", 1_000, "set", level),
-    },
-  });
-  await using source = await testCluster({ nodes: 1, machines: [alarm] });
-  await using target = await testCluster({ nodes: 1 });
-  const count = async (): Promise<number> =>
-    (await (await startCopy(source.client, target.client, { leaveBehind: true })).finish()).leftBehind.length;
-  const client = source.client.machine(alarm);
-  const counts = [await count()];
-  for (const change of [() => client.set(1), () => client.set(0), () => client.later(1)]) {
-    await change();
-    counts.push(await count());
-  }
-  assert.equal(counts, [0, 1, 0, 1]);
 });
 
 test.virtual("a copy names the values that are too large for the target, and keeps no older one", async () => {

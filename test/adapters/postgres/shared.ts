@@ -19,7 +19,7 @@ const useNetwork = (): never => {
 const NO_NETWORK: Network = { connect: useNetwork, listen: useNetwork };
 
 /** The first replica runs the node. When it ends, one of those that have the three clients takes over. */
-async function open(url: string, { machine, secret, restore, ...program }: Setup): Promise<Store> {
+async function open(url: string, { secret, restore, ...program }: Setup): Promise<Store> {
   afterTest(skipStalls());
   const storage = postgres(url, { schema: `test_${schemas++}` });
   // Users find the node at one port, as behind a load balancer.
@@ -27,8 +27,7 @@ async function open(url: string, { machine, secret, restore, ...program }: Setup
     secret === undefined
       ? { environment: { ...realEnvironment, network: NO_NETWORK } }
       : { secret, host: HOST, port: (await freePorts(1))[0] };
-  const start = (backup?: string): Promise<ClusterNode> =>
-    join({ storage, ...program, ...forUsers, machine: machine?.(), restore: backup });
+  const start = (backup?: string): Promise<ClusterNode> => join({ storage, ...program, ...forUsers, restore: backup });
   const first = await start(restore);
   const [a, b, c] = await Promise.all([start(), start(), start()]);
   const users: Client[] = [];

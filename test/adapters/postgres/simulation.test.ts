@@ -7,11 +7,12 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { type ClusterNode, connect, createSecret, defineMachine, saveBackup } from "../../../src/index.ts";
+import { type ClusterNode, connect, createSecret, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 import { MemoryDatabase } from "./simulation/database.ts";
 import { simulate } from "./simulation/random.ts";
@@ -313,72 +314,9 @@ for (const what of ["first start", "restore", "recovery"]) {
   });
 }
 
-test("replicas with an old program take over once, and leave the data to a new one", async (host) => {
-  const { database, start } = createCluster(host);
-  const notes = defineMachine({ name: "notes", version: 1, state: () => ({}), commands: { add: () => {} } });
-  const [newer] = await start({ machines: [notes] });
-  await newer.client.machine(notes).add();
-  const older = [await start(), await start()];
-  await newer.close();
-  await sleep(10_000);
-  assert.match(await start().then(String, messageOf), 'machine "notes", which this program does not have');
-  await start({ machines: [notes] });
-  for (const [i, [node]] of older.entries()) assert.equal([await add(node), node.status().failure], [i + 1, null]);
-  assert.is(database.tables.cluster.epoch, 5);
-});
-
-const counterOf = (name: string) =>
-  defineMachine({ name, version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
-const [stock, seats] = [counterOf("stock"), counterOf("seats")];
-
-test("in a deployment that adds a machine, the node moves to a new replica, and never to an old one", async (host) => {
-  const { database, start } = createCluster(host);
-  const startAll = async (options: ReplicaOptions) => [
-    await start(options),
-    await start(options),
-    await start(options),
-  ];
-  const older = await startAll({ machines: [stock] });
-  await older[0]?.[0].client.machine(stock).add();
-  const newer = await startAll({ machines: [stock, seats] });
-  for (const [i, [node]] of newer.entries()) assert.is(await node.client.machine(seats).add(), i + 1);
-  await sleep(20_000);
-  const [holder] = newer.find(([node]) => node.isLeader) ?? [];
-  assert.equal([holder?.isLeader, database.tables.cluster.epoch], [true, 2]);
-  await holder?.close();
-  for (const [i, [node]] of older.entries()) assert.is(await node.client.machine(stock).add(), i + 2);
-  await sleep(20_000);
-  assert.is(database.tables.cluster.epoch, 3);
-});
-
-test("a replica with a new machine, but without an active one, starts only if another replica has both", async (host) => {
-  const { database, launch, start } = createCluster(host);
-  const [first] = await start({ machines: [stock] });
-  await first.client.machine(stock).add();
-  assert.match(
-    await start({ machines: [seats] }).then(String, messageOf),
-    /"seats".* lacks machine "stock".* Pass both/,
-  );
-  assert.is(database.tables.cluster.epoch, 1);
-  const waiting = launch({ machines: [seats] });
-  await sleep(1_000);
-  await start({ machines: [stock, seats] });
-  assert.is(await (await waiting.joined).client.machine(seats).add(), 1);
-});
-
-test("a replica with an older version of a machine does not start", async (host) => {
-  const { start } = createCluster(host);
-  const first = defineMachine({
-    name: "sum",
-    version: 1,
-    state: () => ({ n: 0 }),
-    commands: { add: (state) => ++state.n },
-  });
-  const keep = (state: { n: number }) => state;
-  const second = defineMachine({ ...first, version: 2, upgrade: { from: first, state: keep } });
-  const [newer] = await start({ machines: [second] });
-  await newer.client.machine(first).add();
-  assert.match(await start({ machines: [first] }).then(String, messageOf), "this program has version 1");
+test("join rejects the option `machine`", async (host) => {
+  const joining = createCluster(host).start({ machine: () => new Tape() } as ReplicaOptions);
+  assert.match(await joining.then(String, messageOf), /"machine" of join does not work beside "storage".* in an actor/);
 });
 
 test("a call that times out names the database, also if the node has rejected it as busy", async (host) => {

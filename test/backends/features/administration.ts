@@ -8,7 +8,7 @@ import { createSecret, saveBackup } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { afterTest } from "../../support/suite.ts";
 import { type Feature, notSupported } from "../feature.ts";
-import { seats } from "./machines.ts";
+import { room } from "./programs.ts";
 
 export const tokens: Feature = {
   title: "[`accessToken`](give-users-tokens.md), and the rights of secrets",
@@ -43,17 +43,17 @@ export const backups: Feature = {
   title: "[backups](back-up-and-restore.md#back-up)",
   ifMissing: notSupported((client) => client.cluster.backup()),
   addTests(test) {
-    const setup = { machines: [seats] };
+    const setup = { actors: [room] };
 
     test(
-      "a store that starts from a backup has its keys, jobs and machines, and larger tokens",
+      "a store that starts from a backup has its keys, jobs and actors, and larger tokens",
       async ([a], _, open) => {
         const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backends-"));
         afterTest(() => rmSync(folder, { recursive: true }));
         const restore = path.join(folder, "a.backup");
         await a.put("key", "before");
         await a.queue("work").push("item");
-        await a.machine(seats).next();
+        await a.actor(room, "lobby").say("hello");
         await saveBackup(a, restore);
         await a.put("key", "after");
         await using lock = await a.lock("door");
@@ -61,7 +61,7 @@ export const backups: Feature = {
         const [client] = restored.clients;
         assert.is((await client.get("key"))?.value, "before");
         assert.is((await client.queue("work").getJobCounts()).waiting, 1);
-        assert.is(await client.machine(seats).count(), 1);
+        assert.equal(await client.actor(room, "lobby").read(), ["hello"]);
         // After a restore, a lock is granted when its time to live has passed.
         assert.ok(
           (await client.lock("door", { ttlMs: 1_000 })).fencingToken > lock.fencingToken,

@@ -1,19 +1,12 @@
 /** A program with an embedded node, which fills the cluster with one kind of data. */
 
 import { keyvStore } from "../../../src/adapters/keyv.ts";
-import { defineActor, defineMachine, join } from "../../../src/index.ts";
+import { defineActor, join } from "../../../src/index.ts";
 import { codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
 
 const CALLERS = 64;
 /** The calls of a flood that is never rejected. */
 const CACHED_COUNT = 4_000;
-
-const people = defineMachine({
-  name: "people",
-  version: 1,
-  state: () => new Map<number, object>(),
-  commands: { add: (state, id: number) => void state.set(id, { name: `user ${id}`, tags: ["a"], at: { x: id / 3 } }) },
-});
 
 const page = defineActor({
   name: "page",
@@ -27,7 +20,7 @@ const page = defineActor({
 });
 
 const options = readSettings<{ id: string; peers: Record<string, string>; dataDir: string }>();
-const program = { machines: [people], actors: [page] };
+const program = { actors: [page] };
 const node = await join({ ...options, ...program, onEvent: (event) => report(event.type) }).catch(fail);
 const { client } = node;
 const LONG = { timeoutMs: 60_000 };
@@ -38,7 +31,6 @@ const FLOODS = {
   "two-byte texts": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
   jobs: (i: number) => client.queue("mail").push(i, { delayMs: i % 2 === 0 ? 0 : 1e9, ...LONG }),
   actors: (i: number) => client.actor(page, `${i}`).write("x".repeat(4_000)),
-  "small objects": (i: number) => client.machine(people).add(i, LONG),
   "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(20_000, "x")),
 };
 

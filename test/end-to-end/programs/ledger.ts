@@ -1,6 +1,6 @@
 /** Two versions of a state machine, for upgrades. */
 
-import { defineMachine } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/machine/index.ts";
 
 interface EntryInEuros {
   readonly euros: number;

@@ -1,7 +1,7 @@
 /** A program with an embedded node. */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { join } from "../../../src/index.ts";
+import { joinWithMachines } from "../../support/machines.ts";
 import { blockUntilExists, codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
 import { ledger1, ledger2 } from "./ledger.ts";
 
@@ -28,8 +28,14 @@ export interface Stall {
 const LONG = { timeoutMs: 60_000 };
 
 const { id, config, dataDir, version } = readSettings<MemberSettings>();
-const machines = [[], [ledger1], [ledger2]][version];
-const node = await join({ id, config, dataDir, machines, onEvent: (event) => report(event.type, event) }).catch(fail);
+const machines = [undefined, [ledger1], [ledger2]][version];
+const node = await joinWithMachines({
+  id,
+  config,
+  dataDir,
+  machines,
+  onEvent: (event) => report(event.type, event),
+}).catch(fail);
 void node.stopped.then((error) => error !== null && fail(error));
 process.once("SIGTERM", () => void node.close().then(() => process.exit(0), fail));
 

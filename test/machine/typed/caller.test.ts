@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { defineChanges, defineMachine } from "../../../src/index.ts";
+import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
 import { eventually } from "../../support/network.ts";
 import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";

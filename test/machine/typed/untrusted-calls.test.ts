@@ -3,8 +3,9 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { defineActor, defineChanges, defineMachine, Rejection } from "../../../src/index.ts";
+import { defineActor, Rejection } from "../../../src/index.ts";
 import { limitFailures } from "../../../src/machine/failure-reports.ts";
+import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
 import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { TestMachine } from "../../features/test-machine.ts";

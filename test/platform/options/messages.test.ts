@@ -5,25 +5,17 @@ import * as etcd from "../../../src/adapters/etcd/index.ts";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
-import {
-  bootstrap,
-  type Client,
-  ConclaveError,
-  connect,
-  createSecret,
-  defineMachine,
-  join,
-} from "../../../src/index.ts";
+import { bootstrap, type Client, ConclaveError, connect, createSecret, join } from "../../../src/index.ts";
 import { parseConfig } from "../../../src/platform/config/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 
 const test = virtualSuite("options: messages");
 
 const url = "ws://127.0.0.1:7001";
 const node = { id: "a", peers: { a: url }, dataDir: "/data" };
 const config = { cluster: "demo", nodes: [{ id: "a", url }] };
-const definition = { name: "a", version: 1, state: () => ({}), commands: {} };
 
 const joinWith = (changes: object) => () => join({ ...node, ...changes });
 const wrong = (options: unknown): never => options as never;
@@ -46,7 +38,8 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ tls: { certificate: "a" } }), 'Unknown option "tls.certificate" of join.'],
   [joinWith({ tls: true }), 'The option "tls" of join must be an object'],
   [joinWith({ actors: [{ name: "a" }] }), 'The option "actors[0].state" of join is missing.'],
-  [joinWith({ machines: definition }), 'The option "machines" of join must have the type object[], not object.'],
+  [joinWith({ actors: {} }), 'The option "actors" of join must have the type object[], not object.'],
+  [joinWith({ machine: new Tape() }), 'The option "machine" of join must have the type function, not object.'],
   [joinWith({ peers: undefined, config, cluster: "b" }), 'The option "cluster" has no effect beside "config".'],
   [joinWith({ peers: undefined, config: Promise.resolve(config) }), "string or object, not Promise."],
   [
@@ -72,10 +65,6 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
     'a.json: node: unknown key: remove it, or check its spelling. Did you mean "nodes"?',
   ],
   [() => parseConfig({ ...config, limits: { maxValueByte: 1 } }, "a.json"), 'Did you mean "maxValueBytes"?'],
-  [
-    () => defineMachine({ ...definition, upgrade: wrong({ form: definition }) }),
-    'Unknown option "upgrade.form" of defineMachine.',
-  ],
   [
     (client) => client.delete("a", wrong({ ttlMs: 1 })),
     'Unknown option "ttlMs" of delete. The known names are timeoutMs, signal.',
@@ -103,13 +92,13 @@ test("each mistake in options is an error that names it", async () => {
 });
 
 test("an option that is undefined counts as left out", async () => {
-  await using own = await join(wrong({ ...node, joinUrls: undefined, tls: undefined, machines: undefined }));
+  await using own = await join(wrong({ ...node, joinUrls: undefined, tls: undefined, machine: undefined }));
   await own.client.put("a", "1", wrong({ timeoutMs: undefined, signal: undefined }));
   assert.is((await own.client.get("a", wrong({ consistency: undefined })))?.value, "1");
 });
 
 test("bootstrap accepts the options with which the node joins afterwards", async () => {
-  const options = { ...node, peers: { a: url, b: "ws://127.0.0.1:7002" }, machines: [defineMachine(definition)] };
+  const options = { ...node, peers: { a: url, b: "ws://127.0.0.1:7002" }, machine: () => new Tape() };
   await bootstrap(options);
   await (await join(options)).close();
 });

@@ -23,13 +23,6 @@ type Calls = Readonly<Record<string, (options: never) => unknown>>;
 /** Stands for arguments that are not looked at before the options. */
 const UNUSED = undefined as never;
 
-const tally = conclave.defineMachine({
-  name: "tally",
-  version: 1,
-  state: () => ({ sum: 0 }),
-  commands: { add: (state, by: number) => (state.sum += by) },
-  queries: { sum: (state) => state.sum },
-});
 const relay: conclave.Actor<
   object,
   Record<"pass" | "list", (context: conclave.ActorContext<object>, options: never) => undefined>
@@ -149,14 +142,10 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Redlock.extend(settings)": (o) => redlock.extend(lock, 1_000, o),
     "Redlock.release(settings)": (o) => redlock.release(lock, o),
     "Redlock.using(settings)": (o) => redlock.using(["c"], 1_000, o, async () => {}),
-    "a command of a machine": (o) => client.machine(tally).add(1, o),
-    "a query of a machine": (o) => client.machine(tally).sum(undefined, o),
   };
   const throwing: Calls = {
     "postgres(options)": (o) => postgres("postgres://db/shop", o),
-    "defineMachine(options)": conclave.defineMachine,
     "defineActor(options)": conclave.defineActor,
-    "defineChanges(bounds)": conclave.defineChanges,
     "CommandContext.setTimer(options)": (o) => CommandEffects.prototype.setTimer("a", 1, "add", 1, o),
     "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
     "Client.watch(options)": (o) => client.watch("a", o),
@@ -167,7 +156,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
-    "ClientOf.changes(options)": (o) => client.machine(tally).changes(o),
     "Settings.watch(options)": (o) => settings.watch(o),
     "Queue.watchJob(options)": (o) => queue.watchJob("a", o),
     "Queue.jobs(options)": (o) => queue.jobs(o),
@@ -210,8 +198,7 @@ function thrownBy(call: () => unknown): unknown {
   }
 }
 
-const startCluster = (): Promise<testing.TestCluster> =>
-  testing.testCluster({ nodes: 1, machines: [tally], actors: [relay] });
+const startCluster = (): Promise<testing.TestCluster> => testing.testCluster({ nodes: 1, actors: [relay] });
 
 for (const [mistake, options, message] of [
   ["an unknown option", { misspelt: 1 }, /"misspelt"/],
@@ -254,7 +241,7 @@ if (!("Deno" in globalThis || "Bun" in globalThis)) {
         [],
       );
       const notFound = Object.keys({ ...rejecting, ...throwing }).filter((name) => !names.includes(name));
-      assert.equal(notFound, ["a command of a machine", "a query of a machine"]);
+      assert.equal(notFound, []);
     },
     { timeoutMs: 120_000 },
   );

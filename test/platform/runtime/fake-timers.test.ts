@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { connect } from "../../../src/client.ts";
-import { defineMachine, join } from "../../../src/index.ts";
+import { defineActor, join } from "../../../src/index.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
@@ -74,12 +74,11 @@ test("a node and its clients work, and can be closed, after the timers were repl
 });
 
 test("a test cluster starts, replaces its leader and stores dates under fake timers", async () => {
-  const diary = defineMachine({
+  const diary = defineActor({
     name: "diary",
-    version: 1,
     state: () => ({ last: new Date(0) }),
-    commands: {
-      write(state, at: Date) {
+    methods: {
+      write({ state }, at: Date) {
         const before = state.last;
         state.last = at;
         return before;
@@ -88,15 +87,15 @@ test("a test cluster starts, replaces its leader and stores dates under fake tim
   });
   const fake = new FakeDate(5);
   await withFakeTimers(async () => {
-    await using cluster = await testCluster({ machines: [diary] });
-    const { write } = cluster.client.machine(diary);
+    await using cluster = await testCluster();
+    const { write } = (await cluster.connect({ actors: [diary] })).actor(diary, "a");
     assert.is((await write(new Date(1))).getTime(), 0);
     cluster.kill((await cluster.leader()).id);
     assert.is((await write(new RealDate(2))).getTime(), 1);
   });
-  await using cluster = await testCluster({ nodes: 1, machines: [diary] });
-  await cluster.client.machine(diary).write(fake);
-  assert.equal(await cluster.client.machine(diary).write(new Date(3)), new Date(5));
+  await using cluster = await testCluster({ nodes: 1, actors: [diary] });
+  await cluster.client.actor(diary, "a").write(fake);
+  assert.equal(await cluster.client.actor(diary, "a").write(new Date(3)), new Date(5));
 });
 
 test.run();

@@ -3,8 +3,10 @@
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import { defineChanges, defineMachine, realEnvironment, type StateMachine } from "../../../src/index.ts";
+import { realEnvironment } from "../../../src/index.ts";
+import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
@@ -23,6 +25,7 @@ import { CONTEXT } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
 import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 
 const test = suite("security: client secrets");
 
@@ -126,7 +129,7 @@ test("a process with a read secret can't change anything with commands that it s
     const node = cluster.ref(cluster.system(secretFor({ right: "read" })), "n1");
     const batch = encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands: [PUT] });
     const release = target({ machine: "locks", name: "release", keys: [""] });
-    const calls = [PUT, batch, release, target({ type: "bytes" }), target({ type: "changes" }), new Uint8Array(3)];
+    const calls = [PUT, batch, release, target({ type: "interface" }), target({ type: "changes" }), new Uint8Array(3)];
     for (const [i, call] of calls.entries()) {
       const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
       await outcomeOf(node.ask({ ...options, queries: encodeList([call]) }, ASK));
@@ -149,40 +152,20 @@ test("a process with a read secret can't change anything with commands that it s
     await lock.release();
   }));
 
-/** Keeps the last bytes that it was given. */
-class Register implements StateMachine {
-  #last = new Uint8Array(0);
-  apply(command: Uint8Array): Uint8Array {
-    this.#last = command.slice();
-    return command;
-  }
-  query(): Uint8Array {
-    return this.#last;
-  }
-  snapshot(): Iterable<Uint8Array> {
-    return [this.#last];
-  }
-  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    for await (const piece of pieces) this.#last = piece.slice();
-  }
-}
-
 test("a token can't use a state machine of bytes, whatever keys it states", () =>
   withSecureCluster(1, async (cluster) => {
-    const { client } = await cluster.start("n1", { machine: new Register() });
+    const { client } = await cluster.start("n1", { machine: () => new Tape() });
     await client.command(Uint8Array.of(7));
     const node = cluster.ref(cluster.system(tokenFor("eve", { keys: ["a/"] })), "n1");
-    for (const changes of [
-      { keys: ["a/"] },
-      { keys: [] },
-      { keys: ["a/"], type: "query", name: "get" } as const,
-      { keys: ["a/"], machine: "locks" },
-    ]) {
-      const query = target({ type: "bytes", name: "", ...changes });
+    for (const keys of [["a/"], [""], []]) {
+      const query = Buffer.concat([
+        target({ type: "query", machine: "custom", name: "query", keys }),
+        encodeValue(new Uint8Array()),
+      ]);
       const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
       const answer = await node.ask({ ...options, queries: encodeList([query]) }, ASK).catch(() => null);
       const results = answer?.type === "results" ? answer.results : new Uint8Array(0);
-      assert.not(results.includes(7), JSON.stringify(changes));
+      assert.not(results.includes(7), JSON.stringify(keys));
     }
   }));
 
@@ -222,9 +205,5 @@ test("a token that is derived from an admin secret can't read all machines by a 
     const messages: NodeMessage[] = [{ type: "take-snapshot" }, { type: "read-snapshot", index: 1, offset: 0 }];
     for (const message of messages) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
   }));
-
-test("no machine can have the name that stands for the key-value store in the limits of secrets", () => {
-  assert.throws(() => defineMachine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
-});
 
 test.run();

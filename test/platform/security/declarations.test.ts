@@ -6,6 +6,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { custom } from "../../../src/features/custom/machine.ts";
 import type { Command, KeyValueQuery } from "../../../src/features/key-value/payloads.ts";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import { type Allow, hasCode, realEnvironment } from "../../../src/index.ts";
@@ -88,7 +89,7 @@ const callsOfSpace = (space: string): Call[] => [
   ...Object.keys(KEY_QUERIES).map((name) => callOf(space, "query", name)),
 ];
 
-const MACHINE_CALLS = BUILT_IN_MACHINES.flatMap((machine): Call[] => {
+const MACHINE_CALLS = [...BUILT_IN_MACHINES, custom].flatMap((machine): Call[] => {
   if (!("commands" in machine)) return callsOfSpace(machine.name);
   const commands = Object.keys(machine.commands).filter((name) => !machine.timerCommands?.includes(name));
   return [
@@ -127,10 +128,7 @@ const CALLS: readonly Call[] = [
     messagesFor: (topic: string) => [{ type: call.name as TopicRequestType, topic, id: "", value: NO_VALUE }],
   })),
   ...callsOfSpace(""),
-  callOf("", "interface", ""),
-  callOf("", "bytes", ""),
   ...MACHINE_CALLS,
-  ...(["command", "query", "changes", "interface"] as const).map((type) => callOf("your own machine", type, "")),
 ];
 
 /** The parts of `allow`, each as a function of the one name that it lists. */

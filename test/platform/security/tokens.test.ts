@@ -1,23 +1,17 @@
 /** Every method of a client, called with the token of an end user. `declarations.test.ts` sends the raw messages. */
 
 import * as assert from "uvu/assert";
-import { type Allow, type Client, defineActor, defineMachine } from "../../../src/index.ts";
+import { type Allow, type Client, defineActor } from "../../../src/index.ts";
 import { NOT_FOR_TOKENS } from "../../../src/platform/security/rights.ts";
 import { Events, eventually } from "../../support/network.ts";
 import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 
 const test = suite("security: tokens");
 
 const ALL: Allow = { keys: [""], topics: [""], actors: [""] };
 const room = defineActor({ name: "room", state: () => ({}), methods: { greet: ({ caller }) => caller } });
-const notes = defineMachine({
-  name: "notes",
-  version: 1,
-  state: () => ({}),
-  commands: { add() {} },
-  queries: { read() {} },
-});
 
 const first = (items: AsyncIterable<unknown>) => items[Symbol.asyncIterator]().next();
 
@@ -45,8 +39,6 @@ const FORBIDDEN: Readonly<Record<string, (client: Client) => readonly Promise<un
   instances: (c) => [c.instances("a")],
   watchInstances: (c) => [first(c.watchInstances("a"))],
   cluster: (c) => [c.cluster.revokeSecret("ann"), c.cluster.transferLeadership()],
-  machine: (c) => [c.machine(notes).add(), c.machine(notes).read()],
-  machines: (c) => [c.machines()],
   actors: (c) => [c.actors.status(), first(c.actors.list(room)), c.actors.abort(room, "1")],
   queue: (c) => {
     const queue = c.queue("a");
@@ -60,12 +52,12 @@ const FORBIDDEN: Readonly<Record<string, (client: Client) => readonly Promise<un
   query: (c) => [c.query(new Uint8Array())],
 };
 const ALLOWED = ["get", "list", "watch", "subscribe", "actor"];
-const LOCAL_OR_INTERNAL = ["constructor", "accessToken", "leader", "on", "close", "messenger", "queryMachine"];
+const LOCAL_OR_INTERNAL = ["constructor", "accessToken", "leader", "on", "close", "messenger", "machine"];
 
 test.virtual("every call that a token can't make fails with FORBIDDEN and advice, and leaves the client usable", () =>
   withSecureCluster(1, async ({ start, connect }) => {
-    const node = await start("n1", { actors: [room], machines: [notes] });
-    await Promise.all([node.client.put("a", "1"), node.client.machine(notes).add()]);
+    const node = await start("n1", { actors: [room], machine: () => new Tape() });
+    await node.client.put("a", "1");
     const eve = await connect({ accessToken: tokenFor("eve", ALL) });
     const own = Object.getPrototypeOf(eve);
     const methods = [own, Object.getPrototypeOf(own)].flatMap(Object.getOwnPropertyNames);

@@ -1,7 +1,8 @@
 /** Cases that the simulator of replicas lacks: options, the name service, wrong programs and data, and messages. */
 
 import * as assert from "uvu/assert";
-import { defineMachine, join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
+import { join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/machine/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

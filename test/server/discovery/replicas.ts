@@ -3,7 +3,6 @@
 import {
   bootstrap,
   type ClusterNode,
-  join,
   type NodeEvent,
   type ReplicaOptions,
   realEnvironment,
@@ -11,6 +10,7 @@ import {
 import type { Environment, Network, Page } from "../../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import type { MemoryNetwork } from "../../../src/platform/runtime/memory-network.ts";
+import { joinWithMachines, type WithMachines } from "../../support/machines.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 
 const discover = "app:7101";
@@ -56,19 +56,19 @@ export class Replicas {
     return { ...realEnvironment, network, disk, resolver };
   }
 
-  async start(number: number, options: Partial<ReplicaOptions> = {}): Promise<ClusterNode> {
+  async start(number: number, options: WithMachines<Partial<ReplicaOptions>> = {}): Promise<ClusterNode> {
     const events: NodeEvent[] = [];
     this.#events.set(number, events);
     this.listed.add(addressOf(number));
     const onEvent = (event: NodeEvent): void => void events.push(event);
     const environment = this.environmentOf(number);
-    const node = await join({ discover, dataDir: "/data", environment, onEvent, ...options });
+    const node = await joinWithMachines({ discover, dataDir: "/data", environment, onEvent, ...options });
     this.#nodes.set(number, node);
     return node;
   }
 
   /** Starts the first replica of a cluster. */
-  found(number: number, options: Partial<ReplicaOptions> = {}): Promise<ClusterNode> {
+  found(number: number, options: WithMachines<Partial<ReplicaOptions>> = {}): Promise<ClusterNode> {
     return this.start(number, { ...options, claim: () => true });
   }
 

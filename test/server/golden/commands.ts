@@ -44,12 +44,7 @@ async function isMet(world: World, [condition, ...names]: readonly string[]): Pr
   return (await Promise.all(getHosts(world, names).map((host) => host.isReady()))).every(Boolean);
 }
 
-/** Needs no leader, unlike the first call of a typed client. */
-async function readStale(client: Client): Promise<unknown> {
-  const options = { consistency: "stale" } as const;
-  const machine = (await client.machines(options)).find(({ name }) => name === till.name);
-  return machine === undefined ? "no machine" : client.queryMachine(machine, "total", undefined, options);
-}
+const readStale = (client: Client): Promise<unknown> => client.machine(till).total(undefined, { consistency: "stale" });
 
 /** The commands after which the nodes get time to react. */
 export const ACTIONS: Readonly<Record<string, Command>> = {

@@ -9,6 +9,7 @@ import type { MemoryNetwork } from "../../../src/platform/runtime/memory-network
 import type { Raft } from "../../../src/raft/index.ts";
 import type { ProcessEvent } from "../../../src/tools/cli/console/index.ts";
 import type { Fields } from "../../raft/golden/words.ts";
+import { hooksOf } from "../../support/machines.ts";
 import { getMachines } from "./program.ts";
 
 const PORT = 7101;
@@ -88,7 +89,6 @@ export class Host {
     const options = {
       ...(this.isReplica ? { discover: DISCOVER } : { id: this.id, url: this.url, peers: this.#world.peers, joinUrls }),
       dataDir: DATA_DIR,
-      machines: getMachines(this.#version, () => this.#bonus),
       environment: this.#createEnvironment(process),
       onEvent: (event: ProcessEvent) => this.#process === process && this.events.push(event),
     };
@@ -101,7 +101,8 @@ export class Host {
       if (error !== null) this.events.push({ type: "failed", code: error.code, error: error.message });
       this.kill();
     };
-    process.joined = joinWithHooks(options, { onStart }).then((node) => {
+    const hooks = { ...hooksOf(getMachines(this.#version, () => this.#bonus)), onStart };
+    process.joined = joinWithHooks(options, hooks).then((node) => {
       process.node = node;
       void node.stopped.then(exit);
     }, exit);

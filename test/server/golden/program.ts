@@ -1,6 +1,6 @@
 /** The program that the nodes of a script run: a machine with a total, in several versions. */
 
-import { type AnyMachine, defineMachine } from "../../../src/index.ts";
+import { type AnyMachine, defineMachine } from "../../../src/machine/index.ts";
 
 /** @param getBonus returns a setting of the process. A command that reads it is not deterministic. */
 export const defineTill = (getBonus: () => number) =>

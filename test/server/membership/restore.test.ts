@@ -8,14 +8,15 @@ import {
   type Client,
   connect,
   defineActor,
-  defineMachine,
   type JoinOptions,
   type NodeEvent,
   saveBackup,
 } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/machine/index.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import type { WithMachines } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -58,7 +59,12 @@ async function prepare(hosts: Hosts, ids = ALL): Promise<{ client: Client; backu
 }
 
 /** Replaces the disks of all nodes, and starts each with the backup. */
-async function restore(hosts: Hosts, backup: Uint8Array, ids = ALL, options: Partial<JoinOptions> = {}): Promise<void> {
+async function restore(
+  hosts: Hosts,
+  backup: Uint8Array,
+  ids = ALL,
+  options: WithMachines<Partial<JoinOptions>> = {},
+): Promise<void> {
   await hosts.stopAll();
   for (const id of ids) hosts.disks.set(id, diskWith(backup));
   await hosts.found(ids, { peers: peersOf(...ids), restore: FILE, ...options });

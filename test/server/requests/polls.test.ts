@@ -1,7 +1,7 @@
 /** Queries that wait: answered when there is a result or their time is over, within limits, and in slices. */
 
 import * as assert from "uvu/assert";
-import type { ChangeListener, StateMachine } from "../../../src/machine/index.ts";
+import type { ChangeListener, ReplicaMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { Admission } from "../../../src/server/requests/admission.ts";
 import { MAX_POLL_WAIT_MS, Polls } from "../../../src/server/requests/polls.ts";
@@ -18,8 +18,7 @@ import { createContext, createPeer, follow } from "../context.ts";
 function setUp(limits: object = {}, changes: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, attempts: 0, answers: [] as string[] };
-  const machine: Partial<StateMachine> = {
-    readsTargets: true,
+  const machine: Partial<ReplicaMachine> = {
     poll: ([index = 0, bytes = 0]) => {
       clock.advance(state.costMs);
       state.attempts++;

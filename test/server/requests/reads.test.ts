@@ -21,7 +21,6 @@ function setUp(limits: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, executed: 0 };
   const machine = {
-    readsTargets: true as const,
     query: (given: Uint8Array): Uint8Array => {
       if (given.byteLength === 0) throw new Error("the query is empty");
       clock.advance(state.costMs);

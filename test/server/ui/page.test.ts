@@ -166,7 +166,6 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
     "/ui/data": {
       keys: part({ key: MARKUP, value, revision: 1 }),
       instances: part({ service: MARKUP, id: MARKUP, address: MARKUP, meta: value }),
-      machines: part({ name: MARKUP, version: 1, queries: [MARKUP] }),
     },
   };
 }
@@ -204,11 +203,11 @@ inBrowser("names and values from a cluster or a recording never become elements,
     assert.is(await page.locator('a:not([href^="#"])').count(), 0);
     await page.getByRole("button", { name: "Cancel" }).click();
     await page.getByRole("link", { name: "Data" }).click();
-    await seeText("key-rows", "instances", "machines", "query");
+    await seeText("key-rows", "instances");
     for (const forged of FORGED) {
       answers = adversarialAnswers(forged);
       await page.reload();
-      await seeText("key-rows", "machines");
+      await seeText("key-rows", "instances");
       const text = JSON.stringify(Array.isArray(forged) ? forged[0] : forged);
       for (const id of ["key-rows", "instances"]) {
         assert.match((await page.locator(`#${id}`).textContent()) ?? "", text, id);

@@ -1,6 +1,6 @@
 /** Checks what nodes report and decide against the state of the whole cluster, which no single node knows. */
 
-import type { MachineVersion, StateMachine } from "../../../src/machine/index.ts";
+import type { MachineVersion, ReplicaMachine } from "../../../src/machine/index.ts";
 import { type Entry, EntryKind } from "../../../src/raft/index.ts";
 import type { NodeEvent, Timing } from "../../../src/server/index.ts";
 import { decodePayload } from "../../../src/transport/protocol/entry.ts";
@@ -111,5 +111,5 @@ function getActivation({ kind, payload }: Entry): MachineVersion | null {
   return decoded.type === "activate" && decoded.name !== "" ? decoded : null;
 }
 
-const supports = (machine: StateMachine, { name, version }: MachineVersion): boolean =>
+const supports = (machine: ReplicaMachine, { name, version }: MachineVersion): boolean =>
   machine.supported?.().some((one) => one.name === name && one.versions.includes(version)) === true;

@@ -1,12 +1,12 @@
 /** Wraps state machines to observe what the replicas apply. */
 
 import { crc32 } from "node:zlib";
-import type { ApplyContext, StateMachine } from "../../../src/machine/index.ts";
+import type { ApplyContext, ReplicaMachine } from "../../../src/machine/index.ts";
 import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
-export function overrideMachine(machine: StateMachine, overrides: Partial<StateMachine>): StateMachine {
+export function overrideMachine(machine: ReplicaMachine, overrides: Partial<ReplicaMachine>): ReplicaMachine {
   const forwarded: Record<string, unknown> = { ...overrides };
   for (let object: object = machine; object !== Object.prototype; object = Object.getPrototypeOf(object)) {
     for (const name of Object.getOwnPropertyNames(object)) {
@@ -16,14 +16,14 @@ export function overrideMachine(machine: StateMachine, overrides: Partial<StateM
       else Object.defineProperty(forwarded, name, { enumerable: true, get: () => Reflect.get(machine, name) });
     }
   }
-  return forwarded as unknown as StateMachine;
+  return forwarded as unknown as ReplicaMachine;
 }
 
 /** Calls `onApplied` after each command. */
 export const observeCommands = (
-  machine: StateMachine,
+  machine: ReplicaMachine,
   onApplied: (command: Uint8Array, context: ApplyContext, result: Uint8Array) => void,
-): StateMachine =>
+): ReplicaMachine =>
   overrideMachine(machine, {
     apply: (command, context) => {
       const result = machine.apply(command, context);
@@ -53,7 +53,7 @@ export interface ReplicaObserver {
  * Wraps a state machine so that it reports to `observer`. The wrapper splits snapshots into small parts, so that even a
  * small state is transferred in several parts.
  */
-export function observeReplica(machine: StateMachine, observer: ReplicaObserver): StateMachine {
+export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserver): ReplicaMachine {
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
@@ -113,7 +113,7 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
 }
 
 /** Returns a CRC of the state's sizes and snapshot. Replicas with equal states must agree on both. */
-function digestOf(machine: StateMachine): number {
+function digestOf(machine: ReplicaMachine): number {
   let digest = crc32(`${machine.bytes} ${machine.cacheBytes}`);
   for (const piece of machine.snapshot()) digest = crc32(piece, digest);
   return digest;

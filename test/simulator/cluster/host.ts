@@ -1,7 +1,7 @@
 /** A host (computer) of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
 
 import type { ClusterNode } from "../../../src/join/index.ts";
-import type { StateMachine } from "../../../src/machine/index.ts";
+import type { ReplicaMachine } from "../../../src/machine/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { DurableLog } from "../checkers/durable-log.ts";
@@ -35,7 +35,7 @@ export interface Host {
   process: Process | null;
   /** Null until `join` has returned. */
   node: ClusterNode | null;
-  machine: StateMachine | null;
+  machine: ReplicaMachine | null;
   raft: Raft | null;
   /** The client of the node, from its start until it shuts down or exits. */
   client: SimulatedClient | null;

@@ -2,7 +2,7 @@
 
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
-import type { StateMachine } from "../../../src/machine/index.ts";
+import type { ReplicaMachine } from "../../../src/machine/index.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
@@ -63,7 +63,7 @@ export class NodeStarter {
     this.#peers = Object.fromEntries(ids.map((id) => [id, getUrl(id)]));
   }
 
-  start(host: Host, machine: StateMachine, isOldVersion: boolean): void {
+  start(host: Host, machine: ReplicaMachine, isOldVersion: boolean): void {
     const { id } = host;
     const { scheduler, network, prng, hasSecrets, clockRates } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {
@@ -90,7 +90,7 @@ export class NodeStarter {
     this.#join(host, process, machine);
   }
 
-  #join(host: Host, process: Process, machine: StateMachine): void {
+  #join(host: Host, process: Process, machine: ReplicaMachine): void {
     const { onNodeStart, onClientStart, onStartFailed, onFailed } = this.#options;
     const { scheduler, limits } = this.#context;
     const recorder = onNodeStart === undefined ? undefined : new Recorder(getVirtualClock(scheduler));
@@ -144,7 +144,7 @@ export class NodeStarter {
     };
   }
 
-  #observeMachine(host: Host, process: Process, machine: StateMachine): StateMachine {
+  #observeMachine(host: Host, process: Process, machine: ReplicaMachine): ReplicaMachine {
     const { id } = host;
     const { raftChecker } = this.#options;
     const { replicas } = raftChecker;

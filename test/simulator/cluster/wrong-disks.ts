@@ -6,7 +6,7 @@
 
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
-import type { StateMachine } from "../../../src/machine/index.ts";
+import type { ReplicaMachine } from "../../../src/machine/index.ts";
 import type { ErrorCode } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { findMember, getConfiguration } from "../../../src/raft/index.ts";
@@ -33,7 +33,7 @@ type Schedule = (delayMs: number, act: () => void) => void;
 export interface WrongDisksOptions {
   getHost(id: string): Host;
   getJoinOptions(host: Host, process: Process): JoinOptions;
-  createMachine(): StateMachine;
+  createMachine(): ReplicaMachine;
   kill(id: string): void;
   start(id: string): void;
   /** Makes the leader append an entry, so that an earlier copy of a disk becomes outdated. */

@@ -3,6 +3,7 @@
 // @node-only
 
 import * as assert from "uvu/assert";
+import { machineOf } from "../../../src/features/machines.ts";
 import type { StateMachine } from "../../../src/index.ts";
 import { suite } from "../../support/suite.ts";
 import { simulate } from "../simulate.ts";
@@ -49,13 +50,12 @@ class Bank implements StateMachine {
     return encode(this.#balances);
   }
 
-  snapshot(): Iterable<Uint8Array> {
-    return [encode(this.#balances)];
+  snapshot(): Uint8Array {
+    return encode(this.#balances);
   }
 
-  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    const [piece = encode({})] = await Array.fromAsync(pieces);
-    this.#balances = decode(piece);
+  restore(snapshot: Uint8Array): void {
+    this.#balances = decode(snapshot);
   }
 
   #getBalance(account: string): number {
@@ -68,7 +68,7 @@ function createWorkload(createBank: () => StateMachine): Workload {
   const results: Balances[] = [];
   const getTotal = (balances: Balances): number => Object.values(balances).reduce((sum, balance) => sum + balance, 0);
   return {
-    machine: createBank,
+    machine: () => machineOf({ machine: createBank }),
     work: async ({ client, prng }) => {
       const transfer = { from: prng.pick(ACCOUNTS), to: prng.pick(ACCOUNTS), amount: 1 + prng.below(20) };
       const result = prng.chance(0.7)

@@ -7,23 +7,19 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { testRestore } from "../../../src/backup.ts";
-import {
-  type ClusterNode,
-  defineMachine,
-  type JoinOptions,
-  join,
-  realEnvironment,
-  type StateMachine,
-  saveBackup,
-} from "../../../src/index.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { type ClusterNode, type JoinOptions, join, realEnvironment, saveBackup } from "../../../src/index.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { addBackup, checkContinues, listBackups } from "../../../src/tools/cli/backup-folder.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { testClusterWithHooks } from "../../../src/tools/testing/test-cluster.ts";
 import { Running, scriptCommand } from "../../end-to-end/cluster.ts";
+import { overrideMachine } from "../../simulator/checkers/observed-machine.ts";
 import { codeOf } from "../../support/network.ts";
 import { STEADY_CHILD } from "../../support/steady-clock.ts";
 import { suite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 
 const test = suite("cli: backup");
 
@@ -37,7 +33,7 @@ interface Host {
   run(...args: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
 }
 
-interface HostOptions extends Pick<JoinOptions, "machines"> {
+interface HostOptions extends Pick<JoinOptions, "machine"> {
   readonly isEmpty?: boolean;
   /** Variables for the command. */
   readonly env?: Readonly<Record<string, string>>;
@@ -196,33 +192,22 @@ test.slow("with --every, backups continue until the process is stopped", () =>
 );
 
 test.slow("a backup with a state machine that the command does not have is saved with a warning", async () => {
-  const tally = defineMachine({
-    name: "tally",
-    version: 1,
-    state: () => ({ sum: 0 }),
-    commands: { add: (state, by: number) => (state.sum += by) },
-  });
   await withNode(
     async ({ folder, node, run }) => {
-      await node.client.machine(tally).add(1);
+      await node.client.command(Uint8Array.of(1));
       const { code, output } = await run("--to", path.join(folder, "backups"));
       assert.is(code, 0);
       assert.match(output, /WARN saved .*, but can't test a restore: it contains a state machine/);
     },
-    { machines: [tally] },
+    { machine: () => new Tape() },
   );
 });
 
 test("a backup with intact checksums whose content can't be loaded is reported", async () => {
   const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backup-test-"));
   const file = path.join(folder, "bytes.backup");
-  const bytes: StateMachine = {
-    apply: (command) => command,
-    query: (query) => query,
-    snapshot: () => [Uint8Array.of(1, 2, 3)],
-    restore: async () => {},
-  };
-  const cluster = await testCluster({ nodes: 1, machine: () => bytes });
+  const machine = overrideMachine(new KeyValueMachine(), { snapshot: () => [Uint8Array.of(1, 2, 3)] });
+  const cluster = await testClusterWithHooks({ nodes: 1 }, () => ({ machine }));
   const { index } = await saveBackup(cluster.client, file);
   assert.is(await codeOf(testRestore(realEnvironment.disk, file, index)), "DATA_CORRUPT");
   await cluster.close();

@@ -2,7 +2,6 @@
 
 import { request } from "node:http";
 import * as assert from "uvu/assert";
-import { defineMachine } from "../../../src/index.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import type { Listing } from "../../../src/transport/protocol/listing.ts";
@@ -12,22 +11,13 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("live page: server");
 
-const tally = defineMachine({
-  name: "tally",
-  version: 2,
-  state: () => new Map([["ann", 3]]),
-  key: "name",
-  commands: { add: (state, { name }: { name: string }) => void state.set(name, (state.get(name) ?? 0) + 1) },
-  queries: { count: (state, { name }: { name: string }) => state.get(name) ?? 0, all: (state) => state },
-});
-
 const withPage = (
   name: string,
   body: (url: string, cluster: Awaited<ReturnType<typeof testCluster>>) => Promise<void>,
   nodes = 1,
 ) =>
   test(name, async () => {
-    await using cluster = await testCluster({ nodes, machines: [tally] });
+    await using cluster = await testCluster({ nodes });
     const page = await serveLivePage({ client: cluster.client, urls: [], supervisor: null });
     try {
       await body(page.url, cluster);
@@ -39,7 +29,7 @@ const withPage = (
 const readData = async (url: string, query = ""): Promise<LiveData> =>
   (await (await fetch(`${url}/data?${query}`)).json()) as LiveData;
 
-withPage("the data has keys, services and machines", async (url, { client }) => {
+withPage("the data has keys and services", async (url, { client }) => {
   await client.put("a/text", "hello");
   await client.put("a/bytes", Uint8Array.of(1, 255));
   const lease = await client.lease();
@@ -47,15 +37,12 @@ withPage("the data has keys, services and machines", async (url, { client }) => 
   await client.put("workers/2", "gone", { ttlMs: 60_000 });
   await client.register("search", { id: "1", address: "ws://one", meta: { zone: "a" } });
 
-  const { keys, instances, machines } = await readData(url);
+  const { keys, instances } = await readData(url);
   assert.equal(
     keys.items?.map(({ key, value, ttlMs, isLeased }) => `${key} ${value}${ttlMs ? " ttl" : isLeased ? " lease" : ""}`),
     ["a/bytes 0x01ff", "a/text hello", "workers/1 idle lease", "workers/2 gone ttl"],
   );
   assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
-  assert.equal(machines.items, [
-    { name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true, isPinned: false },
-  ]);
 
   const filtered = await readData(url, "prefix=se");
   assert.equal([filtered.keys.items, filtered.instances.items?.length], [[], 1]);
@@ -77,17 +64,6 @@ withPage("keys are read in pages", async (url, { client }) => {
   assert.equal([keys.items?.length, keys.more], [200, true]);
   const next = await readData(url, "after=k199");
   assert.equal([next.keys.items?.map(({ key }) => key), next.keys.more], [["k200"], false]);
-});
-
-withPage("queries of a program's own machine run with arguments as JSON, and commands do not", async (url) => {
-  const run = async (query: string, args: string): Promise<string> => {
-    const fields = new URLSearchParams({ machine: "tally", query, args });
-    return (await fetch(`${url}/query?${fields}`)).text();
-  };
-  assert.is(await run("count", '{"name": "ann"}'), "3");
-  assert.is(await run("all", ""), "Map(1) { 'ann' => 3 }");
-  assert.match(await run("add", '{"name": "ann"}'), /There is no query "add"/);
-  assert.match(await run("count", "{"), /JSON/);
 });
 
 withPage(
@@ -144,7 +120,7 @@ withPage("with a secret from a data directory or a database, the address has a p
 });
 
 withPage("no other web site can load an answer as a script", async (url) => {
-  for (const path of ["", "/data", "/listing", "/access", "/query?machine=tally&query=all"]) {
+  for (const path of ["", "/data", "/listing", "/access"]) {
     const { headers } = await fetch(url + path);
     const values = ["cross-origin-resource-policy", "x-content-type-options"].map((name) => headers.get(name));
     assert.equal(values, ["same-origin", "nosniff"], path);

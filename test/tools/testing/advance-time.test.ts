@@ -5,7 +5,7 @@ import cron from "node-cron";
 import * as assert from "uvu/assert";
 import { runInOneProcess } from "../../../src/adapters/croner.ts";
 import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
-import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
+import { type Client, createSecret, defineActor } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";
@@ -36,19 +36,6 @@ const cart = defineActor({
   },
 });
 
-const alarms = defineMachine({
-  name: "alarms",
-  version: 1,
-  state: () => ({ rung: new Map<string, number>() }),
-  commands: {
-    set(_state, { id, delayMs, monotonic = false }: { id: string; delayMs: number; monotonic?: boolean }, context) {
-      context.setTimer(id, delayMs, "ring", id, { monotonic });
-    },
-    ring: ({ rung }, id: string, context) => void rung.set(id, context.loggedAt),
-  },
-  queries: { rung: ({ rung }) => [...rung] },
-});
-
 /** Rounds to whole seconds, because the clock also runs between the calls of `advanceTime`. */
 const toSeconds = (ms: number): number => Math.round(ms / SECOND);
 
@@ -61,7 +48,7 @@ async function findFollower(cluster: TestCluster): Promise<string> {
 
 for (const nodes of [1, 3]) {
   test(`with ${nodes} nodes, all that is due after an hour happens then, and not a second earlier`, async () => {
-    await using cluster = await testCluster({ nodes, actors: [cart], machines: [alarms] });
+    await using cluster = await testCluster({ nodes, actors: [cart] });
     const { client } = cluster;
     const limiter = client.rateLimiter("api", { limit: 1, windowMs: HOUR });
     const jobs: unknown[] = [];
@@ -69,7 +56,6 @@ for (const nodes of [1, 3]) {
     const observe = async () => ({
       jobs: jobs.length,
       items: (await client.actor(cart, "ann").get()).items,
-      rung: (await client.machine(alarms).rung()).length,
       hasKey: (await client.get("code")) !== null,
       isAllowed: (await limiter.take()).allowed,
     });
@@ -78,13 +64,11 @@ for (const nodes of [1, 3]) {
       await client.actor(cart, "ann").add();
       await client.queue("mails").push("reminder", { delayMs: HOUR });
       await client.put("code", "1234", { ttlMs: HOUR });
-      await client.machine(alarms).set({ id: `wall ${round}`, delayMs: HOUR });
-      await client.machine(alarms).set({ id: `monotonic ${round}`, delayMs: HOUR, monotonic: true });
       await limiter.take();
       await cluster.advanceTime(HOUR - SECOND);
-      assert.equal(await observe(), { jobs: round, items: 1, rung: 2 * round, hasKey: true, isAllowed: false });
+      assert.equal(await observe(), { jobs: round, items: 1, hasKey: true, isAllowed: false });
       await cluster.advanceTime(SECOND);
-      assert.equal(await observe(), { jobs: round + 1, items: 0, rung: 2 * round + 2, hasKey: false, isAllowed: true });
+      assert.equal(await observe(), { jobs: round + 1, items: 0, hasKey: false, isAllowed: true });
     }
   });
 }
@@ -97,7 +81,7 @@ test("what is due at the very end of an advance has run when the advance resolve
 });
 
 test("things happen in their order, and see the time at which they were due", async () => {
-  await using cluster = await testCluster({ actors: [cart], machines: [alarms], startAt: new Date(START) });
+  await using cluster = await testCluster({ actors: [cart], startAt: new Date(START) });
   const { client } = cluster;
   const startMs = cluster.now();
   assert.ok(startMs >= START && startMs < START + 5 * SECOND);
@@ -106,21 +90,12 @@ test("things happen in their order, and see the time at which they were due", as
   queue.work(({ data }) => void runs.push([data, toSeconds(cluster.now() - startMs)]));
   for (const seconds of [86_400, 1, 7_200, 30]) await queue.push(seconds, { delayMs: seconds * SECOND });
   await client.actor(cart, "ann").add();
-  await client.machine(alarms).set({ id: "late", delayMs: 20 * DAY });
-  await client.machine(alarms).set({ id: "early", delayMs: 10 * DAY, monotonic: true });
   await cluster.advanceTime(30 * DAY);
   assert.equal(
     runs,
     [1, 30, 7_200, 86_400].map((seconds) => [seconds, seconds]),
   );
   assert.is(toSeconds((await client.actor(cart, "ann").get()).expiredAt - startMs), 3_600);
-  assert.equal(
-    (await client.machine(alarms).rung()).map(([id, loggedAt]) => [id, toSeconds(loggedAt - startMs)]),
-    [
-      ["early", toSeconds(10 * DAY)],
-      ["late", toSeconds(20 * DAY)],
-    ],
-  );
   assert.is(toSeconds(cluster.now() - startMs), toSeconds(30 * DAY));
 });
 
@@ -270,24 +245,25 @@ test.virtual.slow(
   "a restarted node replays the advanced time, and timers fire that fell due without a majority",
   async () => {
     const events: string[] = [];
-    await using cluster = await testCluster({ machines: [alarms], onEvent: (_id, { type }) => void events.push(type) });
-    const { set, rung } = cluster.client.machine(alarms);
-    for (const days of [1, 3, 5]) await set({ id: `day ${days}`, delayMs: days * DAY, monotonic: days === 1 });
+    await using cluster = await testCluster({ onEvent: (_id, { type }) => void events.push(type) });
+    for (const days of [1, 3, 5]) await cluster.client.queue("alarms").push(days, { delayMs: days * DAY });
+    const countDue = async ({ client }: { client: Client }): Promise<number> =>
+      (await client.queue("alarms").getJobCounts()).waiting;
     const follower = await findFollower(cluster);
     cluster.kill(follower);
     await cluster.advanceTime(2 * DAY);
     const restarted = await cluster.restart(follower);
-    assert.is((await restarted.client.machine(alarms).rung()).length, 1);
+    assert.is(await countDue(restarted), 1);
     const lock = await cluster.client.lock("door");
     for (const id of ["n1", "n2"]) cluster.kill(id);
     await cluster.advanceTime(2 * DAY);
     assert.ok(lock.signal.aborted);
     await Promise.all(["n1", "n2"].map((id) => cluster.restart(id)));
-    assert.is((await rung()).length, 2);
+    assert.is(await countDue(cluster), 2);
     for (const id of cluster.ids) cluster.kill(id);
     await cluster.advanceTime(2 * DAY);
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    assert.is((await rung()).length, 3);
+    assert.is(await countDue(cluster), 3);
     assert.not.match(events.join(), /diverged/);
   },
 );

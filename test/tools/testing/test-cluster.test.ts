@@ -1,30 +1,18 @@
 /** `testCluster` starts clusters in memory that survive failures, as real ones do. */
 
 import * as assert from "uvu/assert";
-import { createSecret, defineActor, defineMachine } from "../../../src/index.ts";
+import { createSecret, defineActor } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 
 const test = virtualSuite("testing: testCluster");
 
-const counter = defineMachine({
-  name: "counter",
-  version: 1,
-  state: () => ({ value: 0 }),
-  commands: {
-    add(state, by: number) {
-      state.value += by;
-      return state.value;
-    },
-  },
-  queries: { value: (state) => state.value },
-});
-
 test("a cluster keeps acknowledged commands when its leader is killed, and when all nodes are", async () => {
-  await using cluster = await testCluster({ machines: [counter] });
-  const api = cluster.client.machine(counter);
+  await using cluster = await testCluster();
+  const api = cluster.client.counter("a");
   for (let i = 1; i <= 10; i++) assert.is(await api.add(1), i);
   const first = await cluster.leader();
   cluster.kill(first.id);
@@ -32,19 +20,19 @@ test("a cluster keeps acknowledged commands when its leader is killed, and when 
   assert.is(await api.add(1), 11);
   assert.is.not((await cluster.leader()).id, first.id);
   const restarted = await cluster.restart(first.id);
-  assert.is(await restarted.client.machine(counter).value(), 11);
+  assert.is(await restarted.client.counter("a").get(), 11);
   for (const id of cluster.ids) cluster.kill(id);
   await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-  assert.is(await cluster.client.machine(counter).value(undefined, { timeoutMs: 20_000 }), 11);
+  assert.is(await cluster.client.counter("a").get({ timeoutMs: 20_000 }), 11);
 });
 
-test("a killed node starts again with the machines that were deployed last", async () => {
+test("a killed node starts again with the program that was deployed last", async () => {
   await using cluster = await testCluster();
-  for (const id of cluster.ids) await cluster.restart(id, { machines: [counter] });
-  assert.is(await cluster.client.machine(counter).add(1), 1);
+  for (const id of cluster.ids) await cluster.restart(id, { machine: () => new Tape() });
+  assert.equal(await cluster.client.command(Uint8Array.of(7)), Uint8Array.of(1));
   cluster.kill("n1");
   const node = await cluster.restart("n1");
-  assert.is(await node.client.machine(counter).add(1), 2);
+  assert.equal(await node.client.command(Uint8Array.of(7)), Uint8Array.of(2));
   assert.is(await Promise.race([node.stopped, "running"]), "running");
 });
 
@@ -69,24 +57,23 @@ test("a new cluster survives the loss of any node", async () => {
 
 test("a node that is partitioned from the majority answers again after heal()", async () => {
   await using cluster = await testCluster({
-    machines: [counter],
     config: { electionTimeoutMinMs: 300, electionTimeoutMaxMs: 400 },
   });
-  assert.is(await cluster.client.machine(counter).add(1), 1);
+  assert.is(await cluster.client.counter("a").add(1), 1);
   const { id } = await cluster.leader();
   const others = cluster.ids.filter((other) => other !== id);
   cluster.partition([id], [...others, "client"]);
-  const isolated = cluster.node(id).client.machine(counter);
-  assert.is(await codeOf(isolated.value(undefined, { timeoutMs: 100 })), "TIMEOUT");
-  assert.is(await cluster.client.machine(counter).add(1, { timeoutMs: 30_000 }), 2);
+  const isolated = cluster.node(id).client.counter("a");
+  assert.is(await codeOf(isolated.get({ timeoutMs: 100 })), "TIMEOUT");
+  assert.is(await cluster.client.counter("a").add(1, { timeoutMs: 30_000 }), 2);
   cluster.heal();
-  assert.is(await isolated.value(undefined, { timeoutMs: 30_000 }), 2);
+  assert.is(await isolated.get({ timeoutMs: 30_000 }), 2);
 });
 
 test("the client of a node does not need the network", async () => {
-  await using cluster = await testCluster({ nodes: 1, machines: [counter] });
+  await using cluster = await testCluster({ nodes: 1 });
   cluster.partition(["n1"], ["client"]);
-  assert.is(await cluster.node("n1").client.machine(counter).add(5), 5);
+  assert.is(await cluster.node("n1").client.counter("a").add(5), 5);
   assert.throws(() => cluster.kill("n9"), /There is no node "n9"\. The names are n1\./);
 });
 
@@ -158,12 +145,12 @@ test("without a secret, connect() rejects a secret and an access token", async (
 });
 
 test("two concurrent calls of restart() restart a node once", async () => {
-  await using cluster = await testCluster({ nodes: 1, machines: [counter] });
-  await cluster.client.machine(counter).add(1);
+  await using cluster = await testCluster({ nodes: 1 });
+  await cluster.client.counter("a").add(1);
   const [first, second] = await Promise.all([cluster.restart("n1"), cluster.restart("n1")]);
   assert.is(first, second);
   assert.is(cluster.node("n1"), first);
-  assert.is(await cluster.client.machine(counter).value(), 1);
+  assert.is(await cluster.client.counter("a").get(), 1);
 });
 
 test("close() also closes a node that is starting, and all methods fail afterwards", async () => {

@@ -16,14 +16,7 @@ import {
 import { defineMachine, Machines } from "../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
-import {
-  decodeBytesCall,
-  encodeBytesCall,
-  readTarget,
-  type Target,
-  targetOf,
-  writeTarget,
-} from "../../../src/transport/protocol/target.ts";
+import { readTarget, type Target, targetOf, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { runs, suite } from "../../support/suite.ts";
 
@@ -35,7 +28,7 @@ const PLAIN = { noNullPrototype: true } as const;
 const text = fc.string({ maxLength: 40 }).map((given) => given.toWellFormed());
 const target: fc.Arbitrary<Target> = fc.record(
   {
-    type: fc.constantFrom("bytes", "command", "query", "changes", "interface"),
+    type: fc.constantFrom("command", "query", "changes", "interface"),
     machine: text,
     name: text,
     keys: fc.array(text, { maxLength: 4 }),
@@ -53,19 +46,6 @@ test("a decoded target equals the encoded one, and the remaining bytes are uncha
       assert.equal(reader.raw(reader.remaining), rest);
     }),
   ));
-
-test("a call of a program's own state machine has its bytes unchanged, and all keys as its target", () =>
-  fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
-      const call = encodeBytesCall(bytes);
-      assert.equal(decodeBytesCall(call), bytes);
-      assert.equal(targetOf(call), { type: "bytes", machine: "", name: "", keys: [""] });
-    }),
-  ));
-
-test("a program's own state machine rejects commands of the key-value store", () => {
-  assert.throws(() => decodeBytesCall(encodeCommand({ op: "delete", key: "k" })), /no command "delete"/);
-});
 
 /** Changes up to three bytes of a call, like an attacker who wants the target to differ from what the machine decodes. */
 const forged = (calls: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> =>

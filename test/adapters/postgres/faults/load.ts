@@ -1,4 +1,4 @@
-/** Calls of the store, a machine, an actor and a queue through all replicas, and the checks of their results. */
+/** Calls of the store, an actor and a queue through all replicas, and the checks of their results. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
@@ -17,7 +17,7 @@ const EXPECTED_FAILURE = /^(UNKNOWN_OUTCOME|TIMEOUT|NO_LEADER|BUSY|CLOSED) /;
 
 /** Writes a unique value, and returns the one before it. So each lost or repeated write shows. Null only reads. */
 interface Swap {
-  readonly register: "machine" | "actor";
+  readonly register: "key" | "actor";
   readonly value: number | null;
 }
 
@@ -77,7 +77,7 @@ export class Load {
     return this.#untilSuccess(replicas.flatMap((replica) => Object.values(this.#callsOf(() => replica))));
   }
 
-  /** Resolves when the store and the machine have changed. Unlike the actor, they wait for no lease. */
+  /** Resolves when the store and the key "own register" have changed. Unlike the actor, they wait for no lease. */
   untilWritten(replica: Replica): Promise<void> {
     const { increment, swap } = this.#callsOf(() => replica);
     return this.#untilSuccess([increment, swap]);
@@ -92,9 +92,9 @@ export class Load {
     const store = () => new RecordedClient(storeOf(getReplica), `caller ${++this.#lastNumber}`, this.#store.history);
     return {
       get: () => store().get("counter"),
-      read: () => this.#swap(getReplica(), { register: "machine", value: null }),
+      read: () => this.#swap(getReplica(), { register: "key", value: null }),
       increment: () => store().increment("counter"),
-      swap: () => this.#swap(getReplica(), { register: "machine", value: ++this.#lastNumber }),
+      swap: () => this.#swap(getReplica(), { register: "key", value: ++this.#lastNumber }),
       actor: () => this.#swap(getReplica(), { register: "actor", value: ++this.#lastNumber }),
       push: () => this.#push(getReplica(), ++this.#lastNumber),
     };

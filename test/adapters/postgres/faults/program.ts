@@ -8,20 +8,12 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { postgres } from "../../../../src/adapters/postgres/index.ts";
-import {
-  type ConclaveError,
-  defineActor,
-  defineMachine,
-  join,
-  type Lock,
-  type StorageOptions,
-} from "../../../../src/index.ts";
+import { type ConclaveError, defineActor, join, type Lock, type StorageOptions } from "../../../../src/index.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 
 export interface Settings {
   readonly url: string;
   readonly ttlMs: number;
-  /** The node has a thread, so a key takes the place of the machine. */
   readonly hasThread?: boolean | undefined;
   readonly direct?: Pick<StorageOptions, "secret" | "host" | "port">;
 }
@@ -31,24 +23,16 @@ const CHECK_MS = 20;
 const BALLAST_BYTES = 600_000;
 const LIMITS = { maxLogBytes: 64 << 10 };
 
-function swap(state: { value: number }, value: number): number {
-  const before = state.value;
-  state.value = value;
-  return before;
-}
-
-const ownMachine = defineMachine({
-  name: "register",
-  version: 1,
-  state: () => ({ value: 0, ballast: "x".repeat(BALLAST_BYTES) }),
-  commands: { swap: (state, { value }: { value: number }) => swap(state, value) },
-  queries: { read: (state) => state.value },
-});
-
 const ownActor = defineActor({
   name: "register",
   state: () => ({ value: 0 }),
-  methods: { swap: ({ state }, value: number) => swap(state, value) },
+  methods: {
+    swap({ state }, value: number) {
+      const before = state.value;
+      state.value = value;
+      return before;
+    },
+  },
 });
 
 const print = (line: object): void => console.log(JSON.stringify(line));
@@ -60,7 +44,6 @@ const node = await join({
   ...direct,
   ttlMs,
   thread: hasThread,
-  machines: hasThread ? [] : [ownMachine],
   actors: [ownActor],
   config: { limits: LIMITS },
   onEvent: ({ type }) => type === "snapshot-taken" && print({ type }),
@@ -92,9 +75,6 @@ async function takeTurns(): Promise<never> {
 }
 takeTurns().catch((error: unknown) => hasCode(error, "CLOSED") || Promise.reject(error));
 
-const swapInMachine = (value: number | null): Promise<number> =>
-  value === null ? client.machine(ownMachine).read() : client.machine(ownMachine).swap({ value });
-
 async function swapInKey(value: number | null): Promise<number> {
   for (;;) {
     const { value: before = 0, revision = 0 } = (await client.get("own register")) ?? {};
@@ -102,11 +82,13 @@ async function swapInKey(value: number | null): Promise<number> {
   }
 }
 
+void client.cas("ballast", { revision: 0 }, "x".repeat(BALLAST_BYTES), { timeoutMs: 60_000 }).catch(() => {});
+
 let wanted = new AbortController();
 
 const calls = {
   store: (method: "get", ...args: [string]) => client[method](...args),
-  machine: hasThread ? swapInKey : swapInMachine,
+  key: swapInKey,
   actor: (value: number) => client.actor(ownActor, "a").swap(value),
   push: (data: number) => jobs.push(data),
   jobCounts: () => jobs.getJobCounts(),

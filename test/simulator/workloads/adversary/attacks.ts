@@ -277,7 +277,7 @@ function mutateCall(prng: Prng, call: Uint8Array): Uint8Array {
   const reader = new ByteReader(call);
   const target = readTarget(reader);
   const change = prng.pick([
-    { type: prng.pick(["bytes", "command", "query", "changes", "interface"] as const) },
+    { type: prng.pick(["command", "query", "changes", "interface"] as const) },
     { machine: prng.pick(["", "keys", "__proto__", ...BUILT_IN_MACHINES.map(({ name }) => name)]) },
     { name: prng.pick(["", "changes", "constructor", "list", "put"]) },
     { keys: prng.pick([[], [ADVERSARY, ...target.keys], [...target.keys, ADVERSARY]]) },

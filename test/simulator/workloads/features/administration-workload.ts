@@ -4,6 +4,9 @@
  */
 
 import type { NodeReport } from "../../../../src/client.ts";
+import { locks } from "../../../../src/features/lock/machine.ts";
+import { queues } from "../../../../src/features/queue/machine.ts";
+import { schedules } from "../../../../src/features/schedule/machine.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
@@ -39,11 +42,10 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
 
   /** Reads what the machines hold, as the interactive prompt of the command line does. */
   const listMachines = async ({ client }: Worker): Promise<void> => {
-    for (const machine of await client.machines()) {
-      const page = { [machine.key ?? "name"]: "", after: "", limit: MAX_PAGE_SIZE };
-      if (machine.name === "locks") await client.queryMachine(machine, "owners", { ...page, count: 1 });
-      else if (["queues", "schedules"].includes(machine.name)) await client.queryMachine(machine, "list", page);
-    }
+    const page = { after: "", limit: MAX_PAGE_SIZE };
+    await client.machine(locks).owners({ name: "", ...page, count: 1 });
+    await client.machine(queues).list({ queue: "", ...page });
+    await client.machine(schedules).list({ name: "", ...page });
   };
 
   const transfer = async ({ client }: Worker): Promise<void> => {

@@ -2,7 +2,7 @@
  * Clients of the bank, a user-defined state machine. Checks its results, its changes, its timers and its upgrade.
  */
 
-import type { Emission } from "../../../../src/client.ts";
+import type { Emission } from "../../../../src/client/machine-client.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";

@@ -3,11 +3,11 @@
  * checkers of the features work out which client must hold a lock or a job. They do not trust the state machines.
  */
 
-import type { Emission } from "../../../../src/client.ts";
+import type { Emission } from "../../../../src/client/machine-client.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/answers.ts";
 import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
-import type { ApplyContext, StateMachine } from "../../../../src/machine/index.ts";
+import type { ApplyContext, ReplicaMachine } from "../../../../src/machine/index.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import {
@@ -98,7 +98,7 @@ export class LogObserver {
   }
 
   /** Wraps the state machines of a replica, so that they report to this observer. */
-  observe(machines: StateMachine): StateMachine {
+  observe(machines: ReplicaMachine): ReplicaMachine {
     return overrideMachine(machines, {
       activate: (activation, context) => {
         const { name, version } = activation;
@@ -177,7 +177,7 @@ export class LogObserver {
     };
   }
 
-  #reportKeys(machines: StateMachine): void {
+  #reportKeys(machines: ReplicaMachine): void {
     for (const space of this.#spaces) {
       const query = { op: "changes", prefix: "", fromRevision: space.next, limit: MAX_CHANGES } as const;
       const page = decodeChanges(machines.query(encodeQuery(query, space.name)));
@@ -187,7 +187,7 @@ export class LogObserver {
     }
   }
 
-  #reportCommand(machines: StateMachine, command: Uint8Array, result: Uint8Array): void {
+  #reportCommand(machines: ReplicaMachine, command: Uint8Array, result: Uint8Array): void {
     const { machine } = describeCall(command);
     if (!this.#listeners.has(machine)) return;
     const decoded = decodeCallResult(result);
@@ -199,7 +199,7 @@ export class LogObserver {
     this.#report(machines, machine, { type: "command", name, args, result: decoded });
   }
 
-  #report(machines: StateMachine, machine: string, event: ObservedMachineEvent): void {
+  #report(machines: ReplicaMachine, machine: string, event: ObservedMachineEvent): void {
     const readChanges = (topic: string | null, fromRevision: number) => {
       const query = { type: "changes", topic, fromRevision, limit: MAX_CHANGES } as const;
       return decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));

@@ -1,7 +1,7 @@
 /** The state machines of the simulated nodes: those of the features, and the bank, next to the key-value store. */
 
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
-import type { StateMachine } from "../../../../src/machine/index.ts";
+import type { ReplicaMachine } from "../../../../src/machine/index.ts";
 import { type BuiltInMachine, Machines } from "../../../../src/machine/machines.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { bank, oldBank } from "./bank.ts";
@@ -25,14 +25,14 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
  *
  * @param others additional user-defined machines, or another definition of the bank.
  */
-export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>
+export const createProgram = (keyValueStore: ReplicaMachine, others: readonly AnyMachine[] = []): ReplicaMachine =>
   new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others]);
 
 /**
  * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
  * Otherwise the release lacks most machines.
  */
-export function createOldProgram(keyValueStore: StateMachine, others: readonly AnyMachine[]): StateMachine {
+export function createOldProgram(keyValueStore: ReplicaMachine, others: readonly AnyMachine[]): ReplicaMachine {
   const complete = [...FEATURES, ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
   return new Machines(keyValueStore, machines);

@@ -5,12 +5,13 @@
 
 import { saveBackup } from "../../../../src/backup.ts";
 import { type Client, connect } from "../../../../src/client.ts";
-import { type ClusterNode, type JoinOptions, join } from "../../../../src/join/index.ts";
+import type { ClusterNode, JoinOptions } from "../../../../src/join/index.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Environment, Network } from "../../../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../../../src/server/index.ts";
+import { joinWithMachines, type WithMachines } from "../../../support/machines.ts";
 import { createClientSecurity, createNodeSecurity, createSecretWith } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
@@ -56,14 +57,18 @@ class OwnCluster {
   }
 
   /** Starts a node, with an empty disk if it has none. */
-  async start(id: string, options: Partial<JoinOptions>, backup: Uint8Array | null = null): Promise<void> {
+  async start(
+    id: string,
+    options: WithMachines<Partial<JoinOptions>>,
+    backup: Uint8Array | null = null,
+  ): Promise<void> {
     const disk = this.disks.get(id) ?? new MemoryDisk([FOLDER]);
     this.disks.set(id, disk);
     if (backup !== null) disk.putFile(PATH, backup);
     const environment = { ...this.#environment, disk, security: createNodeSecurity() };
     const restore = backup === null ? undefined : PATH;
     const base = { id, peers: this.peers, dataDir: "/data", restore, environment, onEvent: () => {} };
-    this.#nodes.push(await join({ ...base, ...options }));
+    this.#nodes.push(await joinWithMachines({ ...base, ...options }));
   }
 
   connect(token: string | null = null, network: Network = this.#environment.network): Promise<Client> {
@@ -115,7 +120,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     if (found !== expected) report("backup-exact", `after ${after}, the value is ${found}, not ${expected}`);
   };
   /** Returns the options of a node that must not emit an event. */
-  const forbidding = (type: NodeEvent["type"], when: string): Partial<JoinOptions> => ({
+  const forbidding = (type: NodeEvent["type"], when: string): WithMachines<Partial<JoinOptions>> => ({
     ...PROGRAM,
     onEvent: (event) => void (event.type === type && report("backup-exact", `a node reports ${type} ${when}`)),
   });

@@ -5,7 +5,7 @@
  */
 
 import { decodeQuery } from "../../../../src/features/key-value/payloads.ts";
-import type { StateMachine } from "../../../../src/machine/index.ts";
+import type { ReplicaMachine } from "../../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { observeCommands } from "../../checkers/observed-machine.ts";
 
@@ -31,7 +31,7 @@ export class ReadProbes {
   }
 
   /** Returns a state machine whose reads are checked. Its snapshots contain the applied index. */
-  observe(machine: StateMachine): StateMachine {
+  observe(machine: ReplicaMachine): ReplicaMachine {
     let appliedIndex = 0;
     const observed = observeCommands(machine, (_command, { index }) => {
       appliedIndex = index;

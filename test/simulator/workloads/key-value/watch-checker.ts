@@ -11,7 +11,7 @@ import {
   type Operation,
   type Value,
 } from "../../../../src/features/key-value/payloads.ts";
-import type { ApplyContext, StateMachine } from "../../../../src/machine/index.ts";
+import type { ApplyContext, ReplicaMachine } from "../../../../src/machine/index.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
@@ -55,7 +55,7 @@ export class WatchChecker {
   }
 
   /** Returns a state machine whose commands are observed. */
-  observe(machine: StateMachine): StateMachine {
+  observe(machine: ReplicaMachine): ReplicaMachine {
     const observed = observeCommands(machine, (command, context, result) => {
       this.#applied(decodeCommand(command), context, result);
     });

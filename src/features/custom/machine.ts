@@ -1,0 +1,107 @@
+/**
+ * Runs the `StateMachine` of the option `machine` beside the machines of the other features. Only its four methods are
+ * ever read, so its other members can have any names.
+ */
+
+import { MAX_PIECE_BYTES } from "../../machine/pieces.ts";
+import { type AnyMachine, defineMachine } from "../../machine/typed/definition.ts";
+import { Tables } from "../../machine/typed/tables.ts";
+import { ByteWriter } from "../../platform/codec/bytes.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import { CUSTOM_MACHINE } from "../../transport/protocol/machine-calls.ts";
+import { invalid } from "../shared/checks.ts";
+import type { StateMachine } from "./state-machine.ts";
+
+/** Leaves room for the status and the length that precede a result. */
+const MAX_RESULT_BYTES = MAX_ANSWER_BYTES - 64;
+
+/** A state without tables. Its snapshot is that of the `StateMachine`, and it does not count towards the quota. */
+class CustomState extends Tables {
+  readonly machine: StateMachine;
+
+  constructor(machine: StateMachine) {
+    super();
+    this.machine = machine;
+  }
+
+  override snapshot(): Iterable<Uint8Array> {
+    try {
+      // Copies the bytes, because later commands might change them while the pieces are read.
+      return splitIntoPieces(new Uint8Array(requireBytes("snapshot", this.machine.snapshot())));
+    } catch (cause) {
+      throw failure("snapshot", cause, "The log grows until the method is corrected.");
+    }
+  }
+
+  override load(): ReturnType<Tables["load"]> {
+    const snapshot = new ByteWriter();
+    return {
+      add: (piece) => void snapshot.raw(piece),
+      finish: () => {
+        try {
+          rejectPromise("restore", this.machine.restore(new Uint8Array(snapshot.finish())));
+        } catch (cause) {
+          throw failure("restore", cause, "It has to read all snapshots that earlier versions of the program wrote.");
+        }
+        return this;
+      },
+    };
+  }
+}
+
+/** The definition that clients call. Only `customMachineOf` can create its state. */
+export const custom = defineMachine({
+  name: CUSTOM_MACHINE,
+  version: 1,
+  hasTables: true,
+  state: (): CustomState => {
+    throw new TypeError("there is no StateMachine");
+  },
+  commands: {
+    apply({ machine }, command: Uint8Array, context) {
+      if (!(command instanceof Uint8Array)) throw invalid("The command must be a Uint8Array.");
+      context.skipQuota(); // The quota rejects a command after it has run, but a `StateMachine` has no rollback.
+      return toResult("apply", machine.apply(command));
+    },
+  },
+  queries: {
+    query({ machine }, query: Uint8Array) {
+      if (!(query instanceof Uint8Array)) throw invalid("The query must be a Uint8Array.");
+      return toResult("query", machine.query(query));
+    },
+  },
+});
+
+/** Returns the definition that nodes run. */
+export const customMachineOf = (create: () => StateMachine): AnyMachine => ({
+  ...custom,
+  state: () => new CustomState(create()),
+});
+
+function toResult(method: string, value: unknown): Uint8Array {
+  const result = requireBytes(method, value);
+  if (result.byteLength <= MAX_RESULT_BYTES) return result;
+  throw new RangeError(`${method}() has returned ${result.byteLength} bytes. The limit is ${MAX_RESULT_BYTES} bytes`);
+}
+
+function requireBytes(method: string, value: unknown): Uint8Array {
+  if (value instanceof Uint8Array) return value;
+  rejectPromise(method, value);
+  throw new TypeError(`${method}() must return a Uint8Array, not a value of the type ${typeof value}`);
+}
+
+function rejectPromise(method: string, value: unknown): void {
+  if (!(value instanceof Promise)) return;
+  value.catch(() => {}); // An unhandled rejection would end the process of every node.
+  throw new TypeError(`${method}() must not be asynchronous`);
+}
+
+const failure = (method: string, cause: unknown, remedy: string): ConclaveError =>
+  new ConclaveError("MACHINE_FAILED", `The StateMachine failed in ${method}(): ${messageOf(cause)}. ${remedy}`, {
+    cause,
+  });
+
+function* splitIntoPieces(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.byteLength; at += MAX_PIECE_BYTES) yield bytes.subarray(at, at + MAX_PIECE_BYTES);
+}

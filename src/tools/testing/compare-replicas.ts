@@ -1,0 +1,58 @@
+/** Finds out whether the replicas of a test cluster differ, which means that its `StateMachine` has a bug. */
+
+import type { StateMachine } from "../../features/custom/state-machine.ts";
+import { machineOf } from "../../features/machines.ts";
+import { Digest, Replica } from "../../machine/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+
+/** The longest wait for followers to catch up. Without a majority, they never do. */
+const MAX_WAIT_MS = 2_000;
+const POLL_MS = 5;
+
+const RULES =
+  "apply() must depend only on the state and the command, and not on Math.random(), the time or I/O. " +
+  "query() must not change the state, and snapshot() and restore() must cover all of the state.";
+
+/**
+ * Compares replicas that have applied the same entries, and checks that a snapshot restores the state.
+ *
+ * @param replicas by the name of their node
+ * @throws ConclaveError `DIVERGED`; `MACHINE_FAILED` if `snapshot` or `restore` throws
+ */
+export async function compareReplicas(
+  replicas: ReadonlyMap<string, Replica>,
+  machine: () => StateMachine,
+  clock: Clock,
+): Promise<void> {
+  const isBehind = (): boolean => new Set([...replicas.values()].map(({ appliedIndex }) => appliedIndex)).size > 1;
+  for (const endMs = clock.nowMs() + MAX_WAIT_MS; isBehind() && clock.nowMs() < endMs; ) await sleep(clock, POLL_MS);
+  const states = [...replicas].map(([id, replica]) => ({ id, ...readState(replica) }));
+  for (const { id, index, digest } of states) {
+    const other = states.find((state) => state.index === index && state.digest !== digest);
+    if (other !== undefined) throw diverged(`${id} and ${other.id} have different states after the same commands.`);
+  }
+  const [first] = states;
+  if (first === undefined) return;
+  const restored = new Replica(machineOf({ machine }));
+  await restored.restore(first.index, toAsync(first.pieces));
+  if (readState(restored).digest !== first.digest) {
+    throw diverged(`After restore(), snapshot() returns other bytes than those that ${first.id} has saved.`);
+  }
+}
+
+function readState(replica: Replica): { index: number; pieces: Uint8Array[]; digest: string } {
+  const snapshot = replica.snapshot();
+  const pieces = [...snapshot.pieces];
+  const digest = new Digest();
+  for (const piece of pieces) digest.add(piece);
+  return { index: snapshot.index, pieces, digest: digest.value };
+}
+
+async function* toAsync(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {
+  yield* pieces;
+}
+
+export const diverged = (finding: string): ConclaveError =>
+  new ConclaveError("DIVERGED", `The replicas of the StateMachine differ. ${finding} ${RULES}`);
