@@ -98,7 +98,7 @@ test("a timeout of the client includes the wait for earlier writes", () =>
 test("a timeout of a call includes the wait for earlier writes", () =>
   withFakes(async (fakes) => assert.is(await failuresInBurst(fakes, {}, { timeoutMs: 4_500 }), 8)));
 
-for (const code of ["NOT_LEADER", "DIVERGED", "BUSY", "UNKNOWN_OUTCOME", "ACTOR_FAILED"] as const) {
+for (const code of ["NOT_LEADER", "BUSY", "UNKNOWN_OUTCOME", "ACTOR_FAILED"] as const) {
   test(`after ${code} the same commands are sent again, with the same session and numbers`, () =>
     withFakes(async (fakes) => {
       const client = await connectWithSession(fakes);

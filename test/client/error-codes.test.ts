@@ -40,7 +40,6 @@ const OUTCOMES: { readonly [Code in ErrorCode]?: Outcomes } = {
   CHANGE_IN_PROGRESS: everywhere("CHANGE_IN_PROGRESS"),
   NOT_LEADER: everywhere(LATE),
   UNKNOWN_ACTOR: everywhere(LATE),
-  DIVERGED: everywhere("DIVERGED"),
   UNREACHABLE: LOST,
   UNKNOWN_OUTCOME: LOST,
   ACTOR_FAILED: LOST,

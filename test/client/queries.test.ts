@@ -58,7 +58,7 @@ test("`after` continues a list with the next page", () =>
     assert.equal(keys, ["k0", "k1", "k2", "k3", "k4"]);
   }));
 
-for (const code of ["NOT_LEADER", "DIVERGED", "BUSY", "UNREACHABLE"] as const) {
+for (const code of ["NOT_LEADER", "BUSY", "UNREACHABLE"] as const) {
   test(`a read that was answered with ${code} is sent again`, () =>
     withFakes(async ({ client, n1 }) => {
       const reader = await client({ nodes: [n1.url] });
@@ -305,14 +305,13 @@ test("a read with `node` is sent again after that node has restarted", () =>
     assert.is(n1.reads.all.length, 0);
   }));
 
-test("a stale read is sent to another node if the first one has diverged, and ends with DIVERGED if `node` allows no other", () =>
+test("a stale read is sent to another node if the first one has stopped", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const reader = await client();
     await reader.put("a", "1");
-    n1.readScript = [times(100_000, (_read, answer) => answer.fail(scriptedError("DIVERGED")))];
+    n1.readScript = [times(100_000, (_read, answer) => answer.fail(scriptedError("UNREACHABLE")))];
     assert.is((await reader.get("a", { consistency: "stale" }))?.value, "1");
     assert.equal([n1.reads.all.length, n2.reads.all.length], [1, 1]);
-    assert.is(await codeOf(reader.get("a", { node: "n1", timeoutMs: 50 })), "DIVERGED");
   }));
 
 test("a read from an unknown node ends with TIMEOUT", () =>

@@ -50,9 +50,8 @@ class ComparingCluster {
     await this.cluster.start(id, { machine: machinesOf(id) });
   }
 
-  /** Restarts a node with an empty disk. */
+  /** Starts a node that is down with an empty disk. */
   async replace(id: string): Promise<void> {
-    await this.cluster.stop(id);
     const folder = path.join(this.cluster.folder, id);
     for (const name of await realEnvironment.disk.list(folder)) await realEnvironment.disk.remove(`${folder}/${name}`);
     await this.start(id);
@@ -162,6 +161,7 @@ test("a leader whose state has diverged stops, and each command still takes effe
     await work;
     assert.is(await client.machine(counter).value(), 42);
     assert.is(results.at(-1), 42);
+    await cluster.stop(diverged);
     await states.replace(diverged);
     assert.is(await states.value(diverged), 42);
     await states.checkAgreement();

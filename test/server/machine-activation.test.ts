@@ -13,7 +13,7 @@ test("a node sends its machines again when a peer first sends its own, in case t
   const context = createContext({ machine: { supported: () => [{ name: "bank", versions: [1], active: null }] } });
   const activation = new MachineActivation(context, {} as never);
   const peer = createPeer("n2");
-  const machines = { type: "machines", machines: [{ name: "bank", versions: [1], downgrades: [] }] };
+  const machines = { type: "machines", machines: [{ name: "bank", versions: [1] }] };
   activation.handleLinkUp(peer);
   assert.equal(peer.messages, [machines]);
   activation.handleVersions(peer, []);

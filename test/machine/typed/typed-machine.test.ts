@@ -178,13 +178,9 @@ test("calls of unknown names, unknown machines or with invalid bytes are rejecte
 test("a machine can't be called before it is activated", () => {
   const fixture = new Fixture(bank);
   assert.is(fixture.do("bank", "open", { name: "ann" }).type, "inactive");
-  assert.equal(fixture.machines.supported(), [
-    { name: "bank", versions: [1], downgrades: [], active: null, isPinned: false },
-  ]);
+  assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: null }]);
   fixture.activate("bank");
-  assert.equal(fixture.machines.supported(), [
-    { name: "bank", versions: [1], downgrades: [], active: 1, isPinned: false },
-  ]);
+  assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: 1 }]);
   assert.is(fixture.do("bank", "open", { name: "ann" }).type, "done");
   assert.throws(() => fixture.activate("other"), /this program does not have/);
 });

@@ -267,8 +267,8 @@ test("a poll with a topic also ends when its time is over, when there is no lead
   node.run();
   node.add("rejected", 9, { bytes: 1 });
   node.run();
-  node.polls.rejectAll(new ConclaveError("DIVERGED", "the state is wrong"));
-  assert.equal(node.answers.slice(3), ["rejected: DIVERGED"]);
+  node.polls.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
+  assert.equal(node.answers.slice(3), ["rejected: UNREACHABLE"]);
 });
 
 test("a query that the machine throws at fails only its own poll", () => {
@@ -299,8 +299,8 @@ test("all polls can be rejected at once, and are not answered again", () => {
   node.add("a", 9);
   node.run();
   node.add("b", 9);
-  node.polls.rejectAll(new ConclaveError("DIVERGED", "the state is wrong"));
-  assert.equal([...node.answers].sort(), ["a: DIVERGED", "b: DIVERGED"]);
+  node.polls.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
+  assert.equal([...node.answers].sort(), ["a: UNREACHABLE", "b: UNREACHABLE"]);
   node.add("c", 0);
   node.run();
   assert.equal(node.answers.slice(2), ["c: polled"]);

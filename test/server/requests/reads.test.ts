@@ -281,15 +281,18 @@ test("all reads can be rejected at once, whatever they wait for, and no longer c
   const ticket = node.submit([query(1)], submitted.answer);
   const waiting = readStale(node, 5);
   const ready = readStale(node, 0);
-  node.reads.rejectAll(new ConclaveError("DIVERGED", "the state is wrong"));
-  assert.equal([submitted.answers, waiting.answers, ready.answers], [["DIVERGED"], ["DIVERGED"], ["DIVERGED"]]);
+  node.reads.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
+  assert.equal(
+    [submitted.answers, waiting.answers, ready.answers],
+    [["UNREACHABLE"], ["UNREACHABLE"], ["UNREACHABLE"]],
+  );
   node.confirm(ticket, 0);
   const later = [readStale(node, 0), readStale(node, 0)];
   node.reads.run();
   node.clock.advance(MAX_BEHIND_MS);
   assert.equal(
     [submitted.answers, waiting.answers, ...later.map(({ answers }) => answers)],
-    [["DIVERGED"], ["DIVERGED"], [0], [0]],
+    [["UNREACHABLE"], ["UNREACHABLE"], [0], [0]],
     "each was answered once",
   );
 });

@@ -106,24 +106,6 @@ test("a snapshot that cannot be written does not count towards the limit on back
   assert.equal(one.got.slice(2), ["b: 10", "d: 10"]);
 });
 
-test("clients that make backups do not keep a node from repairing its state", () => {
-  const one = setUp();
-  for (const name of ["a", "b", "c"]) one.served.begin(linkTo(name), one.answerTo(name));
-  one.served.begin(createPeer("n2"), one.answerTo("n2"));
-  assert.equal(one.got, ["c: BUSY"]);
-  assert.is(one.writing.length, 3);
-});
-
-test("nodes that have crashed during their repair do not keep others from theirs", () => {
-  const one = setUp();
-  for (const id of ["n2", "n3", "n4"]) {
-    const peer = createPeer(id);
-    one.served.begin(peer, one.answerTo(id));
-    one.served.handleLinkLost(peer);
-  }
-  assert.equal(one.got, []);
-});
-
 test("only the process that requested a snapshot can read it, one part at a time, also after a reconnect", async () => {
   const one = setUp();
   one.latest = infoOf(10);

@@ -53,8 +53,8 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "server/membership/readiness.ts",
-        find: "    if (state.divergedAt !== null)",
-        replace: "    if (getLeader(raft) === null) return null;\n    if (state.divergedAt !== null)",
+        find: "  #whyNotServing(): string | null {",
+        replace: "  #whyNotServing(): string | null {\n    if (getLeader(this.#context.raft) === null) return null;",
       },
     ],
   },

@@ -67,8 +67,7 @@ const SERIES = [
   ["conclave_state_quota_bytes{", "100x30", "100x30"],
   ["conclave_state_quota_rejections_total{", "3x30", "0+1x30"],
   ["conclave_disk_full{", "0x30", "1x30"],
-  ["conclave_server_state_diverged{", "0x30", "0x30"],
-  ["conclave_server_state_divergences_total{", "0x30", "0 1x29"],
+  ["conclave_server_state_diverged{", "0x30", "1x30"],
   ["conclave_event_loop_delay_seconds{", "1x30", "1.5x30"],
 ] as const;
 

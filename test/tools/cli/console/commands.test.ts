@@ -79,11 +79,7 @@ class Stub {
   readonly append = this.#record("append");
   readonly transaction = this.#record("transaction");
   readonly list = this.#record("list");
-  readonly machines = this.#record("machines");
   readonly cluster = {
-    pinMachine: this.#record("pinMachine"),
-    removeMachine: this.#record("removeMachine"),
-    unpinMachine: this.#record("unpinMachine"),
     status: this.#record("status"),
     compareStates: this.#record("compareStates"),
     /** Returns one member more than the configuration has. */
@@ -139,28 +135,6 @@ const test = suite("console: commands");
 const LINES: readonly (readonly [string, unknown, readonly unknown[], string, unknown])[] = [
   ["put k v", { revision: 4 }, ["put", "k", "v", OPTIONS], "ok, revision 4", { revision: 4 }],
   ["get k", null, ["get", "k", OPTIONS], "(no such key)", null],
-  [
-    "pin-machine bank 1",
-    { unprepared: [] },
-    ["pinMachine", "bank", 1, OPTIONS],
-    "ok, the older program can start on every member",
-    { unprepared: [] },
-  ],
-  [
-    "remove-machine bank",
-    { unprepared: ["n3"] },
-    ["removeMachine", "bank", OPTIONS],
-    "done, but not on n3: start the newer program there, and repeat this command",
-    { unprepared: ["n3"] },
-  ],
-  ["unpin-machine bank", undefined, ["unpinMachine", "bank", OPTIONS], "ok", {}],
-  [
-    "machines",
-    [{ name: "locks" }, { name: "bank", version: 2, isPinned: true }],
-    ["machines", OPTIONS],
-    "bank: version 2, pinned",
-    { machines: [{ name: "bank", version: 2, isPinned: true }] },
-  ],
   ["compare", undefined, ["compareStates", OPTIONS], 'started; "status" and the logs show the result', {}],
   ["get k", { key: "k", value: "v", revision: 4 }, ["get", "k", OPTIONS], "v", { key: "k", value: "v", revision: 4 }],
   [
