@@ -69,7 +69,7 @@ export interface Inspection extends LogReport {
   readonly divergedAt: number | null;
   /**
    * The first damage that keeps the node from starting: in the log, in the newest snapshot, or a gap between the two.
-   * The report does not cover the log after it. Null if the node can start.
+   * The report does not cover the log after it. Null if there is no such damage.
    */
   readonly damage: Damage | null;
 }

@@ -114,9 +114,9 @@ function inspectionText(folder: string, inspection: Inspection): string {
     terms.length > 0 &&
       table([["term", "entries"], ...terms.map(({ term, first, last }) => [`${term}`, rangeText([first, last])])]),
     tornBytes > 0 && `The last write is incomplete. The next start removes its ${grouped(tornBytes)} bytes.`,
+    damage === null ? NO_DAMAGE : colours.red(`DAMAGED: ${damage.file} at byte ${damage.offset}: ${damage.why}`),
     divergedAt !== null &&
       colours.red(`STATE DIVERGED at index ${divergedAt}. The node starts only with an empty data directory.`),
-    damage === null ? NO_DAMAGE : colours.red(`DAMAGED: ${damage.file} at byte ${damage.offset}: ${damage.why}`),
   ];
   return parts.filter((part) => part !== false).join("\n\n");
 }

@@ -126,6 +126,12 @@ test("a full disk is a problem, although the node answers", () => {
   assert.is(titleAt(history, 700), "Writes wait: the disks of n2 and n3 are full.");
 });
 
+test("states that differ without a majority are a problem, although all nodes answer", () => {
+  const history = healthyCluster();
+  history.add(recording("n3", [state(600, { isDisputed: true })]), 0, START_MS + 1_100);
+  assert.is(titleAt(history, 700), "The states of the nodes differ.");
+});
+
 test("an election is found with its cause, and explained step by step", () => {
   const history = clusterWithElection();
   const elections = findElections(history);

@@ -246,14 +246,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "tokens-restart-after-removal",
-    rule: "The fencing tokens of a state machine grow, also if it is removed and added again.",
-    profile: "calm",
-    features: ["machines"],
-    caughtBy: ["fencing-tokens"],
-    edits: [{ file: "machine/machines.ts", find: "lastUsed = present.lastUsed + 1;", replace: "" }],
-  },
-  {
     name: "new-clients-wait-for-upgrade",
     rule: "Clients of a new version can use what the old version supports while that is active.",
     profile: "faulty",

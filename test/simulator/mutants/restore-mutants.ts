@@ -26,8 +26,8 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/machines.ts",
-        find: "machine.skipNumbers(Math.max(this.#lastUsed,",
-        replace: "machine.skipNumbers(Math.max(0,",
+        find: "machine.skipNumbers(this.#lastUsed);",
+        replace: "",
       },
     ],
   },

@@ -53,9 +53,9 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
           "  if (index > raft.snapshot.index) {\n    const isInLog = raft.log.termAt(index) === term && index > raft.commitIndex;",
       },
       {
-        file: "server/snapshots/snapshots.ts",
-        find: "index > raft.commitIndex ||",
-        replace: "index > raft.snapshot.index ||",
+        file: "server/snapshots/snapshot-fetcher.ts",
+        find: "source.snapshot.index <= raft.commitIndex",
+        replace: "source.snapshot.index <= raft.snapshot.index",
       },
     ],
   },
