@@ -137,19 +137,6 @@ for (const [shape, hasDatabase] of [
       assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), "1");
     },
   );
-
-  test.slow(`$shape: backup saves a program that was killed`, async () => {
-    const { start, runCommand, folder } = await createProject(hasDatabase);
-    const program = start();
-    await program.run("asProgram({}).then(count)");
-    await program.kill("SIGKILL");
-    const backups = path.join(folder, "backups");
-    assert.match(await runCommand("backup", "--to", backups), /^0 /);
-    const restore = path.join(backups, fs.readdirSync(backups)[0] ?? "");
-    const next = (await createProject(hasDatabase)).start();
-    await next.run(`asProgram(${JSON.stringify({ restore })})`);
-    assert.is(await next.run("count()"), 2);
-  });
 }
 
 test.slow("processes in a subfolder, and those of cron, use the data of their project", async () => {

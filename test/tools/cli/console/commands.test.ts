@@ -368,10 +368,14 @@ test("status fails with the reason of the client if no node answers", async () =
 
 test("status shows a diverged or disputed state", async () => {
   const [report = REPORTS[1]] = REPORTS;
-  for (const state of ["diverged", "disputed"] as const) {
-    const run = start("status", [{ ...report, state }]);
+  const diverged = { role: "stopped", state: "diverged", failure: { code: "DIVERGED", message: "" } } as const;
+  for (const [status, shown] of [
+    [diverged, "stopped, DIVERGED"],
+    [{ state: "disputed" }, "leader, disputed"],
+  ] as const) {
+    const run = start("status", [{ ...report, ...status }]);
     await run.result;
-    assert.match(run.printed[0] ?? "", new RegExp(`^n1 +1.0.0 +leader, ${state} +3 `, "m"));
+    assert.match(run.printed[0] ?? "", new RegExp(`^n1 +1.0.0 +${shown} +3 `, "m"));
   }
 });
 
