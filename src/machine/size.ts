@@ -52,10 +52,7 @@ export function isTwoByteText(text: string): boolean {
 export const sizeOfText = (text: string, isTwoByte = isTwoByteText(text)): number =>
   16 + 8 * Math.ceil(text.length / (isTwoByte ? 4 : 8));
 
-/**
- * Returns the size of a value with all that it contains. Containers in it must not change afterwards, unless
- * `updateSize` is called for each of them.
- */
+/** Returns the size of a value with all that it contains. Containers in it must not change afterwards. */
 export function sizeOf(value: unknown): number {
   steps++;
   if (!isObject(value) || isLeaf(value)) return shallowSizeOf(value);
@@ -69,9 +66,6 @@ export function sizeOf(value: unknown): number {
   }
   return size;
 }
-
-/** Returns the size of a key of a Map or a member of a Set, with its entry. */
-export const sizeOfKey = (key: unknown): number => ENTRY_BYTES + shallowSizeOf(key);
 
 /** Returns the size of a value without the values in it, and of a Map or Set without its entries. */
 export function shallowSizeOf(value: unknown): number {
@@ -106,7 +100,7 @@ function isSharedKey(key: string): boolean {
 
 function sizeOfContainer(container: object): number {
   let size = 0;
-  if (container instanceof Map) for (const [key, value] of container) size += sizeOfKey(key) + sizeOf(value);
+  if (container instanceof Map) for (const [key, value] of container) size += ENTRY_BYTES + sizeOf(key) + sizeOf(value);
   else if (container instanceof Set) for (const member of container) size += ENTRY_BYTES + sizeOf(member);
   else if (Array.isArray(container)) for (const element of container) size += sizeOf(element);
   else {
@@ -115,17 +109,4 @@ function sizeOfContainer(container: object): number {
     return size + sizeOfObject(keys);
   }
   return size + shallowSizeOf(container);
-}
-
-/**
- * Updates the remembered size of a container after it, or a container inside it, has changed in place. Call it for the
- * inner containers first. A changed copy needs no call, because no size is remembered for it.
- *
- * @param growth by how much its size has changed
- */
-export function updateSize(container: object, growth: number): void {
-  const known = knownSizes.get(container);
-  if (known !== undefined) knownSizes.set(container, known + growth);
-  // Measures a growing collection now, while that is still fast. Later it might have millions of entries.
-  else if ((container instanceof Map || container instanceof Set) && container.size >= MAX_STEPS) sizeOf(container);
 }

@@ -2,17 +2,17 @@
 
 import * as assert from "uvu/assert";
 import { type Client, Rejection } from "../../src/index.ts";
-import { defineMachine } from "../../src/machine/index.ts";
 import type { TestCluster } from "../../src/tools/testing/index.ts";
 import { countEntries, whenAborted } from "../features/clients.ts";
 import { clusterWithMachines } from "../support/machines.ts";
 import { codeOf, eventually } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
 
 const test = virtualSuite("client: leases");
 
-const club = defineMachine({
+const club = definePlainMachine({
   name: "club",
   version: 1,
   state: () => ({ members: new Set<string>() }),

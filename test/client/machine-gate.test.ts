@@ -3,16 +3,16 @@
 import * as assert from "uvu/assert";
 import { MachineGate } from "../../src/client/machine-gate.ts";
 import { realEnvironment } from "../../src/index.ts";
-import { defineMachine } from "../../src/machine/index.ts";
 import { ConclaveError } from "../../src/platform/errors.ts";
 import type { MachineInterface } from "../../src/transport/protocol/machine-calls.ts";
 import { codeOf, Events } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("client: machine gate");
 
-const machine = defineMachine({ name: "m", version: 2, state: () => ({}), commands: { run: () => {} } });
+const machine = definePlainMachine({ name: "m", version: 2, state: () => ({}), commands: { run: () => {} } });
 
 const OUTDATED_ANSWERS: Record<string, () => Promise<MachineInterface>> = {
   "no version": () => Promise.reject(new ConclaveError("MACHINE_INACTIVE", "It is not active yet.")),

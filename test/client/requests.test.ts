@@ -2,13 +2,13 @@
 
 import * as assert from "uvu/assert";
 import { type Client, type ConnectOptions, defineActor } from "../../src/client.ts";
-import { defineMachine } from "../../src/machine/index.ts";
 import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import type { Answer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf, Events } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type Fakes, failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
@@ -63,7 +63,7 @@ test("a revocation without an answer ends with UNKNOWN_OUTCOME, and a request fo
     assert.equal(await Promise.all(calls.map(codeOf)), ["UNKNOWN_OUTCOME", "TIMEOUT"]);
   }));
 
-const counter = defineMachine({ name: "counter", version: 1, state: () => ({}), commands: { add: () => {} } });
+const counter = definePlainMachine({ name: "counter", version: 1, state: () => ({}), commands: { add: () => {} } });
 
 const CALLS: Readonly<Record<string, (client: Client, signal: AbortSignal) => Promise<unknown>>> = {
   "a command": (client, signal) => client.put("b", "1", { signal }),

@@ -17,9 +17,10 @@ import {
   Rejection,
   realEnvironment,
 } from "../../src/index.ts";
-import { defineChanges, defineMachine } from "../../src/machine/index.ts";
+import { defineChanges } from "../../src/machine/index.ts";
 import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { codeOf, Events } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { Tape } from "../support/tape.ts";
 import { choosePorts, sleep } from "../support/virtual-time.ts";
@@ -38,7 +39,7 @@ async function requestUpgrade(port: number, at: string): Promise<string> {
 
 type Transfer = { readonly from: string; readonly to: string; readonly amount: number };
 
-const bank = defineMachine({
+const bank = definePlainMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>() }),

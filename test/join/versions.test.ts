@@ -5,35 +5,28 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type ClusterNode, ConclaveError, type NodeEvent } from "../../src/index.ts";
-import { type AnyMachine, defineMachine } from "../../src/machine/index.ts";
+import type { AnyMachine } from "../../src/machine/index.ts";
 import { clusterWithMachines, joinWithMachines } from "../support/machines.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
 const test = virtualSuite("embed: versions");
 
-const notes1 = defineMachine({
-  name: "notes",
-  version: 1,
-  state: () => ({ last: "" }),
-  commands: {
-    note(state, { text }: { readonly text: string }) {
-      state.last = text;
-    },
-  },
-  queries: { last: (state) => state.last },
-});
+type Notes = { last: string };
 
-const notes2 = defineMachine({
-  ...notes1,
+const NOTES = {
+  name: "notes",
+  state: (): Notes => ({ last: "" }),
+  commands: { note: (state: Notes, { text }: { readonly text: string }) => void Object.assign(state, { last: text }) },
+  queries: { last: (state: Notes) => state.last },
+};
+const notes1 = definePlainMachine({ ...NOTES, version: 1 });
+const notes2 = definePlainMachine({
+  ...NOTES,
   version: 2,
-  commands: {
-    ...notes1.commands,
-    clear(state) {
-      state.last = "";
-    },
-  },
-  upgrade: { from: notes1, state: (old: ReturnType<typeof notes1.state>) => old },
+  commands: { ...NOTES.commands, clear: (state: Notes) => void Object.assign(state, { last: "" }) },
+  upgrade: { from: notes1, state: (old: Notes) => old },
 });
 
 /** A small log, which is soon replaced by a snapshot. */
@@ -147,8 +140,9 @@ test("a program with an old version of a machine stops when its leader sends a s
   }));
 
 test("after a failed upgrade the cluster keeps the old version until a program with a working upgrade is deployed", async () => {
-  const broken = defineMachine({
-    ...notes2,
+  const broken = definePlainMachine({
+    ...NOTES,
+    version: 2,
     upgrade: {
       from: notes1,
       state: () => {

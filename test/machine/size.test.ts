@@ -14,7 +14,8 @@ import { queues } from "../../src/features/queue/machine.ts";
 import type { NewJob } from "../../src/features/queue/producers.ts";
 import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
-import { plainCopy } from "../../src/machine/typed/draft.ts";
+import { Tables } from "../../src/machine/typed/tables.ts";
+import { copyOfPlain } from "../../src/platform/codec/plain-value.ts";
 import { decodeUntrusted, encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../src/transport/protocol/machine-calls.ts";
@@ -29,11 +30,15 @@ const WARM_UP_BYTES = 1024 * 1024;
 const BATCH = 20;
 const NO_HISTORY = { maxCount: 0, maxBytes: 0 };
 
+class Things extends Tables {
+  readonly things = this.addTable<{ readonly id: string; readonly value: unknown }>();
+}
+
 const things = defineMachine({
   name: "things",
   version: 1,
-  state: () => new Map<string, unknown>(),
-  commands: { set: (state, [id, value]: [string, unknown]) => void state.set(id, value) },
+  state: () => new Things(),
+  commands: { set: (state, [id, value]: [string, unknown]) => state.things.put("", { id, value }) },
 });
 
 const call = (definition: AnyMachine, name: string, args: unknown): Uint8Array =>
@@ -140,7 +145,7 @@ if (hasV8) {
     const sent = Array.from({ length: 2_000 }).fill({ 1000: 0 });
     const start = await getMemory();
     const decoded = decodeUntrusted(encodeValue(sent));
-    const copy = plainCopy(decoded);
+    const copy = copyOfPlain(decoded);
     assert.ok((await getMemory()) - start < 2_000 * sent.length);
     assert.equal([decoded, copy], [sent, sent]);
   });

@@ -142,11 +142,7 @@ if (SKIP_REASON !== null) {
   slow("the code uses only features of Node 20", async () => {
     const config = path.join(PROJECT, "scripts", "release", "tsconfig.build.json");
     const args = ["--project", config, "--noEmit", "--pretty", "false", "--lib", NODE_20_LIBS];
-    const output = await run(bin("tsc"), args, PROJECT).catch((error: Error) => error.message);
-    // Drafts of sets and maps also have methods that exist only on other runtimes.
-    const errors = output.split("\n").filter((line) => /error TS/.test(line) && !/draft-(?:map|set)/.test(line));
-    assert.equal(errors, []);
-    assert.match(output, "draft-set");
+    await run(bin("tsc"), args, PROJECT);
   });
 
   slow("publint finds no problems in the package", async () => {

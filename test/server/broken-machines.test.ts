@@ -1,8 +1,9 @@
 /** Machines whose other functions than commands are broken. */
 
 import type { JoinOptions, NodeEvent } from "../../src/index.ts";
-import { type AnyMachine, defineMachine } from "../../src/machine/index.ts";
+import type { AnyMachine } from "../../src/machine/index.ts";
 import { eventually } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Hosts, peersOf, withHosts } from "./hosts.ts";
 
@@ -15,20 +16,22 @@ const fail = (): never => {
   throw new Error("a bug");
 };
 
-const till = defineMachine({
+type Till = { euros: number };
+
+const TILL = {
   name: "till",
-  version: 1,
   state: () => ({ euros: 0 }),
   key: "clerk",
   commands: {
-    add: (state, { euros }: { euros: number; clerk?: string }) => (state.euros += euros),
+    add: (state: Till, { euros }: { euros: number; clerk?: string }) => (state.euros += euros),
     fail,
   },
-  queries: { euros: (state) => state.euros },
-});
+  queries: { euros: (state: Till) => state.euros },
+};
+const till = definePlainMachine({ ...TILL, version: 1 });
 
-const upgradeWith = (state: (old: { euros: number }) => { euros: number }) =>
-  defineMachine({ ...till, version: 2, upgrade: { from: till, state } });
+const upgradeWith = (state: (old: Till) => Till) =>
+  definePlainMachine({ ...TILL, version: 2, upgrade: { from: till, state } });
 
 /** Returns a function that starts or restarts a member. */
 function starter(hosts: Hosts, ids: readonly string[], events: NodeEvent[] = []) {

@@ -4,10 +4,11 @@ import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { Client } from "../../src/index.ts";
 import { MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
-import { defineMachine, Machines } from "../../src/machine/index.ts";
+import { Machines } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { eventually } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
@@ -17,7 +18,7 @@ const test = virtualSuite("node: deadlines");
 const HOUR_MS = 3_600_000;
 const { clock } = realEnvironment;
 
-const alarms = defineMachine({
+const alarms = definePlainMachine({
   name: "alarms",
   version: 1,
   state: () => ({ timer: 0, monotonic: 0 }),

@@ -5,10 +5,11 @@ import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import { type Client, type NodeEvent, realEnvironment } from "../../src/index.ts";
-import { type AnyMachine, defineMachine, Machines } from "../../src/machine/index.ts";
+import { type AnyMachine, Machines } from "../../src/machine/index.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
+import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
@@ -19,7 +20,7 @@ type EventType = NodeEvent["type"];
 const errors = new Map<string, number>();
 
 const counterOf = (id: string) =>
-  defineMachine({
+  definePlainMachine({
     name: "counter",
     version: 1,
     state: () => ({ value: 0 }),
@@ -254,9 +255,12 @@ test.virtual.slow(
         if (joiner === undefined) throw new Error("the cluster has four nodes");
         const joining = { members: [], url: joiner.url, joinUrls: initial.map(({ url }) => url) };
         const first = counterOf("client");
-        const second = defineMachine({
-          ...first,
+        const second = definePlainMachine({
+          name: "counter",
           version: 2,
+          state: () => ({ value: 0 }),
+          commands: { add: (state, by: number) => (state.value += by) },
+          queries: { value: (state) => state.value },
           upgrade: { from: first, state: ({ value }: { value: number }) => ({ value: -value }) },
         });
         const version = (definition: AnyMachine): NodeChanges => ({

@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import { type Client, type ConclaveError, defineActor, hasCode, type JoinOptions } from "../../src/index.ts";
 import { defineMachine } from "../../src/machine/index.ts";
+import { NO_NAME, Tables } from "../../src/machine/typed/tables.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import type { WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
@@ -16,20 +17,25 @@ const MiB = 1024 * 1024;
 const QUOTA_BYTES = 4 * MiB;
 const LARGE = "x".repeat(50_000);
 
+class Notes extends Tables {
+  readonly notes = this.addTable<{ readonly id: string; readonly text: string }>({ isExempt: true });
+  readonly ticks = this.addTable<{ readonly id: string; readonly text: string }>({ isExempt: true });
+}
+
 const notes = defineMachine({
   name: "notes",
   version: 1,
-  state: () => ({ notes: new Map<string, string>(), ticks: [] as string[] }),
+  state: () => new Notes(),
   commands: {
-    add: ({ notes }, id: string) => void notes.set(id, LARGE),
-    remove: ({ notes }, id: string) => notes.delete(id),
+    add: ({ notes }, id: string) => notes.put(NO_NAME, { id, text: LARGE }),
+    remove: ({ notes }, id: string) => notes.delete(NO_NAME, id),
     remind: (_, id: string, context) => context.setTimer(id, 3_600_000, "remove", LARGE),
     tick({ ticks }, _: undefined, context) {
-      ticks.push(LARGE);
+      ticks.put(NO_NAME, { id: `${ticks.countOf(NO_NAME)}`, text: LARGE });
       context.setTimer("tick", 10, "tick");
     },
   },
-  queries: { ticks: ({ ticks }) => ticks.length },
+  queries: { ticks: ({ ticks }) => ticks.countOf(NO_NAME) },
 });
 
 const definePage = (name: string) =>

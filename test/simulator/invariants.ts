@@ -129,7 +129,6 @@ export const INVARIANTS = {
     "A process with a token receives no data from outside the names that it allows, and no internal error text.",
 
   // State machines of users
-  "drafts-exact": "A command does to the state what it would do to plain objects, arrays, Maps and Sets.",
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",

@@ -89,7 +89,6 @@ export const barriers = defineMachine({
   name: "barriers",
   version: 1,
   state: () => new State(),
-  hasTables: true,
   key: "name",
   timerCommands: ["leave"],
   changes: defineChanges<BarrierChange>({ maxCount: 65_536 }),

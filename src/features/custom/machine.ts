@@ -5,7 +5,7 @@
 
 import { MAX_PIECE_BYTES } from "../../machine/pieces.ts";
 import { type AnyMachine, defineMachine } from "../../machine/typed/definition.ts";
-import { Tables } from "../../machine/typed/tables.ts";
+import { Tables, type TablesLoader } from "../../machine/typed/tables.ts";
 import { ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
@@ -34,7 +34,7 @@ class CustomState extends Tables {
     }
   }
 
-  override load(): ReturnType<Tables["load"]> {
+  override load(): TablesLoader {
     const snapshot = new ByteWriter();
     return {
       add: (piece) => void snapshot.raw(piece),
@@ -54,7 +54,6 @@ class CustomState extends Tables {
 export const custom = defineMachine({
   name: CUSTOM_MACHINE,
   version: 1,
-  hasTables: true,
   state: (): CustomState => {
     throw new TypeError("there is no StateMachine");
   },

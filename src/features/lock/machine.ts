@@ -6,9 +6,8 @@
 
 import { sizeOf } from "../../machine/size.ts";
 import { type CommandContext, defineChanges, defineMachine } from "../../machine/typed/definition.ts";
-import { stateCopy } from "../../machine/typed/draft.ts";
-import { type Table, type TableOptions, Tables } from "../../machine/typed/tables.ts";
-import { encodeValue, readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { type Table, Tables } from "../../machine/typed/tables.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_SUFFIX_LENGTH } from "../../platform/limits.ts";
 import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS } from "../shared/arguments.ts";
 import { full, invalid, isName, joinNames, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
@@ -56,18 +55,14 @@ interface OwnerRow extends OwnerDescription {
 /** The memory of an `OwnerRow` and its table entry, without its strings and its value. */
 const OWNER_BYTES = 240;
 
-const ownerTable = <R extends OwnerRow>(): TableOptions<R> => ({
-  sizeOf: ({ id, value, process, caller }) =>
-    OWNER_BYTES + sizeOf(id) + sizeOf(value) + sizeOf(process) + sizeOf(caller),
-  // A row needs this format in snapshots, because its value can contain Maps and Sets, which the default format lacks.
-  newFormat: () => ({ write: (writer, row) => writeValue(writer, row), read: (reader) => readValue(reader) as R }),
-});
+const sizeOfOwner = ({ id, value, process, caller }: OwnerRow): number =>
+  OWNER_BYTES + sizeOf(id) + sizeOf(value) + sizeOf(process) + sizeOf(caller);
 
 /** The owners by the name of their lock. A lock exists while it has a holder. */
 class State extends Tables {
-  readonly holders = this.addTable<OwnerRow & Holder>(ownerTable());
+  readonly holders = this.addTable<OwnerRow & Holder>({ sizeOf: sizeOfOwner });
   /** The owners that wait, in the order of their requests. */
-  readonly waiting = this.addTable<OwnerRow>(ownerTable());
+  readonly waiting = this.addTable<OwnerRow>({ sizeOf: sizeOfOwner });
 }
 
 type Context = CommandContext<LockChange>;
@@ -126,7 +121,6 @@ export const locks = defineMachine({
   name: "locks",
   version: 1,
   state: () => new State(),
-  hasTables: true,
   key: "name",
   timerCommands: ["leave"],
   changes: defineChanges<LockChange>({ maxCount: 65_536 }),
@@ -216,7 +210,7 @@ function isStorable(value: unknown): boolean {
   try {
     encodeValue(value, { maxBytes: MAX_VALUE_BYTES });
     // Checks the depth too: the state and the answers nest the value in up to six more levels.
-    stateCopy([[[[[[value]]]]]]);
+    encodeValue([[[[[[value]]]]]]);
     return true;
   } catch {
     return false;

@@ -29,7 +29,6 @@ export const queues = defineMachine({
   name: "queues",
   version: 1,
   state: () => new State(),
-  hasTables: true,
   key: "queue",
   timerCommands: [
     "wake",

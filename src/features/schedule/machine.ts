@@ -83,7 +83,6 @@ export const schedules = defineMachine({
   name: "schedules",
   version: 1,
   state: () => new State(),
-  hasTables: true,
   key: "name",
   args: {
     claim: args({ name: NAME, timeMs: COUNT, owner: v.nullable(NAME), mayBeFirst: BOOLEAN }),

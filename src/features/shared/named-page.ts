@@ -1,6 +1,5 @@
 /** Pages of the named things in a machine, such as its locks. */
 
-import { WITH_DRAFTS } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { integer, PREFIX } from "./arguments.ts";
 
@@ -30,7 +29,7 @@ export function pageOf<State, Item>(
     if (items.length === limit || bytes > MAX_PAGE_BYTES) break;
     const item = describe(name, all.get(name) as State);
     items.push(item);
-    bytes += encodeValue(item, WITH_DRAFTS).byteLength;
+    bytes += encodeValue(item).byteLength;
   }
   return { items, more: items.length < found.length };
 }

@@ -9,7 +9,6 @@ import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
 import type { Quota } from "../quota.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
-import { WITH_DRAFTS } from "./draft.ts";
 
 interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
@@ -130,8 +129,7 @@ export class CommandEffects implements CommandContext {
 
   /** @throws TooManyBytes */
   #encode(value: unknown): Uint8Array {
-    const { contentOf } = WITH_DRAFTS;
-    const bytes = encodeValue(value, { contentOf, maxBytes: this.#bytesLeft, isTrusted: true });
+    const bytes = encodeValue(value, { maxBytes: this.#bytesLeft, isTrusted: true });
     this.#bytesLeft -= bytes.byteLength;
     return bytes;
   }

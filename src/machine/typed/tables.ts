@@ -1,19 +1,18 @@
 /**
- * A faster kind of state for built-in machines: tables of immutable rows. A command replaces whole rows directly, and a
- * journal restores the old rows if the command is rejected. A command therefore costs only the rows that it writes. It
- * needs no draft, with its proxies and copies (`draft.ts`).
+ * The state of a machine: tables of immutable rows. A command replaces whole rows, and a journal restores the old rows
+ * if the command is rejected. A command therefore costs only the rows that it writes.
  *
  * Only the rows are replicated. `onChange` derives lists, counters and other indexes from the rows, so the indexes are
  * also right after a rejection and after a snapshot is restored.
  */
 
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
-import { readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { readState, writeValue } from "../../platform/codec/value-codec.ts";
 import { packPieces } from "../pieces.ts";
 import type { Share } from "../quota.ts";
 import { sizeOf, sizeOfText } from "../size.ts";
 
-/** A plain value without Maps and Sets. Once a row is in a table, the row and its nested values must not change. */
+/** A plain value. Once a row is in a table, the row and its nested values must not change. */
 export interface Row {
   readonly id: string;
 }
@@ -62,6 +61,13 @@ interface RowChange<R extends Row = Row> {
   readonly growth: number;
 }
 
+/** The changes of the running command. */
+interface Journal<R extends Row = Row> {
+  readonly changes: RowChange<R>[];
+  /** False between commands. A write is then a bug, because only this replica would make it. */
+  isOpen: boolean;
+}
+
 /** The memory of a `Part` and its Map, without the rows and the name. */
 const PART_BYTES = 280;
 /** The memory of a row's entry in the Map of its `Part`. */
@@ -76,10 +82,10 @@ export const NO_NAME = "";
 export class Table<R extends Row> {
   readonly options: TableOptions<R>;
   readonly #parts = new Map<string, Part<R>>();
-  readonly #journal: RowChange<R>[];
+  readonly #journal: Journal<R>;
 
   /** Use `Tables.addTable`. */
-  constructor(options: TableOptions<R>, journal: RowChange<R>[]) {
+  constructor(options: TableOptions<R>, journal: Journal<R>) {
     this.options = options;
     this.#journal = journal;
   }
@@ -90,14 +96,19 @@ export class Table<R extends Row> {
 
   /** Adds or replaces a row. */
   put(name: string, row: R): void {
-    this.#journal.push(this.write(name, row.id, row));
+    this.#change(name, row.id, row);
   }
 
   /** Returns false if there is no such row. */
   delete(name: string, id: string): boolean {
     if (this.get(name, id) === undefined) return false;
-    this.#journal.push(this.write(name, id, undefined));
+    this.#change(name, id, undefined);
     return true;
+  }
+
+  #change(name: string, id: string, after: R | undefined): void {
+    if (!this.#journal.isOpen) throw new TypeError("only a command can change a table");
+    this.#journal.changes.push(this.write(name, id, after));
   }
 
   countOf(name: string): number {
@@ -151,10 +162,10 @@ export class Table<R extends Row> {
 
 const plainFormat = <R>(): RowFormat<R> => {
   const writing = { keyNumbers: new Map<string, number>(), isTrusted: true };
-  const reading = { keys: [], onDetached() {} };
+  const keys: string[] = [];
   return {
     write: (writer, row) => writeValue(writer, row, writing),
-    read: (reader) => readValue(reader, reading) as R,
+    read: (reader) => readState(reader, keys) as R,
   };
 };
 
@@ -163,23 +174,22 @@ const plainFormat = <R>(): RowFormat<R> => {
  */
 const Item = { row: 0, part: 1, end: 2 } as const;
 
-/** The base class of a state that consists of tables. See `MachineOptions.hasTables`. */
+export interface TablesLoader {
+  add(piece: Uint8Array): void;
+  finish(): Tables;
+}
+
+/** The base class of every machine's state. A subclass adds its tables, always in the same order, and has no rows at first. */
 export class Tables {
   readonly #tables: Table<Row>[] = [];
-  /** The changes of the running command. */
-  readonly #journal: RowChange[] = [];
+  readonly #journal: Journal = { changes: [], isOpen: false };
   #bytes = 0;
   #chargedName: string | null = null;
 
   addTable<R extends Row>(options: TableOptions<NoInfer<R>> = {}): Table<R> {
-    const table = new Table(options, this.#journal as unknown as RowChange<R>[]);
+    const table = new Table(options, this.#journal as unknown as Journal<R>);
     this.#tables.push(table as unknown as Table<Row>);
     return table;
-  }
-
-  /** The state that commands and queries get. */
-  get root(): this {
-    return this;
   }
 
   /** The size of all rows before the running command. */
@@ -192,16 +202,17 @@ export class Tables {
    * later command.
    */
   get writes(): number {
-    return this.#journal.length;
+    return this.#journal.changes.length;
   }
 
   /**
    * Runs a command. If it throws, nothing has changed.
    *
-   * @param options `admit` receives the growth of `bytes` after the command, and can throw to roll the command back
+   * @param admit receives the growth of `bytes` after the command, and can throw to roll the command back
    */
-  change<T>(run: (state: this) => T, { admit }: { readonly admit?: (growth: number) => void } = {}): T {
-    const journal = this.#journal;
+  change<T>(run: (state: this) => T, admit?: (growth: number) => void): T {
+    const journal = this.#journal.changes;
+    this.#journal.isOpen = true;
     try {
       const result = run(this);
       let growth = 0;
@@ -216,18 +227,27 @@ export class Tables {
       throw error;
     } finally {
       journal.length = 0;
+      this.#journal.isOpen = false;
       this.#chargedName = null;
     }
   }
 
-  read<T>(run: (state: this) => T): T {
-    return run(this);
+  /**
+   * For an `Upgrade`: adds all rows of the previous version's state, each to the table at the same position. This
+   * version can have further tables at the end.
+   */
+  copyFrom(old: Tables): void {
+    for (const [number, source] of old.#tables.entries()) {
+      const table = this.#tables[number];
+      if (table === undefined) throw new RangeError(`there is no table ${number}`);
+      for (const name of source.names()) for (const row of source.valuesOf(name)) table.put(name, row);
+    }
   }
 
   /** Returns by how much the running command has changed the size of each name that it has written. */
   #growthByName(): Map<string, number> {
     const growths = new Map<string, number>();
-    for (const { table, part, growth } of this.#journal) {
+    for (const { table, part, growth } of this.#journal.changes) {
       if (table.options.isExempt !== true) growths.set(part.name, (growths.get(part.name) ?? 0) + growth);
     }
     return growths;
@@ -281,7 +301,7 @@ export class Tables {
    * Fills an empty state with the pieces of a snapshot. `add` and `finish` throw a RangeError or TypeError if the
    * pieces are invalid.
    */
-  load(): { add(piece: Uint8Array): void; finish(): Tables } {
+  load(): TablesLoader {
     const plainFormats = this.#tables.map(() => plainFormat<Row>());
     let addRow: ((reader: ByteReader) => void) | null = null;
     let [count, isComplete] = [0, false];

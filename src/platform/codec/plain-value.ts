@@ -4,20 +4,12 @@
  * `accounts["a"].owner`.
  */
 
-/** A Map or Set. Commands change these in place, because they can be too large to copy. */
-export type Collection = Map<unknown, unknown> | Set<unknown>;
-/**
- * A value that contains other values. Commands never change an object or array of the state in place, but replace it.
- */
-export type Container = Collection | PlainObject | unknown[];
 export type PlainObject = Record<PropertyKey, unknown>;
 /** A mutable object that contains no other values. */
 export type Leaf = Date | ArrayBuffer | ArrayBufferView;
 
 /** The maximum nesting depth of containers. */
 export const MAX_DEPTH = 100;
-/** V8 can't store more entries in a Map or Set. */
-export const MAX_COLLECTION_SIZE = 2 ** 24 - 1;
 export const MAX_BIGINT_BYTES = 64 * 1024;
 const BIGINT_END = 1n << BigInt(8 * MAX_BIGINT_BYTES);
 /** Longer keys are cut off in error messages. */
@@ -40,9 +32,6 @@ export function enter(container: object, parent: ValuePosition | null): ValuePos
   if (depth > MAX_DEPTH) throw notStorable(parent, `a container nested in ${MAX_DEPTH} others`);
   return { parent, container, depth, key: undefined };
 }
-
-/** Returns the position of a value whose path starts with this name. */
-export const rootPosition = (name: string): ValuePosition => ({ parent: null, container: {}, depth: 0, key: name });
 
 /** Returns the error for a value that is not plain. */
 export function notStorable(position: ValuePosition | null, value: string): TypeError {
@@ -147,7 +136,7 @@ export function setProperty(object: PlainObject, key: PropertyKey, value: unknow
   else Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
 }
 
-export function shallowCopyOf(object: PlainObject): PlainObject {
+function shallowCopyOf(object: PlainObject): PlainObject {
   // `Object.assign` is ten times as fast as a spread. But it would treat a key `__proto__` as the prototype, and would
   // store integer keys with holes.
   if (!Object.hasOwn(object, "__proto__") && !mayHaveIntegerKey(object)) return Object.assign({}, object);
@@ -252,11 +241,3 @@ export function copyOfPlain(value: unknown): unknown {
 
 export const isFloats = (view: ArrayBufferView): view is Float64Array =>
   view instanceof Float64Array || view instanceof Float32Array;
-
-export function isSameLeaf(a: Leaf, b: Leaf): boolean {
-  if (prototypeOf(a) !== prototypeOf(b)) return false;
-  if (isDate(a)) return isDate(b) && Object.is(a.getTime(), b.getTime());
-  if (isDate(b) || a.byteLength !== b.byteLength) return false;
-  const [bytesA, bytesB] = [bytesOf(a), bytesOf(b)];
-  return bytesA.every((byte, i) => byte === bytesB[i]);
-}

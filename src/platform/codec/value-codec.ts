@@ -1,5 +1,5 @@
 /**
- * Encodes plain values as bytes: the state, arguments and results of machines that were defined with `defineMachine`.
+ * Encodes plain values as bytes: the state, arguments and results of actors and of the machines of features.
  * Equal values, with their keys in the same order, give equal bytes on every runtime.
  *
  * msgpackr 2.1 and cbor-x 1.6 are not used, because both silently change values (-0, `__proto__` keys, functions, lone
@@ -12,9 +12,9 @@
  *     6    any other number: f64              15   ArrayBuffer: count, bytes
  *     7    bigint: count, bytes               16   typed array or DataView: type, count, bytes
  *     8    negative bigint, negated           17   detached Map: its content is stored separately
- *     9    text: count, UTF-8                 18   detached Set
- *     10   array: count, elements             64-  text of 0 to 63 bytes: UTF-8
- *     11   object: count, keys (as text       128- integers 0 to 127
+ *     9    text: count, UTF-8                 64-  text of 0 to 63 bytes: UTF-8
+ *     10   array: count, elements             128- integers 0 to 127
+ *     11   object: count, keys (as text
  *          without a tag) with their values
  *
  * Integers and counts are encoded as LEB128, see `ByteWriter.count`.
@@ -23,7 +23,6 @@
 import { ByteReader, ByteWriter, textBytes } from "./bytes.ts";
 import {
   bytesOf,
-  type Collection,
   checkPrimitive,
   copyOfLeaf,
   dateAt,
@@ -67,8 +66,6 @@ const Tag = {
   date: 14,
   buffer: 15,
   view: 16,
-  detachedMap: 17,
-  detachedSet: 18,
   shortText: 64,
   smallInteger: 128,
 } as const;
@@ -84,11 +81,6 @@ const MAX_NUMBERED_KEYS = 127;
 
 export interface WriteOptions {
   /**
-   * Receives every Map and Set in a value, in their order. Their content is not written: the caller stores it
-   * separately.
-   */
-  readonly onDetached?: (collection: Collection) => void;
-  /**
    * Numbers, starting at 1, for the object keys that were written before. A known key is written as its number. A new
    * key is written as 0 and its text, and is added to the map if there is room.
    */
@@ -97,8 +89,6 @@ export interface WriteOptions {
    * Skips the check that objects have only valid keys and no accessors. That check takes as long as the writing itself.
    */
   readonly isTrusted?: boolean;
-  /** Returns the object to write in place of the given object, such as the current content of a draft. */
-  readonly contentOf?: (value: object) => object;
   /** Writing stops with `TooManyBytes` as soon as the output exceeds this length. */
   readonly maxBytes?: number;
 }
@@ -126,7 +116,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
 /** Like `decodeValue`, but without limits, because stored state must always remain readable. */
 export function decodeState(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
-  const value = read(reader, { snapshot: null, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
+  const value = readState(reader);
   reader.end();
   return value;
 }
@@ -148,7 +138,7 @@ export const decodeFromUser = (bytes: Uint8Array): unknown => decodeAndMeasure(b
 /** Like `decodeFromUser`. Also estimates the memory of the value, which can be a hundred times its encoded size. */
 export function decodeAndMeasure(bytes: Uint8Array): { readonly value: unknown; readonly memoryBytes: number } {
   const reader = new ByteReader(bytes);
-  const state = { snapshot: null, objects: NO_LIMIT, numericKeys: MAX_USER_NUMERIC_KEYS, parts: MAX_USER_PARTS };
+  const state = { keys: null, objects: NO_LIMIT, numericKeys: MAX_USER_NUMERIC_KEYS, parts: MAX_USER_PARTS };
   const value = read(reader, state, 0);
   reader.end();
   rejectPrototypeKeys(value);
@@ -231,17 +221,16 @@ function writeBigint(writer: ByteWriter, value: bigint, at: ValuePosition | null
   }
 }
 
-function writeObject(writer: ByteWriter, object: object, at: ValuePosition | null, options: WriteOptions): void {
-  const value = options.contentOf?.(object) ?? object;
-  if (isPlainObject(value)) writePlainObject(writer, value, enter(object, at), options);
+function writeObject(writer: ByteWriter, value: object, at: ValuePosition | null, options: WriteOptions): void {
+  if (isPlainObject(value)) writePlainObject(writer, value, enter(value, at), options);
   else if (isArray(value)) {
-    const here = enter(object, at);
+    const here = enter(value, at);
     writer.u8(Tag.array).count(value.length);
     for (let i = 0; i < value.length; i++) {
       here.key = i;
       write(writer, elementOf(value, i, here), here, options);
     }
-  } else if (isMap(value) || isSet(value)) writeCollection(writer, value, enter(object, at), options);
+  } else if (isMap(value) || isSet(value)) writeCollection(writer, value, enter(value, at), options);
   else if (isLeaf(value)) writeLeaf(writer, value);
   else throw notStorable(at, describeObject(value));
 }
@@ -265,13 +254,13 @@ function writeNumberedKey(writer: ByteWriter, key: string, numbers: Map<string, 
   if (numbers.size < MAX_NUMBERED_KEYS) numbers.set(key, numbers.size + 1);
 }
 
-function writeCollection(writer: ByteWriter, collection: Collection, here: ValuePosition, options: WriteOptions): void {
+function writeCollection(
+  writer: ByteWriter,
+  collection: Map<unknown, unknown> | Set<unknown>,
+  here: ValuePosition,
+  options: WriteOptions,
+): void {
   const hasValues = isMap(collection);
-  if (options.onDetached !== undefined) {
-    writer.u8(hasValues ? Tag.detachedMap : Tag.detachedSet);
-    options.onDetached(collection);
-    return;
-  }
   writer.u8(hasValues ? Tag.map : Tag.set).count(collection.size);
   for (const [key, value] of collection.entries()) {
     here.key = key;
@@ -295,7 +284,8 @@ function writeLeaf(writer: ByteWriter, leaf: Leaf): void {
 
 /** The remaining limits while a value is decoded, so that a small message can't take a large amount of memory. */
 interface DecodingState {
-  readonly snapshot: SnapshotReading | null;
+  /** The keys that have numbers, in their order. Null unless the value was written with `keyNumbers`. */
+  readonly keys: string[] | null;
   /** Containers, dates and byte arrays. Each takes up to 300 bytes of memory, but as few as two bytes in a message. */
   objects: number;
   /** Numeric Map keys and Set members. A bigint counts as `KEYS_PER_BIGINT`. */
@@ -329,31 +319,28 @@ const KEYS_PER_BIGINT = 16;
 /** No value of at most this size exceeds the limits of `decodeUntrusted`. */
 export const MIN_REJECTED_BYTES = MAX_NUMERIC_KEYS / KEYS_PER_BIGINT;
 
-/** The counterparts of the `WriteOptions` with which the values of a snapshot are written. */
-export interface SnapshotReading {
-  /** Receives every detached Map and Set, which the caller has to fill, and the depth of its items. */
-  onDetached(collection: Collection, depth: number): void;
-  /** The keys that have numbers, in their order. */
-  readonly keys: string[];
-}
-
 /**
  * Reads a value. It does not share memory with the bytes.
  *
- * @param snapshot required if the value was written with `onDetached` and `keyNumbers`, and forbidden otherwise
- * @param depth how many containers the value is nested in
  * @throws RangeError, TypeError if the bytes are not an encoded value
  */
-export function readValue(reader: ByteReader, snapshot: SnapshotReading | null = null, depth = 0): unknown {
-  // A snapshot has no limit, because stored state must always remain readable.
-  const objects = snapshot === null ? maxObjects(reader) : NO_LIMIT;
-  return read(reader, { snapshot, objects, numericKeys: NO_LIMIT, parts: NO_LIMIT }, depth);
+export function readValue(reader: ByteReader): unknown {
+  return read(reader, { keys: null, objects: maxObjects(reader), numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
+}
+
+/**
+ * Like `readValue`, but without limits, because stored state must always remain readable.
+ *
+ * @param keys required if the value was written with `keyNumbers`. It collects the keys, and is empty for the first value
+ */
+export function readState(reader: ByteReader, keys: string[] | null = null): unknown {
+  return read(reader, { keys, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
 export function readUntrusted(reader: ByteReader): unknown {
   const limits = { objects: maxObjects(reader), numericKeys: MAX_NUMERIC_KEYS, parts: NO_LIMIT };
-  return read(reader, { snapshot: null, ...limits }, 0);
+  return read(reader, { keys: null, ...limits }, 0);
 }
 
 const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.floor(remaining / BYTES_PER_OBJECT);
@@ -424,13 +411,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   if (tag === Tag.buffer) return readBuffer(reader);
   if (tag === Tag.view) return readView(reader);
   if (outerDepth >= MAX_DEPTH) throw new RangeError(`a container is nested in ${MAX_DEPTH} others`);
-  const { snapshot } = state;
   const depth = outerDepth + 1;
-  const isDetached = tag === Tag.detachedMap || tag === Tag.detachedSet;
-  const isCollection = isDetached || tag === Tag.map || tag === Tag.set;
-  if (isCollection && isDetached !== (snapshot !== null)) {
-    throw new RangeError(`unexpected value with tag ${tag}`);
-  }
   switch (tag) {
     case Tag.array: {
       const array: unknown[] = [];
@@ -440,7 +421,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
     case Tag.object: {
       const object: PlainObject = {};
       for (let left = readCount(reader, state); left > 0; left--) {
-        const key = snapshot === null ? reader.knownText() : readNumberedKey(reader, snapshot.keys);
+        const key = state.keys === null ? reader.knownText() : readNumberedKey(reader, state.keys);
         setProperty(object, key, read(reader, state, depth));
       }
       return object;
@@ -455,12 +436,6 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
       const set = new Set<unknown>();
       for (let left = readCount(reader, state); left > 0; left--) set.add(checkKey(read(reader, state, depth), state));
       return set;
-    }
-    case Tag.detachedMap:
-    case Tag.detachedSet: {
-      const collection: Collection = tag === Tag.detachedMap ? new Map() : new Set();
-      snapshot?.onDetached(collection, depth);
-      return collection;
     }
     default:
       throw new RangeError(`unknown value with tag ${tag}`);

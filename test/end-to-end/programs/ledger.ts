@@ -1,27 +1,33 @@
 /** Two versions of a state machine, for upgrades. */
 
 import { defineMachine } from "../../../src/machine/index.ts";
+import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 
 interface EntryInEuros {
+  readonly id: string;
   readonly euros: number;
   /** How often the command was applied: must be 1. */
   readonly times: number;
+}
+
+class StateInEuros extends Tables {
+  readonly entries = this.addTable<EntryInEuros>();
 }
 
 /** Sums in euros. */
 export const ledger1 = defineMachine({
   name: "ledger",
   version: 1,
-  state: () => ({ entries: new Map<string, EntryInEuros>() }),
+  state: () => new StateInEuros(),
   commands: {
     add(state, { id, euros }: { readonly id: string; readonly euros: number }) {
-      const times = (state.entries.get(id)?.times ?? 0) + 1;
-      state.entries.set(id, { euros, times });
+      const times = (state.entries.get(NO_NAME, id)?.times ?? 0) + 1;
+      state.entries.put(NO_NAME, { id, euros, times });
       return times;
     },
   },
   queries: {
-    entries: (state) => [...state.entries].map(([id, entry]) => ({ id, ...entry })),
+    entries: (state) => [...state.entries.valuesOf(NO_NAME)],
   },
 });
 
@@ -42,13 +48,13 @@ export interface LedgerEntry {
   readonly origin?: Origin;
 }
 
-interface State {
-  readonly entries: Map<string, Omit<Deposit, "id"> & { readonly times: number }>;
+class State extends Tables {
+  readonly entries = this.addTable<Deposit & { readonly times: number }>();
 }
 
 function deposit(state: State, { id, cents, origin }: Deposit): number {
-  const times = (state.entries.get(id)?.times ?? 0) + 1;
-  state.entries.set(id, { cents, origin, times });
+  const times = (state.entries.get(NO_NAME, id)?.times ?? 0) + 1;
+  state.entries.put(NO_NAME, { id, cents, origin, times });
   return times;
 }
 
@@ -56,7 +62,7 @@ function deposit(state: State, { id, cents, origin }: Deposit): number {
 export const ledger2 = defineMachine({
   name: "ledger",
   version: 2,
-  state: (): State => ({ entries: new Map() }),
+  state: () => new State(),
   commands: {
     add: (state, { id, euros }: { readonly id: string; readonly euros: number }) =>
       deposit(state, { id, cents: euros * 100, origin: "add in version 2" }),
@@ -64,17 +70,14 @@ export const ledger2 = defineMachine({
   },
   queries: {
     entries: (state): LedgerEntry[] =>
-      [...state.entries].map(([id, { cents, ...entry }]) => ({ id, euros: cents / 100, ...entry })),
+      [...state.entries.valuesOf(NO_NAME)].map(({ cents, ...entry }) => ({ euros: cents / 100, ...entry })),
   },
   upgrade: {
     from: ledger1,
-    state: ({ entries }: ReturnType<typeof ledger1.state>) => ({
-      entries: new Map(
-        [...entries].map(([id, { euros, times }]) => [
-          id,
-          { cents: euros * 100, origin: "add in version 1" as const, times },
-        ]),
-      ),
-    }),
+    fill({ entries }, old: StateInEuros) {
+      for (const { id, euros, times } of old.entries.valuesOf(NO_NAME)) {
+        entries.put(NO_NAME, { id, cents: euros * 100, origin: "add in version 1", times });
+      }
+    },
   },
 });

@@ -1,12 +1,10 @@
-/** The state of an actor behaves the same whether or not the actor has slept. So does that of a machine with snapshots. */
+/** The state of an actor behaves the same whether or not the actor has slept. */
 
 // @deno-in-full
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { defineActor, Rejection } from "../../../src/index.ts";
-import { PlainStateReader } from "../../../src/machine/typed/plain-snapshot.ts";
-import { PlainState } from "../../../src/machine/typed/plain-state.ts";
 import { copyOfPlain, isObject } from "../../../src/platform/codec/plain-value.ts";
 import { decodeValue, encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -159,31 +157,6 @@ test("the copy of a plain value equals its decoded encoding", () =>
     ),
     { numRuns: runs(300) },
   ));
-
-test("commands of a machine have the same outcomes with and without snapshots in between", () => {
-  const run = (calls: readonly Step[][], hasSnapshots: boolean): string[] => {
-    let state = new PlainState<Bag>({});
-    const kept = { value: {} };
-    return calls.map((steps) => {
-      let outcome = "done";
-      try {
-        state.change((draft) => apply(draft, kept, steps));
-      } catch (error) {
-        outcome = `${error}`;
-      }
-      if (hasSnapshots) {
-        const reader = new PlainStateReader();
-        for (const piece of state.snapshot()) reader.add(piece);
-        state = new PlainState(reader.finish() as Bag);
-      }
-      return `${outcome} ${state.bytes} ${describe(state.root)}`;
-    });
-  };
-  return fc.assert(
-    fc.property(program, (calls) => assert.equal(run(calls, true), run(calls, false))),
-    { numRuns: runs(500) },
-  );
-});
 
 test("a save that is rejected undoes its calls, keeps the later ones in order, and ends no stream that interleaves", async () => {
   let isFull = true;

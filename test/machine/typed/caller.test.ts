@@ -3,8 +3,9 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
+import { defineChanges } from "../../../src/machine/index.ts";
 import { eventually } from "../../support/network.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
@@ -14,7 +15,7 @@ interface InRoom {
   readonly room: string;
 }
 
-const chat = defineMachine({
+const chat = definePlainMachine({
   name: "chat",
   version: 1,
   state: () => new Map<string, (string | null)[]>(),

@@ -54,7 +54,7 @@ test("a command that is rejected leaves no trace, and a state that was loaded co
             else notes.put(name, { id, text });
           }
         };
-        if (isRejected) assert.throws(() => original.change(run, { admit: reject }), /no room/);
+        if (isRejected) assert.throws(() => original.change(run, reject), /no room/);
         else for (const state of [original, copy]) state.change(run);
         assert.equal(contentOf(original), contentOf(copy));
         copy = load(copy.snapshot());
@@ -99,6 +99,15 @@ test("a command can name the share that must have room for it, and the next comm
     assert.equal(state.chargedShare(), { name: "small", bytes: 0 });
   });
   state.change(() => assert.is(state.chargedShare(), null));
+});
+
+test("only a command can change a table, and a query can't", () => {
+  const state = new Notes();
+  state.change(({ notes }) => notes.put("a", { id: "1", text: "x" }));
+  const before = contentOf(state);
+  assert.throws(() => state.notes.put("a", { id: "2", text: "x" }), /only a command/);
+  assert.throws(() => state.notes.delete("a", "1"), /only a command/);
+  assert.equal(contentOf(state), before);
 });
 
 test.run();

@@ -10,7 +10,7 @@ import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
-import { type AnyMachine, defineChanges, defineMachine, Rejection } from "../../../src/machine/typed/definition.ts";
+import { type AnyMachine, defineChanges, Rejection } from "../../../src/machine/typed/definition.ts";
 import { validateArgs } from "../../../src/machine/typed/validate-args.ts";
 import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
@@ -21,6 +21,7 @@ import {
   encodeCall,
   type TypedChangesPage,
 } from "../../../src/transport/protocol/machine-calls.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { suite } from "../../support/suite.ts";
 import { withGenerators } from "../generator-snapshots.ts";
 
@@ -28,7 +29,7 @@ const test = suite("typed machine");
 
 type Moved = { readonly from: string; readonly to: string; readonly amount: number };
 
-const bank = defineMachine({
+const bank = definePlainMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>(), opened: [] as string[] }),
@@ -195,7 +196,7 @@ test("a timer applies its command, and its id is separate from those of other ma
 });
 
 test("a client can't call a command that only timers may call", () => {
-  const notes = defineMachine({
+  const notes = definePlainMachine({
     name: "notes",
     version: 1,
     state: () => new Set<string>(),
@@ -269,7 +270,7 @@ test("subscribers of a quiet topic continue from a later revision before older c
 });
 
 test("subscribers of a quiet topic continue from a later revision also if large changes follow many small ones", () => {
-  const busy = defineMachine({
+  const busy = definePlainMachine({
     name: "busy",
     version: 1,
     state: () => ({}),
@@ -303,7 +304,7 @@ test("subscribers of a quiet topic continue from a later revision also if large 
 
 test("a snapshot with more changes than the machine keeps now can be restored", async () => {
   const log = (maxCount: number) =>
-    defineMachine({
+    definePlainMachine({
       name: "log",
       version: 1,
       state: () => ({}),
@@ -319,7 +320,7 @@ test("a snapshot with more changes than the machine keeps now can be restored", 
 });
 
 test("a topic that a snapshot could not store fails its command, and leaves the size of the state alone", () => {
-  const echo = defineMachine({
+  const echo = definePlainMachine({
     name: "echo",
     version: 1,
     state: () => ({}),
@@ -334,7 +335,7 @@ test("a topic that a snapshot could not store fails its command, and leaves the 
 });
 
 test("a subscriber finds the change of its topic after any number of others", () => {
-  const busy = defineMachine({
+  const busy = definePlainMachine({
     name: "busy",
     version: 1,
     state: () => ({}),
@@ -406,7 +407,7 @@ test("a snapshot with a machine that the program does not have is rejected with 
   assert.is((error as { code?: string }).code, "MACHINE_MISSING");
 });
 
-const bank2 = defineMachine({
+const bank2 = definePlainMachine({
   name: "bank",
   version: 2,
   state: () => ({ accounts: new Map<string, { balance: number }>(), fees: 0 }),
@@ -462,7 +463,7 @@ test("a newer program runs the old version until the new one is activated", asyn
 
 for (const [mistake, definition, why] of [
   ["that can't create its state", { ...bank, state: () => boom() }, /"bank" can't create its state: boom/],
-  ["whose upgrade fails", { ...bank2, upgrade: { from: bank, state: () => boom() } }, /from version 1 to 2: boom/],
+  ["whose upgrade fails", { ...bank2, upgrade: { from: bank, fill: () => boom() } }, /from version 1 to 2: boom/],
 ] satisfies [string, AnyMachine, RegExp][]) {
   test(`activating a machine ${mistake} fails and changes nothing, and the check before it detects that`, async () => {
     const fixture = new Fixture(definition);
@@ -492,23 +493,14 @@ function failureOf(run: () => void): ConclaveError {
   throw new Error("nothing was thrown");
 }
 
-test("checking an upgrade does not change the state, even if the upgrade changes its argument", () => {
-  const changing = defineMachine({
-    ...bank2,
-    upgrade: {
-      from: bank,
-      state: (old: ReturnType<typeof bank.state>) => {
-        old.accounts.clear();
-        old.opened.push("changed");
-        return { accounts: new Map(), fees: 0 };
-      },
-    },
-  });
+test("an upgrade can't change the old state, which the check before it would do on one replica only", () => {
+  const fill = (_: unknown, old: { value: unknown }): void => void Object.assign(old, { value: null });
+  const changing = { ...bank2, upgrade: { from: bank, fill } };
   const fixture = new Fixture(changing);
   fixture.activate("bank", 1);
   fixture.do("bank", "open", { name: "ann" });
   const before = piecesOf(fixture.machines);
-  fixture.machines.checkActivation({ name: "bank", version: 2 });
+  assert.throws(() => fixture.machines.checkActivation({ name: "bank", version: 2 }), /only a command/);
   assert.equal(piecesOf(fixture.machines), before);
   assert.equal(fixture.ask("bank", "opened"), { type: "done", value: ["ann"] });
 });

@@ -5,11 +5,12 @@
 import * as assert from "uvu/assert";
 import { defineActor, Rejection } from "../../../src/index.ts";
 import { limitFailures } from "../../../src/machine/failure-reports.ts";
-import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
+import { defineChanges } from "../../../src/machine/index.ts";
 import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { TestMachine } from "../../features/test-machine.ts";
 import { codeOf } from "../../support/network.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("typed machine: untrusted calls");
@@ -19,16 +20,21 @@ const copies = (count: number): string[] => Array(count).fill(MEGABYTE);
 
 test("encoding stops at the first part beyond the limit", () => {
   let parts = 0;
-  const contentOf = (part: object): object => (++parts > 0 ? part : []);
+  const part = {
+    get text() {
+      parts++;
+      return MEGABYTE;
+    },
+  };
   assert.throws(
-    () => encodeValue(Array(300).fill([MEGABYTE]), { maxBytes: 2_500_000, contentOf }),
+    () => encodeValue(Array(300).fill(part), { maxBytes: 2_500_000, isTrusted: true }),
     (error: unknown) => error instanceof TooManyBytes,
   );
-  assert.is(parts, 4);
+  assert.is(parts, 3);
 });
 
 test("a result, changes, timers or a rejection beyond the limit fail with ANSWER_TOO_LARGE, and change nothing", () => {
-  const large = defineMachine({
+  const large = definePlainMachine({
     name: "large",
     version: 1,
     state: () => ({ count: 0 }),

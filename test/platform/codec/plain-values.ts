@@ -1,9 +1,6 @@
 /** Generates plain values, and formats them for comparison. */
 
 import * as fc from "fast-check";
-import * as assert from "uvu/assert";
-
-export type Containers = Map<unknown, unknown> | Set<unknown> | unknown[] | Record<string, unknown>;
 
 const VIEWS: readonly (new (buffer: ArrayBuffer) => ArrayBufferView)[] = [
   Uint8Array,
@@ -20,7 +17,7 @@ const VIEWS: readonly (new (buffer: ArrayBuffer) => ArrayBufferView)[] = [
   Float64Array,
 ];
 
-/** Formats a value or draft with all types, and keys in their order. Equal values give equal text. */
+/** Formats a value with all types, and keys in their order. Equal values give equal text. */
 export function formatValue(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value);
   if (typeof value === "bigint") return `${value}n`;
@@ -43,36 +40,6 @@ export function formatValue(value: unknown): string {
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
-/** Returns a deep copy in which no container occurs twice. */
-export function copyAsTree<T>(value: T): T {
-  const copy = (one: unknown): unknown => {
-    if (typeof one !== "object" || one === null) return one;
-    if (Array.isArray(one)) return one.map(copy);
-    if (one instanceof Map) return new Map([...one].map(([key, item]) => [key, copy(item)]));
-    if (one instanceof Set) return new Set(one);
-    const isPlainObject = [Object.prototype, null].includes(Object.getPrototypeOf(one));
-    return isPlainObject
-      ? Object.fromEntries(Object.entries(one).map(([k, item]) => [k, copy(item)]))
-      : structuredClone(one);
-  };
-  return copy(value) as T;
-}
-
-/** Checks that no container occurs twice, and that the value contains no drafts or class instances. */
-export function assertTree(root: unknown): void {
-  const seen = new Set<unknown>();
-  const check = (value: unknown): void => {
-    if (typeof value !== "object" || value === null) return;
-    assert.not(seen.has(value), `${formatValue(value)} occurs twice`);
-    seen.add(value);
-    const prototypes: unknown[] = [Object, Array, Map, Set, Date, ArrayBuffer, ...VIEWS].map((type) => type.prototype);
-    assert.ok(prototypes.includes(Object.getPrototypeOf(value)), `${formatValue(value)} is not plain`);
-    if (ArrayBuffer.isView(value)) return;
-    for (const item of value instanceof Map ? value.values() : Object.values(value)) check(item);
-  };
-  check(root);
-}
-
 const bytes = fc.uint8Array({ maxLength: 3 });
 const view = fc.tuple(fc.constantFrom(...VIEWS), bytes).map(([type, part]) => {
   // Elements have up to eight bytes. The last byte is 1, so that none of them is NaN.
@@ -80,7 +47,7 @@ const view = fc.tuple(fc.constantFrom(...VIEWS), bytes).map(([type, part]) => {
   return new type(whole.buffer);
 });
 
-export const primitive: fc.Arbitrary<unknown> = fc.oneof(
+const primitive: fc.Arbitrary<unknown> = fc.oneof(
   fc.constantFrom(undefined, null, true, false),
   fc.nat(300),
   fc.maxSafeInteger(),
@@ -105,46 +72,23 @@ const key = fc.oneof(
   fc.string({ unit: "binary", maxLength: 5 }),
 );
 
-interface Options {
-  readonly keys: fc.Arbitrary<unknown>;
-  readonly names: fc.Arbitrary<string>;
-  readonly leaves: fc.Arbitrary<unknown>;
-}
-
 const objectOf = (entries: readonly (readonly [string, unknown])[], isBare: boolean): Record<string, unknown> =>
   isBare ? Object.setPrototypeOf(Object.fromEntries(entries), null) : Object.fromEntries(entries);
 
-function containersOf({ keys, names, leaves }: Options): {
-  container: fc.Arbitrary<unknown>;
-  value: fc.Arbitrary<unknown>;
-} {
-  return fc.letrec((tie) => {
-    const size = { maxLength: 5, depthIdentifier: "plain" } as const;
-    return {
-      value: fc.oneof({ depthIdentifier: "plain", maxDepth: 4 }, leaves, tie("container")),
-      container: fc.oneof(
-        fc.array(tie("value"), size),
-        fc
-          .tuple(fc.array(fc.tuple(names, tie("value")), size), fc.boolean())
-          .map(([entries, isBare]) => objectOf(entries, isBare)),
-        fc.array(fc.tuple(keys, tie("value")), size).map((entries) => new Map(entries)),
-        fc.array(keys, size).map((members) => new Set(members)),
-      ),
-    };
-  });
-}
+const mapKey = fc.oneof(primitive, fc.array(primitive, { maxLength: 2 }));
 
 /** Any plain value. */
-export const plainValue: fc.Arbitrary<unknown> = containersOf({
-  keys: fc.oneof(primitive, fc.array(primitive, { maxLength: 2 })),
-  names: key,
-  leaves: leaf,
+export const plainValue: fc.Arbitrary<unknown> = fc.letrec((tie) => {
+  const size = { maxLength: 5, depthIdentifier: "plain" } as const;
+  return {
+    value: fc.oneof({ depthIdentifier: "plain", maxDepth: 4 }, leaf, tie("container")),
+    container: fc.oneof(
+      fc.array(tie("value"), size),
+      fc
+        .tuple(fc.array(fc.tuple(key, tie("value")), size), fc.boolean())
+        .map(([entries, isBare]) => objectOf(entries, isBare)),
+      fc.array(fc.tuple(mapKey, tie("value")), size).map((entries) => new Map(entries)),
+      fc.array(mapKey, size).map((members) => new Set(members)),
+    ),
+  };
 }).value;
-
-const names = fc.constantFrom("a", "b", "c", "d", "3");
-export const stateKey: fc.Arbitrary<unknown> = fc.oneof(names, fc.constantFrom(0, -0, 1, Number.NaN, undefined, 5n));
-/** Values for a state. There are few different keys, so that random operations often use the same ones. */
-export const { value: stateValue, container: stateRoot } = containersOf({ keys: stateKey, names, leaves: leaf }) as {
-  readonly value: fc.Arbitrary<unknown>;
-  readonly container: fc.Arbitrary<Containers>;
-};

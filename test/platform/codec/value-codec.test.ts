@@ -11,7 +11,7 @@ import {
   decodeUntrusted,
   decodeValue,
   encodeValue,
-  readValue,
+  readState,
   writeValue,
 } from "../../../src/platform/codec/value-codec.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
@@ -269,31 +269,19 @@ test("what is rejected, and with which text, does not depend on the runtime", ()
   if ("Float16Array" in globalThis) assert.throws(() => encodeValue([new Float16Array(1)]), /Float16Array/);
 });
 
-test("detached Maps and Sets are encoded without their content, and decoded empty", () => {
-  const map = new Map<unknown, unknown>([["k", 1]]);
-  const set = new Set([1]);
-  const written: unknown[] = [];
-  const writer = new ByteWriter();
-  writeValue(writer, { map, list: [set, 5] }, { onDetached: (one) => written.push(one), keyNumbers: new Map() });
-  assert.equal(written, [map, set]);
+test("with numbered keys, values contain the text of a key once, and can have any number of other keys", () => {
+  const many = Object.fromEntries(Array.from({ length: 300 }, (_, i) => [`key ${i}`, i]));
+  const values = [{ recurring: new Map([["k", { recurring: 1 }]]) }, many, { recurring: 2 }, many];
+  const [writer, keyNumbers] = [new ByteWriter(), new Map<string, number>()];
+  for (const value of values) writeValue(writer, value, { keyNumbers });
   const bytes = writer.finish();
-  assertInvalid(decodeValue, bytes);
-  const read: [unknown, number][] = [];
-  const value = readValue(
-    new ByteReader(bytes),
-    { onDetached: (one, depth) => void read.push([one, depth]), keys: [] },
-    10,
+  assert.is(Buffer.from(bytes).toString("latin1").split("recurring").length, 2);
+  const reader = new ByteReader(bytes);
+  const keys: string[] = [];
+  assert.equal(
+    values.map(() => readState(reader, keys)),
+    values,
   );
-  assert.is(formatValue(value), '{"map":Map(0){},"list":[Set(0){},5]}');
-  assert.equal(read, [
-    [new Map(), 12],
-    [new Set(), 13],
-  ]);
-  const { map: readMap, list } = value as { map: unknown; list: unknown[] };
-  assert.is(read[0]?.[0], readMap);
-  assert.is(read[1]?.[0], list[0]);
-  const whole = encodeValue(map);
-  assertInvalid((some) => readValue(new ByteReader(some), { onDetached: () => {}, keys: [] }), whole);
 });
 
 /** Returns the bytes of a collection with `count` equal members. */

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
 import { realEnvironment } from "../../../src/index.ts";
-import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
+import { defineChanges } from "../../../src/machine/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
@@ -23,6 +23,7 @@ import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
@@ -180,7 +181,7 @@ test("the key-value store rejects a command whose rights were checked for anothe
 
 test("a token can't request the changes of a machine by a call without keys", () =>
   withSecureCluster(1, async (cluster) => {
-    const notes = defineMachine({
+    const notes = definePlainMachine({
       name: "notes",
       version: 1,
       state: () => ({}),

@@ -2,9 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
-import { defineMachine } from "../../../src/machine/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { addressOf, getVoters, type Replicas, until, withReplicas } from "./replicas.ts";
@@ -191,7 +191,7 @@ test(
 test(
   "replicas that lack an active machine get no vote, and their join rejects",
   withReplicas(async (replicas) => {
-    const notes = defineMachine({
+    const notes = definePlainMachine({
       name: "notes",
       version: 1,
       state: () => ({}),

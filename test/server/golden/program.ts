@@ -1,10 +1,11 @@
 /** The program that the nodes of a script run: a machine with a total, in several versions. */
 
-import { type AnyMachine, defineMachine } from "../../../src/machine/index.ts";
+import type { AnyMachine } from "../../../src/machine/index.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 
 /** @param getBonus returns a setting of the process. A command that reads it is not deterministic. */
 export const defineTill = (getBonus: () => number) =>
-  defineMachine({
+  definePlainMachine({
     name: "till",
     version: 1,
     state: () => ({ euros: 0 }),
@@ -20,7 +21,7 @@ export const defineTill = (getBonus: () => number) =>
 /** Version 2 counts cents. */
 export function getMachines(version: number, getBonus: () => number): AnyMachine[] {
   const first = defineTill(getBonus);
-  const second = defineMachine({
+  const second = definePlainMachine({
     name: "till",
     version: 2,
     state: () => ({ cents: 0 }),

@@ -12,12 +12,12 @@ import {
   type NodeEvent,
   saveBackup,
 } from "../../../src/index.ts";
-import { defineMachine } from "../../../src/machine/index.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { WithMachines } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -29,7 +29,7 @@ const ALL = ["a", "b", "c"];
 const FILE = "/backups/shop.backup";
 const DAY_MS = 86_400_000;
 
-const tickets = defineMachine({
+const tickets = definePlainMachine({
   name: "tickets",
   version: 1,
   state: () => ({}),

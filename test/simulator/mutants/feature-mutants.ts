@@ -235,14 +235,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "set-draft-not-cleared",
-    rule: "A Set that a command has cleared is empty afterwards.",
-    profile: "calm",
-    features: ["drafts"],
-    caughtBy: ["drafts-exact"],
-    edits: [{ file: "machine/typed/draft-set.ts", find: "if (isCleared) base.clear();", replace: "" }],
-  },
-  {
     name: "revoked-secret-stays-connected",
     rule: "The connections of a secret are closed when it is revoked.",
     profile: "calm",

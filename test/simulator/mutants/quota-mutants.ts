@@ -90,13 +90,13 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     name: "size-depends-on-history",
     rule: "The size of a state is the same after a snapshot.",
     profile: "faulty",
-    features: ["drafts", "barriers"],
+    features: ["locks", "barriers"],
     caughtBy: ["snapshot-exact"],
     edits: [
       {
-        file: "machine/typed/draft-map.ts",
-        find: "finalizer.grow(-sizeOfKey(key) - sizeOf(base.get(key)));",
-        replace: "finalizer.grow(-sizeOf(base.get(key)));",
+        file: "machine/typed/tables.ts",
+        find: "if (part.count === 0 || part.count + added === 0) growth",
+        replace: "if (part.count === 0) growth",
       },
     ],
   },

@@ -168,11 +168,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["command-atomic"],
     edits: [
       {
-        file: "machine/typed/plain-state.ts",
-        find: "      return result;\n    } finally {",
-        replace:
-          "      return result;\n" +
-          "    } catch (error) {\n      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      throw error;\n    } finally {",
+        file: "machine/typed/tables.ts",
+        find: "of journal.toReversed()) table.write",
+        replace: "of journal.slice(0, 0)) table.write",
       },
     ],
   },
@@ -195,9 +193,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "machine/typed/typed-machine.ts",
-        find: "    const result = userState.change(",
+        find: "    const result = tables.change(",
         replace:
-          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 });\n    const result = userState.change(",
+          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 });\n    const result = tables.change(",
       },
       {
         file: "machine/typed/command-effects.ts",

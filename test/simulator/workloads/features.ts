@@ -16,7 +16,6 @@ import { createCacheWorkload } from "./features/cache-workload.ts";
 import { createClientWorkload } from "./features/client-workload.ts";
 import { createCounterWorkload } from "./features/counter-workload.ts";
 import { createCronWorkload } from "./features/cron-workload.ts";
-import { createDraftWorkload } from "./features/draft-workload.ts";
 import { createExpiringKeyWorkload } from "./features/expiring-key-workload.ts";
 import {
   type CreateFeatureWorkload,
@@ -67,7 +66,6 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   clients: createClientWorkload,
   counters: createCounterWorkload,
   cron: createCronWorkload,
-  drafts: createDraftWorkload,
   "expiring-keys": createExpiringKeyWorkload,
   "invalid-calls": createInvalidCallWorkload,
   locks: createLockWorkload,

@@ -13,11 +13,12 @@ import {
   type Operation,
   type TransactionCommand,
 } from "../../../src/features/key-value/payloads.ts";
-import { defineMachine, Machines } from "../../../src/machine/index.ts";
+import { Machines } from "../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { readTarget, type Target, targetOf, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
+import { definePlainMachine } from "../../support/plain-machine.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: target");
@@ -155,7 +156,7 @@ test("a manipulated query returns only keys of its target from the key-value sto
   ));
 
 /** A machine whose calls have a key: the room. */
-const rooms = defineMachine({
+const rooms = definePlainMachine({
   name: "rooms",
   version: 1,
   key: "room",

@@ -112,7 +112,6 @@ export const actors = defineMachine({
   name: ACTORS,
   version: 1,
   state: () => new State(),
-  hasTables: true,
   key: "name",
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave", "forgetHost"],
   changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),

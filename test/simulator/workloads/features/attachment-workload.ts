@@ -6,23 +6,28 @@
 
 import type { Lease } from "../../../../src/client.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
+import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 
+class Club extends Tables {
+  readonly members = this.addTable();
+}
+
 const club = defineMachine({
   name: "club",
   version: 1,
-  state: () => ({ members: new Set<string>() }),
+  state: () => new Club(),
   timerCommands: ["leave"],
   commands: {
     join(state, name: string, context) {
-      state.members.add(name);
+      state.members.put(NO_NAME, { id: name });
       context.attach(name, "leave", name);
     },
-    leave: (state, name: string) => void state.members.delete(name),
+    leave: (state, name: string) => void state.members.delete(NO_NAME, name),
   },
-  queries: { members: (state) => [...state.members] },
+  queries: { members: (state) => Array.from(state.members.valuesOf(NO_NAME), ({ id }) => id) },
 });
 
 /**

@@ -9,6 +9,7 @@ import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { Replica } from "../../../../src/machine/replica.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
+import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
 import { readBackup } from "../../../../src/storage/backup-file.ts";
@@ -32,11 +33,15 @@ const TIMEOUT_MS = 2_000;
 const BACKUP_SHARE = 0.06;
 const MAX_CHECK_STEPS = 100_000_000;
 
+class Cell extends Tables {
+  readonly values = this.addTable<{ readonly id: ""; readonly value: number }>();
+}
+
 const cell = {
   version: 1,
-  state: () => ({ value: 0 }),
-  commands: { set: (state: { value: number }, value: number) => void Object.assign(state, { value }) },
-  queries: { get: ({ value }: { value: number }) => value },
+  state: () => new Cell(),
+  commands: { set: ({ values }: Cell, value: number) => values.put(NO_NAME, { id: "", value }) },
+  queries: { get: ({ values }: Cell) => values.get(NO_NAME, "")?.value ?? 0 },
 };
 const CELLS = [defineMachine({ ...cell, name: "cell" }), defineMachine({ ...cell, name: "other-cell" })];
 /** Registers 0 and 1 are the machines in `CELLS`. Register 2 is `KEY` in the key-value store. */

@@ -10,6 +10,7 @@ import {
   defineMachine,
   Rejection,
 } from "../../../../src/machine/typed/definition.ts";
+import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 
 export const ACCOUNTS: readonly string[] = ["ann", "bob", "eve"];
 export const INITIAL_BALANCE = 100;
@@ -26,17 +27,35 @@ export interface BankChange {
 
 /** An amount that returns to its account after some time, unless it is redeemed. */
 interface Pledge {
+  readonly id: string;
   readonly from: string;
   readonly amount: number;
 }
 
-interface BankState {
-  readonly accounts: Map<string, number>;
-  /** By id. */
-  readonly pledges: Map<string, Pledge>;
-  /** The number of changes so far. */
-  emitted: number;
-  readonly emittedTo: Map<string, number>;
+interface Account {
+  readonly id: string;
+  readonly balance: number;
+  /** The number of its changes so far. */
+  readonly emitted: number;
+}
+
+class BankState extends Tables {
+  readonly accounts = this.addTable<Account>();
+  readonly pledges = this.addTable<Pledge>();
+
+  /** The number of all changes so far. */
+  get emitted(): number {
+    return ACCOUNTS.reduce((sum, id) => sum + this.account(id).emitted, 0);
+  }
+
+  account(id: string): Account {
+    return this.accounts.get(NO_NAME, id) ?? { id, balance: INITIAL_BALANCE, emitted: 0 };
+  }
+}
+
+/** The state of version 2 has one more table. */
+class NewBankState extends BankState {
+  readonly upgrades = this.addTable();
 }
 
 type Context = CommandContext<BankChange>;
@@ -62,18 +81,11 @@ export interface Books {
 /** A small history of changes, so that slow subscribers miss some. */
 const MAX_CHANGES = 20;
 
-const createState = (): BankState => ({
-  accounts: new Map(ACCOUNTS.map((account) => [account, INITIAL_BALANCE])),
-  pledges: new Map(),
-  emitted: 0,
-  emittedTo: new Map(),
-});
-
 /** Returns the number of the change. */
 function emit(state: BankState, account: string, type: BankChange["type"], context: Context): number {
-  const number = ++state.emitted;
-  const numberOfAccount = (state.emittedTo.get(account) ?? 0) + 1;
-  state.emittedTo.set(account, numberOfAccount);
+  const before = state.account(account);
+  const [number, numberOfAccount] = [state.emitted + 1, before.emitted + 1];
+  state.accounts.put(NO_NAME, { ...before, emitted: numberOfAccount });
   context.emit({ number, account, numberOfAccount, type }, account);
   return number;
 }
@@ -82,16 +94,20 @@ function emit(state: BankState, account: string, type: BankChange["type"], conte
  * Withdraws the amount, even if the balance is too low. The returned function rejects the command in that case.
  * Commands call it last, to test that a rejection undoes their changes.
  */
-function withdraw({ accounts }: BankState, account: string, amount: number): () => void {
-  const left = (accounts.get(account) ?? 0) - amount;
-  accounts.set(account, left);
+function withdraw(state: BankState, account: string, amount: number): () => void {
+  const left = deposit(state, account, -amount);
   return () => {
     if (left < 0) throw new Rejection("INSUFFICIENT_FUNDS", { left });
   };
 }
 
-const deposit = ({ accounts }: BankState, account: string, amount: number): void =>
-  void accounts.set(account, (accounts.get(account) ?? 0) + amount);
+/** Returns the new balance. */
+function deposit(state: BankState, id: string, amount: number): number {
+  const account = state.account(id);
+  const balance = account.balance + amount;
+  state.accounts.put(NO_NAME, { ...account, balance });
+  return balance;
+}
 
 const createReceipt = (number: number, context: Context): Receipt => ({
   number,
@@ -121,7 +137,7 @@ const commands = {
   ): Receipt {
     const checkBalance = withdraw(state, from, amount);
     const receipt = createReceipt(emit(state, from, "pledge", context), context);
-    state.pledges.set(receipt.id, { from, amount });
+    state.pledges.put(NO_NAME, { id: receipt.id, from, amount });
     context.setTimer(receipt.id, forMs, "giveBack", receipt.id);
     checkBalance();
     return receipt;
@@ -129,15 +145,15 @@ const commands = {
 
   /** Restarts the timer of a pledge. */
   prolong(state: BankState, { id, forMs }: { readonly id: string; readonly forMs: number }, context: Context): boolean {
-    if (!state.pledges.has(id)) return false;
+    if (state.pledges.get(NO_NAME, id) === undefined) return false;
     context.setTimer(id, forMs, "giveBack", id);
     return true;
   },
 
   redeem(state: BankState, { id, to }: { readonly id: string; readonly to: string }, context: Context): Receipt | null {
-    const pledge = state.pledges.get(id);
+    const pledge = state.pledges.get(NO_NAME, id);
     if (pledge === undefined) return null;
-    state.pledges.delete(id);
+    state.pledges.delete(NO_NAME, id);
     context.clearTimer(id);
     deposit(state, to, pledge.amount);
     return createReceipt(emit(state, to, "redeem", context), context);
@@ -145,31 +161,38 @@ const commands = {
 
   /** Called by the timer of a pledge. */
   giveBack(state: BankState, id: string, context: Context): void {
-    const pledge = state.pledges.get(id);
+    const pledge = state.pledges.get(NO_NAME, id);
     if (pledge === undefined) throw new Rejection("NO_SUCH_PLEDGE");
-    state.pledges.delete(id);
+    state.pledges.delete(NO_NAME, id);
     deposit(state, pledge.from, pledge.amount);
     emit(state, pledge.from, "return", context);
   },
 };
 
 const queries = {
-  books: ({ accounts, pledges, emitted }: BankState): Books => ({
-    accounts: [...accounts],
-    pledged: [...pledges.values()].reduce((sum, { amount }) => sum + amount, 0),
-    emitted,
+  books: (state: BankState): Books => ({
+    accounts: ACCOUNTS.map((id) => [id, state.account(id).balance]),
+    pledged: [...state.pledges.valuesOf(NO_NAME)].reduce((sum, { amount }) => sum + amount, 0),
+    emitted: state.emitted,
   }),
 };
 
 const changes = defineChanges<BankChange>({ maxCount: MAX_CHANGES });
 
-export const oldBank = defineMachine({ name: "bank", version: 1, state: createState, commands, queries, changes });
+export const oldBank = defineMachine({
+  name: "bank",
+  version: 1,
+  state: () => new BankState(),
+  commands,
+  queries,
+  changes,
+});
 
-/** Version 2 of the bank. It has one more field in its state, and one more command. */
+/** Version 2 of the bank. It has one more command. */
 export const bank = defineMachine({
   name: "bank",
   version: 2,
-  state: () => ({ ...createState(), since: 2 }),
+  state: () => new NewBankState(),
   changes,
   commands: {
     ...commands,
@@ -182,6 +205,9 @@ export const bank = defineMachine({
   queries,
   upgrade: {
     from: oldBank,
-    state: (old: BankState) => ({ ...old, since: 1 }),
+    fill(state, old: BankState) {
+      state.copyFrom(old);
+      state.upgrades.put(NO_NAME, { id: "from version 1" });
+    },
   },
 });

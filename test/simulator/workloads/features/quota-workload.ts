@@ -6,6 +6,7 @@
 import { keyvStore } from "../../../../src/adapters/keyv.ts";
 import type { Client } from "../../../../src/client.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
+import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
@@ -25,14 +26,18 @@ const WAIT_MS = 500;
 const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
 const LIMITED_BATCH = 20;
 
+class Shelves extends Tables {
+  readonly items = this.addTable<{ readonly id: string; readonly sets: readonly Set<number>[] }>({ isExempt: true });
+}
+
 /** Its items are large in memory, and small in snapshots. */
 const shelves = defineMachine({
   name: "shelves",
   version: 1,
-  state: () => ({ items: new Map<string, Set<number>[]>() }),
+  state: () => new Shelves(),
   commands: {
-    add: ({ items }, id: string) => void items.set(id, [new Set([1]), new Set(), new Set()]),
-    remove: ({ items }, id: string) => items.delete(id),
+    add: ({ items }, id: string) => items.put(NO_NAME, { id, sets: [new Set([1]), new Set(), new Set()] }),
+    remove: ({ items }, id: string) => items.delete(NO_NAME, id),
   },
 });
 

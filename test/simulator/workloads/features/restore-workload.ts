@@ -7,6 +7,7 @@ import { saveBackup } from "../../../../src/backup.ts";
 import { type Client, connect } from "../../../../src/client.ts";
 import type { ClusterNode, JoinOptions } from "../../../../src/join/index.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
+import { Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Environment, Network } from "../../../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
@@ -31,7 +32,7 @@ const TIMEOUT_MS = 5_000;
 const tickets = defineMachine({
   name: "tickets",
   version: 1,
-  state: () => ({}),
+  state: () => new Tables(),
   commands: { next: (_state, _args: undefined, context) => context.fencingToken() },
 });
 
