@@ -40,14 +40,11 @@ async function runStages(setup: Setup, shop: Shop): Promise<void> {
       for (let i = 0; i < FAULTS_IN_EACH_STAGE; i++) await causeFault();
     });
 
-  await shop.operate("pin-machine", "stock", "1");
   await shop.replace(pickOf("v1"), "v2");
   await causeFaults();
   await shop.deploy("v1");
-  await shop.operate("unpin-machine", "stock");
   await shop.deploy("v2");
   await causeFaults();
-  await shop.operate("pin-machine", "stock", "1");
   await shop.replace(pickOf("v2"), "v1");
   await causeFaults();
   await shop.deploy("v1");

@@ -11,18 +11,24 @@ import { defineActor, Rejection } from "../../../src/client.ts"; // In your prog
 export const nameSchema = v.pipe(v.string(), v.regex(/^[a-z0-9-]{1,20}$/, "A name has 1 to 20 of a-z, 0-9 and -."));
 const textSchema = v.pipe(v.string(), v.maxLength(1_000), v.trim(), v.nonEmpty("The message is empty."));
 
-/** A room. Its id is "lobby", or the name of its creator and a title, such as "ann:plans". */
+const keyOf = (number) => String(number).padStart(10, "0"); // Rows are sorted as text.
+
+/**
+ * A room, with a row for each of its last 100 messages. Its id is "lobby", or the name of its creator and a title, such
+ * as "ann:plans".
+ */
 export const room = defineActor({
   name: "room",
-  state: () => ({ count: 0, messages: [] }),
+  state: () => ({ count: 0 }),
   args: { say: v.tuple([textSchema]), invite: v.tuple([nameSchema]) },
   methods: {
-    say({ state, caller, broadcast }, text) {
+    say({ state, rows, caller, broadcast }, text) {
       const message = { number: ++state.count, author: caller, text }; // `caller` is the subject of the token.
-      state.messages = [...state.messages, message].slice(-100);
+      rows.set(keyOf(message.number), message);
+      if (rows.size > 100) rows.delete(keyOf(message.number - 100));
       broadcast(message);
     },
-    history: ({ state }) => state.messages,
+    history: ({ rows }) => Array.from(rows.list(), ([, message]) => message),
     invite: ({ id, actor }, name) => actor(user, name).addInvitation(id),
   },
 });

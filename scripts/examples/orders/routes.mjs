@@ -37,7 +37,7 @@ export function createApp(client, { order, stock }) {
     return reply.code(found.status === "new" ? 404 : 200).send(found);
   });
 
-  app.get("/stock", () => client.machine(stock).list(null, { timeoutMs: 30_000 }));
+  app.get("/stock", () => client.actor(stock, "main").list());
 
   app.setErrorHandler((error, _request, reply) => {
     if (error instanceof Rejection) return reply.code(409).send({ code: error.code, details: error.details });

@@ -20,7 +20,6 @@ test.slow(
       });
       await shop.replace(await shop.replace(await shop.findLeader(), "v2"), "v1");
       await shop.deploy("v2");
-      await shop.operate("pin-machine", "stock", "1");
       await shop.deploy("v1");
     });
     test.note([summary]);

@@ -7,12 +7,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { bootstrap } from "../../../src/index.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
-import { command, POLL_MS, PROJECT, Running } from "../../end-to-end/cluster.ts";
+import { command, POLL_MS, Running } from "../../end-to-end/cluster.ts";
 import { Carrier, type Shipment } from "./carrier.ts";
 import { Load, PAY_WITHIN_MS, type Server } from "./load.ts";
 
 const PROGRAM = path.join(import.meta.dirname, "program.ts");
-const CLI = path.join(PROJECT, "scripts", "conclave.ts");
 
 export type Version = "v1" | "v2";
 
@@ -150,14 +149,6 @@ export class Shop {
   async deploy(version: Version): Promise<void> {
     for (const old of [...this.instances]) if (old.version !== version) await this.replace(old, version);
     await this.#untilStockHas(version);
-  }
-
-  /** Runs a command of `conclave client`. */
-  async operate(...words: readonly string[]): Promise<void> {
-    const urls = [...this.instances].flatMap(({ nodePort }) => ["--url", `ws://127.0.0.1:${nodePort}`]);
-    const args = ["client", ...(this.#setup === "one host" ? [] : urls), ...words];
-    const running = new Running(...command(CLI, ...args), {}, this.#folder);
-    assert.is((await running.exited).code, 0, running.errors);
   }
 
   async #untilStockHas(version: Version): Promise<void> {

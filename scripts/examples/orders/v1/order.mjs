@@ -2,9 +2,9 @@
  * An order is "placed", "reserved", "paid" and "shipped", or it is "cancelled" if the payment does not come in time.
  * The actor handles one call at a time, so `pay` and `expire` can't race: the later call sees the new status.
  *
- * Calls to the stock and the carrier are not saved atomically with the order. Therefore each step first saves its
- * decision, and a later call acts on the decision. If `expire` gave the items back itself, and its process crashed
- * before the save, the order could still accept a payment.
+ * A call that a method awaits, to the stock or the carrier, is not saved atomically with the order. Therefore each step
+ * first saves its decision, and a later call acts on the decision. If `expire` awaited the return of the items, and its
+ * process crashed before the save, the order could still accept a payment.
  */
 
 import { defineActor, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
@@ -17,7 +17,7 @@ export const order = defineActor({
   name: "order",
   version: 1,
   state: () => ({ status: "new", items: {}, trackingNumber: null }),
-  private: ["expire", "release", "ship"],
+  private: ["expire", "ship"],
   interleave: ["read"], // Answers while `ship` waits for the carrier.
   methods: {
     place({ state, schedule, now }, items) {
@@ -28,9 +28,9 @@ export const order = defineActor({
     },
 
     /** Runs after `place` has saved the timer, so `expire` gives the items back even if this call is never saved. */
-    async reserve({ id, state, machine }) {
+    async reserve({ id, state, actor }) {
       if (state.status !== "placed") return;
-      await machine(stock).reserve({ order: id, items: state.items });
+      await actor(stock, "main").reserve(id, state.items);
       state.status = "reserved";
     },
 
@@ -53,10 +53,8 @@ export const order = defineActor({
     expire({ id, state, send }) {
       if (state.status !== "placed" && state.status !== "reserved") return;
       state.status = "cancelled";
-      send(order, id).release();
+      send(stock, "main").release(id);
     },
-
-    release: ({ id, machine }) => machine(stock).release({ order: id }),
 
     read: ({ state }) => state,
   },

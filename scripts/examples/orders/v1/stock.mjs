@@ -1,35 +1,39 @@
 /**
- * The stock is a state machine, because its items belong together: an order gets all of its items, or none. A method of
- * an order may run again after a crash. Therefore each command ignores a repetition for the same order.
+ * The whole stock is one actor, because its items belong together: an order gets all of its items, or none. It has a row
+ * for each shelf, and a row with the items of each order. A method of an order may run again after a crash. Therefore
+ * each method ignores a repetition for the same order.
  */
 
-import { defineMachine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
+import { defineActor, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
 
-export const stock = defineMachine({
+/** The items on each shelf before the first order. */
+export const INITIAL = new Map(Object.entries({ tea: 100_000, cup: 100_000, teapot: 10 }));
+
+export const getShelf = (rows, item) => rows.get(`shelf/${item}`) ?? { available: INITIAL.get(item) ?? 0 };
+
+export const stock = defineActor({
   name: "stock",
-  version: 1,
-  state: () => ({
-    available: new Map(Object.entries({ tea: 100_000, cup: 100_000, teapot: 10 })),
-    reservations: new Map(), // The items that each order has.
-  }),
-  commands: {
-    reserve({ available, reservations }, { order, items }) {
-      if (reservations.has(order)) return;
+  state: () => ({}),
+  private: ["reserve", "release"],
+  methods: {
+    reserve({ rows }, order, items) {
+      if (rows.get(`order/${order}`) !== undefined) return;
       for (const [item, count] of Object.entries(items)) {
-        const left = (available.get(item) ?? 0) - count;
-        if (left < 0) throw new Rejection("OUT_OF_STOCK", { item }); // Undoes the items before this one.
-        available.set(item, left);
+        const shelf = getShelf(rows, item);
+        if (shelf.available < count) throw new Rejection("OUT_OF_STOCK", { item }); // Undoes the items before this one.
+        rows.set(`shelf/${item}`, { ...shelf, available: shelf.available - count });
       }
-      reservations.set(order, items);
+      rows.set(`order/${order}`, items);
     },
-    release({ available, reservations }, { order }) {
-      for (const [item, count] of Object.entries(reservations.get(order) ?? {})) {
-        available.set(item, available.get(item) + count);
+
+    release({ rows }, order) {
+      for (const [item, count] of Object.entries(rows.get(`order/${order}`) ?? {})) {
+        const shelf = getShelf(rows, item);
+        rows.set(`shelf/${item}`, { ...shelf, available: shelf.available + count });
       }
-      reservations.set(order, {}); // Not deleted, so that a late `reserve` from a paused process has no effect.
+      rows.set(`order/${order}`, {}); // Not deleted, so that a late `reserve` from a paused process has no effect.
     },
-  },
-  queries: {
-    list: ({ available }) => Array.from(available, ([item, count]) => ({ item, available: count })),
+
+    list: ({ rows }) => Array.from(INITIAL.keys(), (item) => ({ item, available: getShelf(rows, item).available })),
   },
 });

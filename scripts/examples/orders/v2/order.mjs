@@ -18,7 +18,7 @@ export const order = defineActor({
   // An order loses `shippedAt` if version 1 changes it.
   downgrade: ({ status, parcel: { items, trackingNumber } }) => ({ status, items, trackingNumber }),
   methods: {
-    ...v1.methods, // `pay`, `expire` and `release` use only the status.
+    ...v1.methods, // `pay` and `expire` use only the status.
 
     place({ state, schedule, now }, items) {
       if (state.status !== "new") return;
@@ -27,9 +27,9 @@ export const order = defineActor({
       schedule(now + PAY_WITHIN_MS, "expire");
     },
 
-    async reserve({ id, state, machine }) {
+    async reserve({ id, state, actor }) {
       if (state.status !== "placed") return;
-      await machine(stock).reserve({ order: id, items: state.parcel.items });
+      await actor(stock, "main").reserve(id, state.parcel.items);
       state.status = "reserved";
     },
 
