@@ -12,8 +12,13 @@ import { table } from "../../src/tools/cli/console/index.ts";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "./cluster.ts";
+import { grouped, onProgress, setupText } from "./comparison.ts";
 import { runCallers } from "./load/callers.ts";
+import { checkSave } from "./plan.ts";
+import { report } from "./ratios.ts";
 import { median } from "./samples.ts";
+import { runProgram, withSystems } from "./systems.ts";
+import { measureTransfers } from "./transfers/measure.ts";
 import { usageOf } from "./usage.ts";
 
 const values = createCommand("npm run bench:actors --")
@@ -21,10 +26,13 @@ const values = createCommand("npm run bench:actors --")
   .addOption(
     new Option(
       "--only <part>",
-      "only the calls per second, small changes of a large state, the time without answers after a kill, or actors that sleep",
-    ).choices(["speed", "changes", "failures", "sleeping"]),
+      "only transfers between rows, the calls per second, small changes of a large state, the time without answers after a kill, or actors that sleep",
+    ).choices(["transfers", "speed", "changes", "failures", "sleeping"]),
   )
   .option("--seconds <n>", "the duration of each measurement of speed", integer(1, 1_000), 3)
+  .option("--rounds <n>", "how often the transfers are measured, and their actor is moved", integer(1, 1_000), 5)
+  .option("--warm-up <n>", "the longest warm-up of the transfers, in seconds", integer(1, 1_000), 25)
+  .option("--save <file>", "also write the results of the transfers to a file, as JSON")
   .option("--failures <n>", "how often a process with 10,000 awake actors is killed", integer(1, 1_000), 5)
   .option("--sleeping <n>", "the number of actors that sleep", integer(1, 100_000_000), 1_000_000)
   // Internal options for the child processes that run actors: the cluster's configuration, and their `idleAfterMs`.
@@ -71,9 +79,6 @@ const large = defineActor({
   state: createLarge,
   methods: { change: ({ state }, kind: string, i: number) => void CHANGES[kind]?.(state, i) },
 });
-
-const grouped = (value: number): string => Math.round(value).toLocaleString("en-US");
-const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
 
 type Method = "add" | "sum" | "process";
 
@@ -225,7 +230,7 @@ async function measureSleeping(bench: ActorBench, count: number): Promise<string
     [
       grouped(count),
       grouped(seconds),
-      memory.map(grouped).join(", "),
+      memory.map((mib) => grouped(mib)).join(", "),
       grouped(bytes / MIB),
       ((performance.now() - wakeMs) / woken).toFixed(2),
     ],
@@ -241,21 +246,25 @@ const bytesIn = (directory: string): number =>
 
 const folder = path.join(os.tmpdir(), `conclave-bench-actors-${process.pid}`);
 
+/** Runs actors in a child process, until the parent ends. */
+async function runHost(file: string): Promise<void> {
+  const { nodes, directories, cluster } = await readConfig(file);
+  const [first] = directories;
+  await connect({
+    cluster,
+    directories: first ? [first.url] : [],
+    nodes: nodes.map(({ url }) => url),
+    actors: [counter, large],
+  });
+  process.once("disconnect", () => process.exit());
+  process.send?.("ready");
+}
+
 async function main(): Promise<void> {
-  if (values.host !== undefined) {
-    const { nodes, directories, cluster } = await readConfig(values.host);
-    const [first] = directories;
-    await connect({
-      cluster,
-      directories: first ? [first.url] : [],
-      nodes: nodes.map(({ url }) => url),
-      actors: [counter, large],
-    });
-    process.once("disconnect", () => process.exit());
-    process.send?.("ready");
-    return;
-  }
-  console.log(`node ${process.versions.node}, ${os.availableParallelism()} x ${os.cpus()[0]?.model}`);
+  if (values.save !== undefined) checkSave(values.save);
+  const isChosen = (part: string): boolean => (values.only ?? part) === part;
+  if (isChosen("transfers")) report(setupText([]), await measureTransfers(values), values);
+  else console.log(setupText([]));
   const measurements = {
     speed: (bench: ActorBench) => measureSpeed(bench, values.seconds),
     changes: measureChanges,
@@ -263,14 +272,11 @@ async function main(): Promise<void> {
     sleeping: (bench: ActorBench) => measureSleeping(bench, values.sleeping),
   };
   for (const [name, measure] of Object.entries(measurements)) {
-    if (values.only !== undefined && values.only !== name) continue;
-    const bench = await ActorBench.start(folder);
-    try {
-      console.log(`\n${await measure(bench)}`);
-    } finally {
-      await bench.stop();
-    }
+    if (!isChosen(name)) continue;
+    const text = await withSystems([() => ActorBench.start(folder)], ([bench]) => measure(bench as ActorBench));
+    console.log(`\n${text}`);
   }
 }
 
-await main().catch(fail);
+if (values.host === undefined) await runProgram(main);
+else await runHost(values.host).catch(fail);

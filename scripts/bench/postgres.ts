@@ -69,7 +69,7 @@ async function main(): Promise<void> {
     await queue.close();
   }
   await server.close();
-  report(setup, measurements, options);
+  report(setup, { measurements }, options);
 }
 
 await main().catch(fail);

@@ -12,16 +12,23 @@ export interface Comparison {
   readonly cores: number;
   readonly seconds: number;
   readonly measurements: readonly Measurement[];
+  readonly moves?: readonly Moves[];
+}
+
+/** For each move of an actor to another process, the longest time for which a call has waited. */
+export interface Moves {
+  readonly system: string;
+  readonly pauses_ms: readonly number[];
 }
 
 /** Prints the tables, and saves the results if the options name a file. */
 export function report(
   setup: string,
-  measurements: readonly Measurement[],
+  results: Pick<Comparison, "measurements" | "moves">,
   { seconds, save }: { readonly seconds: number; readonly save?: string },
 ): void {
-  const comparison: Comparison = { setup, cores: os.availableParallelism(), seconds, measurements };
-  console.log(`${detailsText(comparison)}\n\n${ratiosText(comparison)}`);
+  const comparison: Comparison = { setup, cores: os.availableParallelism(), seconds, ...results };
+  console.log(`${detailsText(comparison)}\n\n${(results.moves ? movesText : ratiosText)(comparison)}`);
   const json = JSON.stringify(comparison, null, 2).replace(/\{[^{}]*\}/g, (round) => round.replace(/\s+/g, " "));
   if (save !== undefined) writeFileSync(save, `${json}\n`);
 }
@@ -58,6 +65,12 @@ export const ratiosText = (comparison: Comparison): string =>
       range,
       `${cold} x`,
     ]),
+  ]);
+
+export const movesText = ({ moves = [] }: Comparison): string =>
+  markdown([
+    ["moved", "median pause ms", "longest pause ms"],
+    ...moves.map(({ system, pauses_ms }) => [system, short(median(pauses_ms)), short(Math.max(...pauses_ms))]),
   ]);
 
 /**

@@ -11,31 +11,40 @@ import { failed } from "../failure.ts";
 import { clientOf } from "../redis/conclave.ts";
 import type { LocksAndJobs, Servers, Store } from "./works.ts";
 
-/**
- * Starts three nodes with a secret.
- *
- * @param folder the folder for the data, which `stop` removes
- */
+const NODE_PROGRAM = path.join(import.meta.dirname, "node-process.ts");
+
+/** @param folder the folder for the data, which `stop` removes */
 export async function startConclave(folder: string): Promise<Store & LocksAndJobs> {
+  const { servers, clientOptions } = await startNodes(folder);
+  return withClients(servers, () => connect(clientOptions));
+}
+
+/** Starts three nodes with a secret. Each process runs `program`. */
+export async function startNodes(folder: string, program = NODE_PROGRAM) {
   const secret = createSecret();
   const peers = Object.fromEntries((await freePorts(3)).map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
   const nodes = Object.keys(peers).map((id) => ({ id, peers, dataDir: path.join(folder, id) }));
-  const servers = await startProcesses(folder, nodes, { CONCLAVE_SECRET: secret });
-  return withClients(servers, () => connect({ nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS }));
+  const servers = await startProcesses(folder, program, nodes, { CONCLAVE_SECRET: secret });
+  return { servers, clientOptions: { nodes: Object.values(peers), secret, timeoutMs: TIMEOUT_MS } };
 }
 
 /** Starts a single node with `oneHost`. Like a Redis server, it runs in a different process than the callers. */
 export async function startOnOneHost(folder: string): Promise<LocksAndJobs> {
-  const servers = await startProcesses(folder, [{ oneHost: true, dataDir: folder }]);
+  const servers = await startProcesses(folder, NODE_PROGRAM, [{ oneHost: true, dataDir: folder }]);
   return withClients(servers, () => connect({ dataDir: folder, timeoutMs: TIMEOUT_MS }));
 }
 
-/** Starts one process for each item of `joinOptions`. */
-async function startProcesses(folder: string, joinOptions: readonly object[], variables = {}): Promise<Servers> {
+/** Starts `program` once for each item of `allOptions`, which the process gets as its argument. */
+export async function startProcesses(
+  folder: string,
+  program: string,
+  allOptions: readonly object[],
+  variables = {},
+): Promise<Servers> {
   const env = { ...process.env, ...variables };
-  const nodes = joinOptions.map((options) => {
+  const nodes = allOptions.map((options) => {
     const args = [JSON.stringify(options)];
-    const child = fork(path.join(import.meta.dirname, "node-process.ts"), args, { env, execArgv: [] });
+    const child = fork(program, args, { env, execArgv: [] });
     const ended = once(child, "exit");
     const early = ended.then(() => Promise.reject(failed("A node has ended before it was ready.")));
     return { child, ended, ready: Promise.race([once(child, "message"), early]) };

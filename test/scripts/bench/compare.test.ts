@@ -10,7 +10,7 @@ import * as assert from "uvu/assert";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
-import { type Comparison, detailsText, ratiosOf, ratiosText } from "../../../scripts/bench/ratios.ts";
+import { type Comparison, detailsText, movesText, ratiosOf, ratiosText } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
 import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
@@ -18,9 +18,9 @@ import { suite } from "../../support/suite.ts";
 const test = suite("scripts: bench/compare.ts");
 
 const GUIDES = ["README.md", "src/guides/reference/benchmarks.md"];
-const TABLES = { ratios: ratiosText, details: detailsText };
+const TABLES = { ratios: ratiosText, details: detailsText, moves: movesText };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|details) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|details|moves) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
