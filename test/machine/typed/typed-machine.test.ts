@@ -183,7 +183,7 @@ test("a machine can't be called before it is activated", () => {
   fixture.activate("bank");
   assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: 1 }]);
   assert.is(fixture.do("bank", "open", { name: "ann" }).type, "done");
-  assert.throws(() => fixture.activate("other"), /this program does not have/);
+  assert.throws(() => fixture.activate("other"), /this release of Conclave does not have/);
 });
 
 test("a timer applies its command, and its id is separate from those of other machines", () => {
@@ -458,7 +458,7 @@ test("a newer program runs the old version until the new one is activated", asyn
   late.activate("bank", 2);
   late.do("bank", "transfer", { from: "ann", to: "bob", amount: 10 });
   assert.equal(piecesOf(late.machines), piecesOf(mixed.machines));
-  assert.throws(() => old.activate("bank", 2), /this program has version 1/);
+  assert.throws(() => old.activate("bank", 2), /this release of Conclave does not have/);
 });
 
 for (const [mistake, definition, why] of [

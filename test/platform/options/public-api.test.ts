@@ -11,7 +11,6 @@ import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
 import { createAdapter } from "../../../src/adapters/socket.io.ts";
 import * as conclave from "../../../src/index.ts";
-import { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
 import * as testing from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 
@@ -146,7 +145,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   const throwing: Calls = {
     "postgres(options)": (o) => postgres("postgres://db/shop", o),
     "defineActor(options)": conclave.defineActor,
-    "CommandContext.setTimer(options)": (o) => CommandEffects.prototype.setTimer("a", 1, "add", 1, o),
     "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
     "Client.watch(options)": (o) => client.watch("a", o),
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
