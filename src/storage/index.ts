@@ -28,21 +28,18 @@ export {
   readBackupHead,
   type VerifiedBackup,
   verifyBackup,
-  writeBackupFile,
 } from "./backup-file.ts";
 export { waitForDescriptors } from "./descriptors.ts";
 export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
 export { DAMAGE_ADVICE, isNotFoundError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
 export {
-  clusterSaltOf,
   findIdentity,
   IdentityFile,
   type InitialMember,
   isNodeFolder,
   type NewCluster,
   type NodeFailure,
-  nodeSaltOf,
   readIdentity,
 } from "./identity.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";

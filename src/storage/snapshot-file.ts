@@ -51,7 +51,7 @@ export interface VerifiedSnapshot extends SnapshotInfo {
 
 /** Writes a snapshot to an empty file, durably. Throws what the disk and the pieces throw. */
 export async function writeSnapshot(
-  file: Pick<DiskFile, "write" | "sync">,
+  file: DiskFile,
   salt: number,
   header: SnapshotHeader,
   pieces: Pieces,

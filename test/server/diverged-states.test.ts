@@ -6,11 +6,14 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import { type Client, type NodeEvent, realEnvironment } from "../../src/index.ts";
 import { type AnyMachine, Machines } from "../../src/machine/index.ts";
+import { Applier } from "../../src/server/applier.ts";
+import { Snapshots } from "../../src/server/snapshots/snapshots.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { createContext } from "./context.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
@@ -189,6 +192,15 @@ test("a diverged node ends its watches, and answers no read and no request for a
     ];
     for (const request of requests) assert.is(await codeOf(node.ask(request, ASK)), "UNREACHABLE", request.type);
   }));
+
+test("a part of a snapshot is not sent if the node stops while it reads that part", async () => {
+  const readChunks = async () => {
+    context.system.stopAsDiverged(5);
+    return { bytes: new Uint8Array(1), next: 1, done: true };
+  };
+  const context = createContext({ store: { all: [], readChunks } });
+  assert.is(await codeOf(new Snapshots(context, new Applier(context), () => {}).read(5, 0)), "BUSY");
+});
 
 test("if no majority agrees, all nodes report that at every comparison, and keep running", () =>
   withCluster(2, async (states) => {

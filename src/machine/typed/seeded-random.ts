@@ -5,7 +5,7 @@ const WEYL = 0x9e3779b9;
 const U32 = 2 ** 32;
 
 /** Spreads the bits of a number over all 32 bits of the result: the final mix of MurmurHash3. */
-export function mixBits(value: number): number {
+function mixBits(value: number): number {
   let x = value;
   x = Math.imul(x ^ (x >>> 16), 0x85ebca6b);
   x = Math.imul(x ^ (x >>> 13), 0xc2b2ae35);
